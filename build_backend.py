@@ -12,6 +12,7 @@ installation fails if compiling fails.
 
 import contextlib
 import os
+import runpy
 import shutil
 import subprocess
 import sys
@@ -19,6 +20,10 @@ import sysconfig
 import tempfile
 from pathlib import Path
 from typing import Any
+
+# Before setuptools, which an old Python lacks. pip looks at `requires-python` only later.
+if _refusal := runpy.run_path(str(Path(__file__).parent / "respraft/version.py"))["unsupported"]():
+    sys.exit(_refusal)
 
 from setuptools import build_meta
 from setuptools.build_meta import (
@@ -100,8 +105,6 @@ def _obstacle() -> str | None:
     """Return why compiling is not possible, or None if it is."""
     if os.environ.get("RESPRAFT_COMPILE") == "0":
         return "RESPRAFT_COMPILE is 0"
-    if sys.implementation.name != "cpython":
-        return f"mypyc compiles for CPython, and this is {sys.implementation.name}"
     compiler = (os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc").split()[0]
     if shutil.which(compiler) is None:
         return f"there is no C compiler ({compiler})"

@@ -9,6 +9,12 @@ directory=$1
 named=$2
 unset PYTHONSAFEPATH  # With it, Python would not find respraft/version.py.
 
+system=$(command -p uname)
+if [ "${system:-Linux}" != Linux ]; then
+    echo "respraft needs Linux, but this is $system: run it in a Linux container." >&2
+    exit 1
+fi
+
 candidates() {
     if [ "$named" ]; then echo "$named"; return; fi
     IFS=:
@@ -19,13 +25,13 @@ candidates() {
     done
 }
 
-# Prints nothing, or fails, if Python is too old or cannot make a virtual environment with pip.
+# Prints nothing, or fails, if Python is unsupported or cannot make a virtual environment with pip.
 judge='
 import ensurepip, sys, sysconfig, venv
 from pathlib import Path
 from respraft import version
 headers = Path(sysconfig.get_path("include"), "Python.h").exists()
-if sys.version_info >= (3, 11):
+if not version.unsupported():
     print("best" if headers and version.optimised() else "usable")'
 
 try() { # Make the environment with this interpreter and exit. Return if that fails.
@@ -43,6 +49,6 @@ for python in $(candidates); do
 done
 for python in $usable; do try "$python"; done
 
-echo "respraft needs Python 3.11 or newer with the venv module. There is none in ${named:-PATH}." >&2
+echo "respraft needs Python 3.11 to 3.14 with the venv module. There is none in ${named:-PATH}." >&2
 echo "On Debian, run: apt-get install python3-venv. To use another Python: make PYTHON=/path/to/python3 ..." >&2
 exit 1

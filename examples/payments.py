@@ -15,6 +15,7 @@ from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
+from redis.exceptions import ClusterDownError, TryAgainError
 from redis.retry import Retry
 
 
@@ -36,7 +37,7 @@ class Once:
         while True:
             try:
                 return self.node.execute_command("RAFT.ONCE", self.client_id, self.sequence, *command)
-            except (redis.ConnectionError, redis.TimeoutError, redis.exceptions.ClusterDownError):
+            except (redis.ConnectionError, redis.TimeoutError, ClusterDownError, TryAgainError):
                 self.node = next(self.nodes)
             except redis.ResponseError as error:
                 code = str(error).partition(" ")[0]

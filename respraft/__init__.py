@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from respraft.version import VERSION
+from respraft.version import unsupported as _unsupported
 
 if TYPE_CHECKING:
     from respraft.config import ConfigError, RaftConfig, StorageConfig
@@ -131,11 +132,13 @@ _MODULES: Final = {
 def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module 'respraft' has no attribute {name!r}")
+    if reason := _unsupported():
+        raise ImportError(reason)
     module = import_module(f"respraft.{_MODULES.get(name, 'library.errors')}")
     value = getattr(module, "Entry" if name == "RaftEntry" else name)
     globals()[name] = value
     return value
 
 
-def __dir__() -> list[str]:
+def __dir__() -> "list[str]":  # Quoted for Python 3.8, which must get as far as `unsupported`.
     return sorted(__all__)

@@ -11,13 +11,14 @@ cluster. A switch stays as long as an entry of a lower level can be replayed.
     2       0.2.0
     3       0.3.0
     4       0.4.0
+    5       0.5.0
 
 The rows of e3e9476 need a conversion, not a switch: see `keyspace/first_release.py`.
 """
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 4
+FEATURE_LEVEL: Final = 5
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 
@@ -161,6 +162,40 @@ class Compat:
         """XGROUP DESTROY and DELCONSUMER delete many pending entries as ranges."""
         self.json_and_search: Final = level >= 4
         """RESTORE takes JSON, and there are the ACL categories and modules of JSON.* and FT.*."""
+
+        # Level 5.
+
+        self.bounds_upkeep: Final = level >= 5
+        """Expiry and the work on indexes have limits, outside commands and in those that may not be long
+        (`keyspace/upkeep.py`)."""
+        self.outlasts_hung_targets: Final = level >= 5
+        """While the target of a move does not take its range, TTLs go on, and the source answers scans."""
+        self.tells_overtaken_once: Final = level >= 5
+        """A RAFT.ONCE below the last number of its slot gets OVERTAKEN, not EXECUTED."""
+        self.whole_search: Final = level >= 5
+        """A new index stems and ranks. Queries and FT.INFO are as in Redis."""
+        self.json_of_redis_8_8: Final = level >= 5
+        """JSON.DEL deletes an emptied root, no integer overflows, JSON.GET knows FORMAT, JSON.ARRPOP of
+        nothing changes nothing, commas in strings are no values, and RESTORE reads the binary encoding."""
+        self.followers_commit: Final = level >= 5
+        """A leader vouches for its entries, so that a follower commits them itself (`raft/vouching.py`)."""
+        self.drops_bad_entries: Final = level >= 5
+        """The log has rulings (`replica/suspects.py`), and there is a quarantine. A node that supports this
+        level takes a `SuspectReport`, whatever the cluster's level."""
+        self.marks_displaced_groups: Final = level >= 5
+        """A group stores that another one has taken its place (`Card.displaces`)."""
+        self.outlasts_old_disks: Final = level >= 5
+        """Moves and new groups are numbered by the clock, and a source stores its last number."""
+        self.keeps_configured_password: Final = level >= 5
+        """The user `default` has the configured password until a rule sets passwords (`acl/users.py`)."""
+        self.bounds_single_steps: Final = level >= 5
+        """The steps of a single command have a limit also if it may not be long."""
+        self.charges_json_numbers: Final = level >= 5
+        """Decoding JSON costs more for each number with a large exponent or very many digits."""
+        self.reuses_stream_numbers: Final = level >= 5
+        """After 2^32 consumers of a group, or groups of a stream, new ones take the free numbers."""
+        self.revisions_follow_time: Final = level >= 5
+        """Revisions grow with the time, not with the log index (`keyspace/revision_clock.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -192,12 +192,18 @@ WRITE_STEPS: Final = 2
 """For beginning an iteration over a collection, and for writing a row. Reading a row is one step, or more
 if it has a long key, which commands hash or match."""
 
+EXPIRED_BYTES_PER_STEP: Final = 64
+"""Bytes of an expired key or field that count for one step. So a round of expiry needs little memory."""
+
 # JSON and search.
 
 JSON_BYTES_PER_ELEMENT: Final = 512
 JSON_VALUES_PER_ELEMENT: Final = 12
 JSON_CONTAINERS_PER_ELEMENT: Final = 8
 """What is decoded or encoded in the time of one element. A text counts for the sum of the three."""
+
+JSON_SLOW_NUMBER_ELEMENTS: Final = 6
+"""The work of decoding a number with three digits in its exponent, or a hundred before it."""
 
 JSON_VISITS_PER_ELEMENT: Final = 4
 """Members of an object or an array that a path selects or passes in the time of one element."""
@@ -214,6 +220,9 @@ BUILT_KEY_ELEMENTS: Final = 20
 POSTING_STEPS: Final = 2
 """For the row of a term or a number in an index, besides writing it."""
 
+POSTING_BYTES_PER_STEP: Final = 64
+"""Each such row repeats the key. So many bytes of a long one count for a step, which bounds their memory."""
+
 ENTRY_BYTES_PER_STEP: Final = 512
 """Bytes of the entry of a document that are read in the time of one step."""
 
@@ -223,3 +232,15 @@ VECTOR_NUMBERS_PER_ELEMENT: Final = 32
 DISTANCE_NUMBERS_PER_ELEMENT: Final = 64
 DISTANCE_CALL_ELEMENTS: Final = 60
 """Numbers of a vector that are read and compared in the time of one element, and the work of each block."""
+
+STEM_ELEMENTS: Final = 6
+"""The work of stemming a word. It lies between that of the stemmer in C and that of the one in Python."""
+
+DIGESTED_BYTES_PER_ELEMENT: Final = 1024
+"""Bytes of a field that are hashed in the time of one element, to tell whether it has changed."""
+
+DECIMAL_ELEMENTS: Final = 60
+"""The work of a logarithm or a power, which `decimal` computes alike on every host."""
+
+CACHED_NUMBERS_PER_ELEMENT: Final = 4096
+"""Numbers of a cached matrix that are multiplied in the time of one element. No log entry uses that cache."""

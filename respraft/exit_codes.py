@@ -17,3 +17,11 @@ EXIT_STORAGE_FAILED: Final = 74
 """The disk failed, or a database is damaged (EX_IOERR)."""
 EXIT_ADDRESS_MISSING: Final = 75
 """The host lacks an address of the node, or DNS its name. A later start may work (EX_TEMPFAIL)."""
+
+
+class Failed(Exception):
+    """A tool ends with a message and an exit code."""
+
+    def __init__(self, text: str, code: int = EXIT_FAILED) -> None:
+        super().__init__(text)
+        self.code = code

@@ -73,3 +73,8 @@ def log_to_stderr(level: int = logging.INFO) -> None:
         stream.setFormatter(LineFormat())
         root.addHandler(stream)
         root.setLevel(level)
+
+
+def plural(count: int, noun: str) -> str:
+    """Return "1 key" or "2 keys"."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -1,15 +1,37 @@
-"""The version of respraft, how it was built, and the Python that runs it."""
+"""The version of respraft, how it was built, and the Python that runs it.
+
+Python 3.8 can import this module, so that it can say what is `unsupported`.
+"""
+
+from __future__ import annotations
 
 import platform
+import sys
 import sysconfig
 from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Any, Final
 
-VERSION: Final = "0.4.0"
+VERSION: Final = "0.5.0.dev0"
+
+PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
+"""The supported versions. rocksdict has no wheels for later ones, and publishes no sources for pip."""
 
 _SIGNS_OF_A_PROFILE: Final = ("--enable-optimizations", "-fprofile-use", "-fprofile-instr-use")
 """The option of Python's `configure`, and the flags of gcc and clang that it leads to."""
+
+
+def unsupported() -> str:
+    """Return why respraft cannot run on this system or with this Python, or ""."""
+    system, name = platform.system(), platform.python_implementation()
+    release = ".".join(map(str, sys.version_info[:2]))
+    if (system, name) == ("Linux", "CPython") and release in PYTHONS:
+        return ""
+    remedy = "install it with one of these Pythons" if system == "Linux" else "run it in a Linux container"
+    return (
+        f"respraft needs Linux and CPython {PYTHONS[0]} to {PYTHONS[-1]}, but this is {name} {release} on "
+        f"{system}: {remedy}."
+    )
 
 
 def kind() -> str:
@@ -46,3 +68,13 @@ def optimised(variables: Mapping[str, Any] | None = None) -> bool | None:
         # compiler flags, whether these were used or not.
         return True if variables.get("PGO_PROF_USE_FLAG") == "" else None
     return False
+
+
+def of_package(name: str) -> str:
+    """Return the version of an installed package."""
+    from importlib import metadata
+
+    try:
+        return metadata.version(name)
+    except metadata.PackageNotFoundError:
+        return "(unknown version)"

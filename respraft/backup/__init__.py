@@ -2,11 +2,22 @@
 
     archive.py      the format of the file
     group_set.py    the backup of a sharded cluster: a directory with such a file for each group
+    places.py       where such files are: on this host, or in S3 (`object_storage.py`)
     download.py     gets a snapshot from a node that serves clients
     throttle.py     limits the speed at which a state is read
     restore.py      makes the data directory of a new cluster
     new_cluster.py  turns the restored state into that of a new cluster
     verify.py       restores a backup into a scratch directory, and checks every row
 
-`cli/data.py` has the commands. Scheduled backups use `archive.py`, too (`server/cluster/backup_schedule.py`).
+Scheduled backups (`server/cluster/backup_schedule.py`) and archived log entries give any point in time:
+
+    points.py           where a backup stands in the history of its cluster
+    retention.py        which backups stay
+    log_archive.py      the files with the entries
+    catalog.py          what a place can restore
+    replay.py           applies entries to the state of a backup
+    point_in_time.py    chooses backups and ends, also for the groups of a sharded cluster
+    logged_commands.py  finds commands in the entries
+
+`cli/data.py` has the commands.
 """

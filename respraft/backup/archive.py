@@ -22,6 +22,7 @@ from typing import Any, BinaryIO, Final, Protocol, cast
 import msgspec
 import zstandard
 
+from respraft.backup.points import Point
 from respraft.peer.snapshot_transfer import FILES_MAX, FileSize, problem_of
 
 FORMAT: Final = 1
@@ -59,6 +60,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     set_id: str = ""
     group: int = 0
     """Its place in the backup of a sharded cluster (`group_set.py`), if it is a part of one."""
+    point: Point | None = None
+    """Of a scheduled backup, from 0.5.0 on."""
 
     @property
     def size(self) -> int:

@@ -9,17 +9,18 @@ No slot moves while the archives are made, so each slot is in exactly one. They 
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from respraft.backup.archive import BadBackup, opened
+from respraft.backup.places import LocalPlace, Place
 from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, ShardMap
 from respraft.keyspace.slots import META_SLOTS, stored_slots
 from respraft.replica.state_machine import META_PREFIX
-from respraft.storage.directory import PARTIAL, new_file, sync_directory
+from respraft.storage.directory import PARTIAL, sync_directory
 from respraft.storage.state_interface import StateStore
 
 FORMAT: Final = 1
@@ -28,7 +29,7 @@ MANIFEST: Final = "groups.json"
 _OTHER: Final = "Use another backup"
 
 
-class Part(msgspec.Struct, frozen=True):
+class SavedGroup(msgspec.Struct, frozen=True):
     """One group of a backup."""
 
     group: int
@@ -36,7 +37,7 @@ class Part(msgspec.Struct, frozen=True):
     """The first and the last slot of each range."""
 
     @classmethod
-    def of(cls, known: ShardMap) -> "Part":
+    def of(cls, known: ShardMap) -> "SavedGroup":
         """Return the group that has this map."""
         return cls(known.group, [(each.first, each.last) for each in known.ranges_of(known.group)])
 
@@ -48,7 +49,7 @@ class Part(msgspec.Struct, frozen=True):
     def check(self, store: StateStore) -> None:
         """Raise BadBackup unless a state is of this group, and has these slots."""
         slots = stored_slots(store.get(META_PREFIX + META_SLOTS))
-        if slots is None or Part.of(slots.map) != self:
+        if slots is None or SavedGroup.of(slots.map) != self:
             raise BadBackup(f"{self.file} has other slots than {MANIFEST} says. {_OTHER}")
 
 
@@ -60,10 +61,10 @@ class GroupSet(msgspec.Struct, frozen=True, kw_only=True):
     """Random. Each archive has it too."""
     taken: str
     """When the first snapshot was taken, in UTC."""
-    parts: list[Part]
+    parts: list[SavedGroup]
 
 
-def mistake_of(parts: list[Part]) -> str:
+def mistake_of(parts: list[SavedGroup]) -> str:
     """Return why these are not all groups of a cluster, or ""."""
     groups, following = [part.group for part in parts], 0
     if FIRST_GROUP not in groups or len(set(groups)) < len(groups):
@@ -76,13 +77,24 @@ def mistake_of(parts: list[Part]) -> str:
 
 
 @contextmanager
-def new_set(path: Path, content: GroupSet) -> Iterator[Path]:
-    """Yield a directory for the archives. It gets its manifest and its name at the end. Raises OSError."""
+def new_set(place: Place, content: GroupSet) -> Iterator[Place]:
+    """Yield a directory for the archives. It gets its manifest at the end. Raises OSError."""
+    with _named_at_end(place.path) if isinstance(place, LocalPlace) else nullcontext(place) as directory:
+        try:
+            yield directory
+            (directory / MANIFEST).write_bytes(msgspec.json.encode(content) + b"\n")
+        except BaseException:
+            with suppress(OSError):
+                for part in content.parts:
+                    (directory / part.file).delete()
+            raise
+
+
+@contextmanager
+def _named_at_end(path: Path) -> Iterator[Place]:
     unnamed = Path(tempfile.mkdtemp(prefix=f"{path.name}.", suffix=PARTIAL, dir=path.parent))
     try:
-        yield unnamed
-        with new_file(unnamed / MANIFEST) as file:
-            file.write(msgspec.json.encode(content) + b"\n")
+        yield LocalPlace(unnamed)
         unnamed.rename(path)
     except BaseException:
         shutil.rmtree(unnamed, ignore_errors=True)
@@ -90,7 +102,12 @@ def new_set(path: Path, content: GroupSet) -> Iterator[Path]:
     sync_directory(path.absolute().parent)
 
 
-def read_set(path: Path) -> GroupSet:
+def is_set(path: Place) -> bool:
+    """Tell whether a directory is meant as such a backup, complete or not."""
+    return (path / MANIFEST).is_file() or (path / SavedGroup(FIRST_GROUP, []).file).is_file()
+
+
+def read_set(path: Place) -> GroupSet:
     """Return the manifest of a directory, which has the right archives. Raises BadBackup and OSError."""
     try:
         content = msgspec.json.decode((path / MANIFEST).read_bytes(), type=GroupSet)
@@ -108,7 +125,7 @@ def read_set(path: Path) -> GroupSet:
     for part in content.parts:
         if not (path / part.file).is_file():
             raise BadBackup(f"{part.file} is missing. Copy the whole directory")
-        with naming(part), (path / part.file).open("rb") as file, opened(file) as backup:
+        with naming(part), (path / part.file).open() as file, opened(file) as backup:
             found = backup.manifest
         if found.set_id != content.id:
             raise BadBackup(f"{part.file} belongs to another backup. Put the original file back")
@@ -118,7 +135,7 @@ def read_set(path: Path) -> GroupSet:
 
 
 @contextmanager
-def naming(part: Part) -> Iterator[None]:
+def naming(part: SavedGroup) -> Iterator[None]:
     """Say which archive is damaged."""
     try:
         yield

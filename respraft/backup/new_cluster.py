@@ -5,8 +5,9 @@ the results of RAFT.ONCE. Members and sessions of the old cluster are gone. The 
 *origin* (`raft/configuration.py`), so nodes of the old cluster cannot join it by mistake.
 
 **Revisions keep rising.** Clients use them as fencing tokens, and the old cluster may have given out higher
-ones after the backup. So the new log begins with a gap, which is larger than what the old cluster can have
-written.
+ones after the backup. So they continue at the highest one that it can have reached by now
+(`keyspace/revision_clock.py`). Up to feature level 4 they follow the log index. Then the new log begins with
+a gap, which is larger than what the old cluster can have written.
 
 **The other listed members join by themselves.** The node finds a note in its data directory when it starts,
 and adds them as soon as they are there (`server/cluster/after_restore.py`).
@@ -19,6 +20,7 @@ from typing import Final
 import msgspec
 
 from respraft.config import Config, ConfigError, MemberConfig, is_wildcard
+from respraft.keyspace.revision_clock import META_REVISIONS, RevisionClock
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import SnapshotPoint
@@ -77,15 +79,22 @@ def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> Non
         node: The only member.
     """
     index, _, time_ms = decode_applied(store.get(META_PREFIX + META_APPLIED))
-    unix_ms = UnixTime(store.get(META_PREFIX + META_WALL_OFFSET)).from_log(time_ms)
-    silent_s = max(0.0, time.time() - unix_ms / 1000)
-    point = SnapshotPoint(index + GAP_MIN + int(silent_s * ENTRIES_PER_SECOND_MAX), FIRST_TERM, time_ms)
+    unix_time = UnixTime(store.get(META_PREFIX + META_WALL_OFFSET))
+    now_ms = max(time_ms, unix_time.to_log(int(time.time() * 1000)))
+    revisions = RevisionClock(store.get(META_PREFIX + META_REVISIONS), unix_time)
+    if revisions.last:
+        revisions.raise_above(revisions.ceiling(now_ms), now_ms)
+        revisions.repair_gap = 0
+    else:
+        index += (now_ms - time_ms) * ENTRIES_PER_SECOND_MAX // 1000
+    point = SnapshotPoint(index + GAP_MIN, FIRST_TERM, time_ms)
     incarnation = log.identity().incarnation
     member = Member(node.id, node.peer, node.client, incarnation, voter=True)
     store.write(
         {
             META_PREFIX + META_APPLIED: encode_applied(*msgspec.structs.astuple(point)),
             META_PREFIX + META_CONFIGURATION: Configuration((member,), origin=incarnation).encode(),
+            META_PREFIX + META_REVISIONS: revisions.encode(),
             META_PREFIX + META_SESSIONS: None,
             META_PREFIX + META_LONG: None,  # The new log has no verdict, so no write would ever run.
         }

@@ -7,7 +7,7 @@ node starts with the directory. The operator empties it, and restores again.
 import contextlib
 import shutil
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -19,7 +19,7 @@ from respraft.node.startup import check_format
 from respraft.replica.applier import META_LEVEL
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.state_machine import META_PREFIX
-from respraft.storage.directory import DataDirectory, make_directory
+from respraft.storage.directory import DataDirectory, make_directory, sync_file
 from respraft.storage.interface import DirectoryInUse, StartRefused, StorageFailed
 from respraft.storage.log import open_log
 from respraft.storage.state import RocksStateStore
@@ -32,7 +32,9 @@ MEMORY_BYTES: Final = 32 << 20
 Check: TypeAlias = Callable[[RocksStateStore], object]
 """Raises BadBackup if a state is not the expected one."""
 
-_HARMLESS: Final = ("lock", "lost+found")
+_SCRATCH: Final = "restoring"
+
+_HARMLESS: Final = ("lock", "lost+found", _SCRATCH)
 """What an empty data directory may contain."""
 
 
@@ -55,14 +57,49 @@ def restore(
         BadBackup: The backup is damaged, or of a newer version. Nothing was changed.
         OSError, StorageFailed: The disk is full or fails. Nothing was changed.
     """
-    node, data_dir = founder(config), config.node.data_dir
-    check_empty(data_dir)
     if (group := backup.manifest.group) and config.node.group not in (0, group):
         raise BadBackup(f"it has group {group}, but node.group is {config.node.group}. Use that group's file")
+    return _restore(config, backup.manifest.cluster_id, lambda into: unpack(backup, into, advance), check)
+
+
+def restore_state(path: Path, cluster_id: str, config: Config) -> Founder:
+    """Do what `restore` does, with a closed state in a directory. Its files are moved."""
+
+    def move(directories: StateDirectories) -> int:
+        number, new = directories.new_state()
+        for file in sorted(path.iterdir()):
+            shutil.move(file, new)
+            sync_file(new / file.name)
+        directories.seal(number)
+        return number
+
+    return _restore(config, cluster_id, move, lambda _store: None)
+
+
+@contextlib.contextmanager
+def scratch_in(data_dir: Path) -> Iterator[Path]:
+    """Yield a place for states on the disk of a data directory. What a killed restore has left is removed."""
+    existed = data_dir.exists()
+    with contextlib.closing(DataDirectory(data_dir / _SCRATCH)) as locked:
+        try:
+            shutil.rmtree(locked.path / "states", ignore_errors=True)
+            yield locked.path / "states"
+        finally:
+            shutil.rmtree(locked.path, ignore_errors=True)
+            if not existed:
+                with contextlib.suppress(OSError):
+                    data_dir.rmdir()
+
+
+def _restore(
+    config: Config, cluster_id: str, fill: Callable[[StateDirectories], int], check: Check
+) -> Founder:
+    node, data_dir = founder(config), config.node.data_dir
+    check_empty(data_dir)
     existed = data_dir.exists()
     try:
-        number = _unpack(backup, data_dir, advance)
-        _found(config, backup.manifest.cluster_id, number, node, check)
+        number = _fill(data_dir, fill)
+        _found(config, cluster_id, number, node, check)
     except (DirectoryInUse, ConfigError):
         raise  # Another process has come first, and the files are its own.
     except BaseException:
@@ -103,13 +140,13 @@ def unpack(backup: Backup, directories: StateDirectories, advance: Callable[[int
     return state.number
 
 
-def _unpack(backup: Backup, data_dir: Path, advance: Callable[[int], object]) -> int:
+def _fill(data_dir: Path, fill: Callable[[StateDirectories], int]) -> int:
     directory = DataDirectory(data_dir)
     try:
         check_empty(data_dir)
         directories = StateDirectories(data_dir)
         make_directory(directories.path(1))  # State 1 belongs to the new log, and stays empty.
-        return unpack(backup, directories, advance)
+        return fill(directories)
     finally:
         directory.close()
 

@@ -368,8 +368,7 @@ def _refuse_other_groups(plan: Plan) -> None:
 
 def _shard(plan: Plan, ready: Sequence[_Node]) -> str:
     """Form the sharded cluster unless it exists, or repair it. Return why that has failed, or ""."""
-    from respraft.cli.shard_groups import describe
-    from respraft.cli.shard_members import create
+    from respraft.cli.shard_groups import create, describe
 
     ports = {node.plan.group: node.plan.ports(node.node_id)["client"] for node in ready}
     servers = [Server(host=HOST, port=port) for port in ports.values()]
@@ -390,13 +389,14 @@ def _shard(plan: Plan, ready: Sequence[_Node]) -> str:
 
 def _repair(servers: Sequence[Server]) -> None:
     """Let restored groups serve. The operator decides if that gives up keys."""
-    from respraft.cli.shard_members import repair, repaired, settled_groups
+    from respraft.cli.shard_groups import BlockingTool, finish
+    from respraft.sharding.repair import Repair, repair
 
-    groups = settled_groups(servers, cancels=True)
-    settled, lost = repaired(groups)
-    if lost:
-        raise Failed(f"none has the keys of slots {', '.join(f'{each.first}-{each.last}' for each in lost)}")
-    repair(groups, settled)
+    def refuse_loss(planned: Repair) -> None:
+        if lost := [f"{each.first}-{each.last}" for each in planned.lost]:
+            raise Failed(f"none has the keys of slots {', '.join(lost)}")
+
+    finish(repair(BlockingTool(servers), servers, refuse_loss))
 
 
 def _refuse_taken_ports(plan: Plan) -> None:

@@ -2,6 +2,7 @@
 
 import argparse
 import secrets
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
@@ -9,8 +10,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from respraft.backup import archive, download
-from respraft.backup.group_set import GroupSet, Part, naming, new_set, read_set
+from respraft.backup.group_set import GroupSet, SavedGroup, naming, new_set, read_set
 from respraft.backup.new_cluster import Founder, founder
+from respraft.backup.places import Place
 from respraft.backup.restore import check_empty, clear, restore
 from respraft.backup.verify import verify
 from respraft.cli import cluster, settings
@@ -21,23 +23,22 @@ from respraft.config import Config, ConfigError
 from respraft.config.keys import PORT, Given
 from respraft.net.client import Server
 from respraft.node.preflight import check_data_dir
-from respraft.storage.directory import new_file
 
 
-def back_up_groups(server: Server, path: Path, bytes_per_second: int) -> None:
+def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int) -> None:
     """Write a new directory with an archive for each group."""
-    with paused_moves(server) as pause:
+    with paused_moves(servers) as pause:
         content = GroupSet(
             id=secrets.token_hex(16),
             taken=datetime.now(UTC).isoformat(timespec="seconds"),
-            parts=[Part.of(group.map) for group in pause.groups.values()],
+            parts=[SavedGroup.of(group.map) for group in pause.groups.values()],
         )
         with new_set(path, content) as directory:
             for part in content.parts:
                 node = pause.groups[part.group].server
                 with (
-                    new_file(directory / part.file) as file,
                     download.opened(node, bytes_per_second=bytes_per_second) as snapshot,
+                    (directory / part.file).create(snapshot.manifest.size) as file,
                     shown(f"Saving group {part.group}", snapshot.manifest.size) as advance,
                 ):
                     manifest = replace(snapshot.manifest, set_id=content.id, group=part.group)
@@ -49,12 +50,12 @@ def back_up_groups(server: Server, path: Path, bytes_per_second: int) -> None:
 
 def verify_groups(arguments: argparse.Namespace) -> None:
     """Check a directory, and each of its archives."""
-    path: Path = arguments.file
+    path: Place = arguments.file
     content, groups, keys, size = read_set(path), [], 0, 0
     for part in content.parts:
         with (
             naming(part),
-            (path / part.file).open("rb") as file,
+            (path / part.file).open() as file,
             archive.opened(file) as backup,
             shown(f"Checking group {part.group}", backup.manifest.size) as advance,
         ):
@@ -74,19 +75,37 @@ def verify_groups(arguments: argparse.Namespace) -> None:
 def restore_groups(arguments: argparse.Namespace) -> None:
     """Restore all groups of a directory, or that of `node.group`. After a failure, none is restored."""
     content = read_set(arguments.file)
-    numbers, chosen = [part.group for part in content.parts], arguments.node_config.node.group
+    parts = {part.group: part for part in content.parts}
+
+    def found(number: int, config: Config) -> Founder:
+        with (
+            naming(part := parts[number]),
+            (arguments.file / part.file).open() as file,
+            archive.opened(file) as backup,
+            shown(f"Restoring into {config.node.data_dir}", backup.manifest.size) as advance,
+        ):
+            return restore(backup, config, advance, part.check)
+
+    found_groups(arguments, list(parts), content.taken, found)
+
+
+def found_groups(
+    arguments: argparse.Namespace, numbers: list[int], as_of: str, found: Callable[[int, Config], Founder]
+) -> None:
+    """Let `found` fill the data directory of each wanted group, and print the next steps."""
+    chosen = arguments.node_config.node.group
     if chosen and chosen not in numbers:
         raise ConfigError(f"node.group is {chosen}, but the backup has only the groups {_listed(numbers)}")
     if arguments.nodes is not None:
         plan = _launcher_plan(arguments, numbers)
-        _restore_each(arguments.file, content, dict(zip(numbers, cluster.founders(plan), strict=True)))
-        say(f"Restored {plural(len(numbers), 'group')} as of {content.taken}.")
+        _restore_each(found, dict(zip(numbers, cluster.founders(plan), strict=True)))
+        say(f"Restored {plural(len(numbers), 'group')} as of {as_of}.")
         say(f"Next: `{plan.command()}`.")
         return
     configs = {number: _config_of(arguments, number) for number in ([chosen] if chosen else numbers)}
-    nodes = _restore_each(arguments.file, content, configs)
+    nodes = _restore_each(found, configs)
     for number, config in configs.items():
-        say(f"Restored group {number} as of {content.taken} into {config.node.data_dir}.")
+        say(f"Restored group {number} as of {as_of} into {config.node.data_dir}.")
     say(f"Next: `respraft server --group N` with the same settings, for N = {_listed(list(configs))}.")
     if any(len(config.cluster.members) > 1 for config in configs.values()):
         say("Start the other nodes of each group with empty data directories. The first node adds them.")
@@ -95,24 +114,17 @@ def restore_groups(arguments: argparse.Namespace) -> None:
     say(f"A restored group serves nothing until you run: respraft shard repair {' '.join(addresses)}")
 
 
-def _restore_each(path: Path, content: GroupSet, configs: dict[int, Config]) -> dict[int, Founder]:
+def _restore_each(found: Callable[[int, Config], Founder], configs: dict[int, Config]) -> dict[int, Founder]:
     for config in configs.values():
         check_data_dir(config)
         check_empty(config.node.data_dir)
         founder(config)
     nodes = {}
     with ExitStack() as undo:
-        for part in [part for part in content.parts if part.group in configs]:
-            data_dir = configs[part.group].node.data_dir
-            existed = data_dir.exists()
-            with (
-                naming(part),
-                (path / part.file).open("rb") as file,
-                archive.opened(file) as backup,
-                shown(f"Restoring into {data_dir}", backup.manifest.size) as advance,
-            ):
-                nodes[part.group] = restore(backup, configs[part.group], advance, part.check)
-                undo.callback(clear, data_dir, existed=existed)
+        for number, config in configs.items():
+            existed = config.node.data_dir.exists()
+            nodes[number] = found(number, config)
+            undo.callback(clear, config.node.data_dir, existed=existed)
         undo.pop_all()
     return nodes
 

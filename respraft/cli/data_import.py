@@ -8,20 +8,23 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from msgspec import structs
 
+from respraft.backup.archive import CHUNK_BYTES
+from respraft.backup.places import Place, place_of
 from respraft.cli.connect import is_sharded, reach_for_all_databases, servers_of, sources_of
 from respraft.cli.connection_options import names_server
 from respraft.cli.data_verify import Export, Snapshots, verify
 from respraft.cli.output import Failed, plural, say, warn
 from respraft.cli.paused_moves import paused_moves
 from respraft.cli.progress import shown, status
-from respraft.cli.shard_groups import all_groups, first_group, newest_ranges
+from respraft.cli.shard_groups import BlockingTool, finish
+from respraft.config.buckets import is_in_bucket
 from respraft.config.secrets import read_password
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
@@ -48,6 +51,8 @@ from respraft.migration.target import SILENCE_S, Target
 from respraft.net.client import Connection, Server, ServerFailed, ServerRefused
 from respraft.rdb.file_reader import READ_BYTES, RdbReader
 from respraft.rdb.primitives import BadValue
+from respraft.sharding.owners import newest_ranges
+from respraft.sharding.tool import all_groups
 from respraft.storage.interface import StorageFailed
 
 CATCH_UP_S: Final = 10.0
@@ -56,16 +61,16 @@ CATCH_UP_S: Final = 10.0
 _FLUSH_FIRST: Final = "only FLUSHALL on the cluster before an import gives an exact copy"
 
 
-def run_import(arguments: argparse.Namespace, export_of: Callable[[Server, BinaryIO], Exported]) -> int:
+def run_import(arguments: argparse.Namespace, export_of: Callable[[list[Server], BinaryIO], Exported]) -> int:
     """Import, verify or do both. Return the exit code. An exception means that nothing was changed."""
-    seeds, server = _both_ends(arguments)
-    export = partial(export_of, server)
+    seeds, servers = _both_ends(arguments)
+    export = partial(export_of, servers)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell ignores it for background jobs.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.ExitStack() as stack:
         source = stack.enter_context(contextlib.closing(_source_at(seeds, arguments))) if seeds else None
         scratch = tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch)
-        run = _Import(arguments, server, Path(stack.enter_context(scratch)), stack)
+        run = _Import(arguments, servers, Path(stack.enter_context(scratch)), stack)
         try:
             run.check_permissions()
             if _imports(arguments):
@@ -96,15 +101,15 @@ def _imports(arguments: argparse.Namespace) -> bool:
     return bool(not arguments.verify or arguments.until_equal or arguments.verify_after)
 
 
-def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], Server]:
-    """Return the addresses of the source, none for files, and the node that gets the data."""
+def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], list[Server]]:
+    """Return the addresses of the source, none for files, and of the cluster. The first one answers."""
     servers = servers_of(arguments, has_files=True)
     text: str = arguments.source
     if text == "-" and sys.stdin is None:
         raise ConfigError("standard input is closed. Name a file")
     may_be_address = ("@" in text and ":" in text) or re.fullmatch(r"[^/]+:\d+", text)
     is_server = "://" in text or (may_be_address and not Path(text).exists()) or Path(text).is_socket()
-    sources = sources_of(arguments) if is_server else []
+    sources = sources_of(arguments) if is_server and not is_in_bucket(text) else []
     if arguments.copy_settings and not (sources and _imports(arguments)):
         raise ConfigError("--copy-settings needs the import of a running server. Leave it out")
     if not sources and (arguments.master_name is not None or arguments.sentinel_password_file):
@@ -117,7 +122,22 @@ def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], Server]:
     if not names_server(arguments):  # Redis has the same default address, and its keys would be replaced.
         with Connection(server) as connection:
             connection.raft_status()
-    return sources, server
+    return sources, [server, *servers]
+
+
+def _downloaded(place: Place, directory: Path) -> Path:
+    """Return a copy of an object, or of the directory of an AOF."""
+    is_aof = place.is_dir()
+    names = list(place.files()) if is_aof else [place.name]
+    if is_aof != any(name.endswith(".manifest") for name in names):
+        raise ConfigError(f"{place} is neither an RDB file nor the directory of an AOF. Name one of these")
+    directory.mkdir(exist_ok=True)
+    with shown(f"Reading {place}", None) as advance:
+        for name in names:
+            with (place / name if is_aof else place).open() as file, (directory / name).open("wb") as copy:
+                while part := file.read(CHUNK_BYTES):
+                    advance(copy.write(part))
+    return directory if is_aof else directory / place.name
 
 
 def _source_at(seeds: list[Server], arguments: argparse.Namespace) -> Source:
@@ -149,15 +169,19 @@ class _Import:
     """One run of the command."""
 
     def __init__(
-        self, arguments: argparse.Namespace, server: Server, scratch: Path, stack: contextlib.ExitStack
+        self,
+        arguments: argparse.Namespace,
+        servers: Sequence[Server],
+        scratch: Path,
+        stack: contextlib.ExitStack,
     ) -> None:
         """Connect to the cluster. `stack` gets what must be closed."""
         self._arguments = arguments
-        self._server = server
+        self._server = server = servers[0]
         self._scratch = scratch
         self._stack = stack
         self._nodes: list[Server] = []  # That of each of `target.parts`.
-        self.target: Final = self._router() if is_sharded(server) else self._target_at(server)
+        self.target: Final = self._router(servers) if is_sharded(server) else self._target_at(server)
         self._importer = Importer(self.target, scratch)
         self._verifies: bool = arguments.verify or arguments.verify_after
         self._holds: list[Hold] = []
@@ -171,11 +195,12 @@ class _Import:
         self._nodes.append(server)
         return target
 
-    def _router(self) -> Router:
+    def _router(self, servers: Sequence[Server]) -> Router:
         if _imports(self._arguments):
-            groups = self._stack.enter_context(paused_moves(self._server)).groups
+            groups = self._stack.enter_context(paused_moves(servers)).groups
         else:
-            groups = all_groups(first_group([self._server]))
+            tool = BlockingTool(servers)
+            groups = finish(all_groups(tool, tool.first_group()))
         targets = {number: self._target_at(group.server) for number, group in groups.items()}
         return Router(targets, newest_ranges([group.map for group in groups.values()]))
 
@@ -211,7 +236,9 @@ class _Import:
         """Return the files of the source, after reading them once."""
         name: str = self._arguments.source
         source = Path(name)
-        if name == "-" or source.is_fifo():  # It is read more than once.
+        if is_in_bucket(name):  # It is read more than once, like a pipe.
+            source = _downloaded(place_of(name), self._scratch / "input")
+        elif name == "-" or source.is_fifo():
             with contextlib.ExitStack() as stack, (self._scratch / "input").open("wb") as copy:
                 shutil.copyfileobj(
                     sys.stdin.buffer if name == "-" else stack.enter_context(source.open("rb")), copy

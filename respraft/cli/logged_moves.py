@@ -6,22 +6,18 @@ dropped, and STAGE if a FUNCTION LOAD is. Both groups could then serve the slots
 harm, because the group serves nothing until `shard repair` has compared all owners.
 """
 
-from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from respraft.cli.entry_time import entries_up_to
 from respraft.config import Config
 from respraft.keyspace.slots import META_SLOTS
 from respraft.raft.configuration import Configuration
-from respraft.raft.message import KIND_CONFIGURATION, Entry
+from respraft.raft.message import KIND_CONFIGURATION
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
-from respraft.replica.payload import UnknownPayload, has_commands, parse_commands, read_header
 from respraft.replica.state_machine import META_PREFIX
+from respraft.server.cluster.skipping import concerns_slots
 from respraft.storage.interface import LogStore
 from respraft.storage.state_files import read_stopped
-
-_HARMLESS: Final = frozenset({b"CARD", b"LEARN", b"PAUSE", b"PUBLISH", b"SHARE"})
-"""Subcommands of SHARD that never change which slots or rows the group has."""
 
 
 class LoggedMoves(NamedTuple):
@@ -44,14 +40,6 @@ def logged_moves(config: Config, log: LogStore) -> LoggedMoves:
         if entry.kind == KIND_CONFIGURATION:
             before, origin = origin, Configuration.decode(entry.payload).origin
             last_index = last_index if origin == before else 0
-        elif _subcommands(entry) - _HARMLESS:
+        elif concerns_slots(entry):
             is_sharded, last_index = True, entry.index
     return LoggedMoves(is_sharded, last_index)
-
-
-def _subcommands(entry: Entry) -> set[bytes]:
-    with suppress(UnknownPayload):
-        if has_commands(read_header(entry.payload)[0]):
-            commands = parse_commands(entry.payload)[0]
-            return {args[1].upper() for args in commands if len(args) > 1 and args[0].upper() == b"SHARD"}
-    return set()

@@ -26,7 +26,7 @@ from typing import Final
 from respraft import version as build
 from respraft.cli import data, inspection, member_options, settings, shard_options
 from respraft.cli.output import printing
-from respraft.cli.parser import Parser
+from respraft.cli.parser import Parser, file_name
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
 from respraft.config.loader import naming_origins
@@ -64,6 +64,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             return _rescue(_recover, arguments, "")
         if arguments.command == "skip":
             return _rescue(_skip, arguments, ". Run this command again")
+        if arguments.command == "reset-user":
+            return _rescue(_reset_user, arguments, ". Run this as root, or as the user of the node")
         if arguments.command == "completion":
             return _completion(arguments.shell)
         if "look" in arguments:
@@ -171,7 +173,7 @@ def _version() -> str:
 
 
 def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
-    """Add the commands that work on the data directory of a stopped node."""
+    """Add the commands that work on the data directory of a node."""
     repair = commands.add_parser(
         "repair",
         help="let a node that lost data join its cluster again",
@@ -207,12 +209,27 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
         help="drop a log entry that crashes or hangs every node",
         description="Drop the commands of one log entry on a stopped node. Run this on every member before "
         "you start any of them. The last line in the log of a node names index and term. The command lists "
-        "what it drops, and asks first.",
+        "what it drops, and asks first. From feature level 5 on, restarted nodes get past such an entry by "
+        "themselves: see docs/bad-entries.md.",
     )
     settings.add_to_tool(skip)
     skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")
     skip.add_argument("--term", type=int, required=True, metavar="N", help="the term of the entry")
     skip.add_argument("--yes", action="store_true", help="do not ask")
+    reset = commands.add_parser(
+        "reset-user",
+        help="get an administrator back, with access to the files of a node",
+        description="Give an ACL user all permissions and a new password, in the whole cluster. Run this on "
+        "the host of one node, which may run or be stopped. No data and no other user changes.",
+    )
+    reset.add_argument("name", nargs="?", default="default", metavar="USER", help="(default: %(default)s)")
+    settings.add_to_tool(reset, first_file=False)
+    reset.add_argument(
+        "--password-file",
+        type=file_name,
+        metavar="FILE",
+        help="the new password (default: that of the configuration for the user default, else a random one)",
+    )
 
 
 def _completion(shell: str) -> int:
@@ -278,6 +295,12 @@ def _skip(config: Config, arguments: argparse.Namespace) -> int:
         return EXIT_FAILED
     print(f"\n{skip(config, arguments.index, arguments.term)}")
     return 0
+
+
+def _reset_user(config: Config, arguments: argparse.Namespace) -> int:
+    from respraft.cli.reset_user import reset_user
+
+    return reset_user(config, arguments.name, arguments.password_file)
 
 
 def _confirms(what: str, answer: str) -> bool:

@@ -28,7 +28,13 @@ POLL_S: Final = 0.1
 
 _LOOK: Final = "`respraft member list` shows"
 _REMEDIES: Final = (
-    ("NOPERM", EXIT_WRONG, "Log in as a user with +raft.status +raft.node +raft.transfer_leader"),
+    (
+        "NOPERM",
+        EXIT_WRONG,
+        "Log in as a user with +raft.status +raft.node +raft.transfer_leader +raft.upgrade",
+    ),
+    ("ERR unknown command", EXIT_WRONG, "That node runs an older release"),
+    ("TIMEOUT the level", EXIT_FAILED, "Repeat this command"),
     (
         "CLUSTERDOWN",
         EXIT_FAILED,
@@ -91,6 +97,8 @@ def run(arguments: argparse.Namespace) -> int:
                 _remove(connection, status, arguments.id, force=arguments.force)
             case "can-stop":
                 can_stop(connection.server, arguments.id, is_joint=text_of(status["membership"]) == "joint")
+            case "confirm-upgrade":
+                say(f"The feature level is {_change(connection, 'confirm the upgrade', 'RAFT.UPGRADE')}.")
             case _:
                 _transfer(connection, status, arguments.id)
     return EXIT_OK

@@ -10,7 +10,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     """Add the command to the parser of `respraft`. It sets `look`."""
     member = commands.add_parser(
         "member",
-        help="list, add and remove members, or transfer leadership",
+        help="list, add and remove members, transfer leadership, or confirm an upgrade",
         description="Show or change the members of a cluster, through any of its nodes.",
     )
     member.set_defaults(look=_run)
@@ -68,6 +68,15 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     )
     add_address(can_stop)
     can_stop.add_argument("id", type=_node_id, metavar="ID", help="id of the member")
+
+    confirm = add_tool(
+        actions,
+        "confirm-upgrade",
+        summary="raise a feature level that is held",
+        description="Raise the feature level although cluster.feature_level_max holds it. All members must "
+        "run the new release. There is no downgrade afterwards. In a sharded cluster, run it for each group.",
+    )
+    add_address(confirm)
 
     transfer = add_tool(
         actions,

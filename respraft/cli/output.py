@@ -17,6 +17,8 @@ from typing import Final
 
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.exit_codes import Failed as Failed  # noqa: PLC0414
+from respraft.logs import plural as plural  # noqa: PLC0414
 from respraft.logs import printable
 
 _WRONG_PATH: Final = (
@@ -33,22 +35,9 @@ _WRONG_PATH: Final = (
 """Errors that are the fault of an argument, and not of the disk."""
 
 
-class Failed(Exception):
-    """A tool ends with a message and an exit code."""
-
-    def __init__(self, text: str, code: int = EXIT_FAILED) -> None:
-        super().__init__(text)
-        self.code = code
-
-
 def add_json(parser: argparse.ArgumentParser) -> None:
     """Add the option `--json`."""
     parser.add_argument("--json", action="store_true", help="print one JSON document, also after a failure")
-
-
-def plural(count: int, noun: str) -> str:
-    """Return "1 key" or "2 keys"."""
-    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def say(line: str) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from respraft.cli.output import print_failure
+from respraft.config.buckets import is_in_bucket
 from respraft.exit_codes import EXIT_WRONG
 from respraft.logs import printable
 
@@ -67,6 +68,11 @@ class Parser(argparse.ArgumentParser):
             return f"{url[1]}...{url[2]}"
         is_plain = word in takewhile(lambda each: not each.startswith("-"), self._words)
         return word if is_plain and "@" not in word and ":/" not in word else "..."
+
+
+def place_name(text: str) -> Path | str:
+    """Convert an argument that names a file, or a place in object storage."""
+    return text if is_in_bucket(text) else file_name(text)
 
 
 def file_name(text: str) -> Path:

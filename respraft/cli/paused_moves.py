@@ -1,24 +1,20 @@
-"""Keeps the slots of a sharded cluster in their groups during a backup, an export, an import or a removal.
+"""Keeps the slots of a sharded cluster in their groups during a backup, an export or an import.
 
 The pause is a lease, so it also ends if the tool is killed. It may lapse, or another tool may end it. So
 `Pause.confirm` compares the epochs, which rise with each move.
 """
 
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
-from threading import Event, Thread
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-from respraft.backup.group_set import Part, mistake_of
-from respraft.cli.connect import first_answer
+from respraft.backup.group_set import SavedGroup, mistake_of
 from respraft.cli.output import Failed
-from respraft.cli.shard_groups import POLL_S, UNCHANGED, Group, all_groups, first_group, refuse_replaced
-from respraft.cli.survey import at
-from respraft.net.client import CONNECT_S, Connection, Server, ServerError, ServerFailed, ServerRefused
-
-LEASE_MS: Final = 20_000
-RENEW_S: Final = 2.0
+from respraft.cli.shard_groups import BlockingTool, finish
+from respraft.net.client import Server, ServerFailed, ServerRefused
+from respraft.sharding.owners import own_ranges
+from respraft.sharding.tool import POLL_S, UNCHANGED, Group, all_groups, refuse_replaced
 
 SETTLE_S: Final = 60.0
 """How long an open move may take."""
@@ -28,10 +24,12 @@ class Pause(NamedTuple):
     """The groups of a cluster, by their numbers. None is in a move."""
 
     groups: dict[int, Group]
+    tool: BlockingTool
 
     def confirm(self) -> None:
         """Raise ServerFailed if a slot has moved, or a group has come or gone."""
-        if _ownership(all_groups(next(iter(self.groups.values())))) != _ownership(self.groups):
+        present = finish(all_groups(self.tool, next(iter(self.groups.values()))))
+        if _ownership(present) != _ownership(self.groups):
             raise ServerFailed(
                 "the groups or their slots have changed meanwhile. Repeat this command when `respraft shard "
                 "status` shows no move"
@@ -39,43 +37,27 @@ class Pause(NamedTuple):
 
 
 @contextmanager
-def paused_moves(server: Server) -> Iterator[Pause]:
+def paused_moves(servers: Sequence[Server]) -> Iterator[Pause]:
     """Pause the moves of all groups, and wait for the open ones. Raises Failed and ServerFailed."""
+    tool = BlockingTool(servers)
     try:
-        seed = first_group([server])
+        seed = tool.first_group()
     except ServerRefused as error:
         if "NOPERM" in str(error):
             raise ServerRefused(f"{error}. In a sharded cluster, the user needs +raft.shard") from error
         raise
     refuse_replaced([seed])
-    with paused(all_groups(seed).values()):
-        yield Pause(_settled(seed))
+    with tool.leases(finish(all_groups(tool, seed)).values()):
+        yield Pause(_settled(tool, seed), tool)
 
 
-@contextmanager
-def paused(groups: Iterable[Group]) -> Iterator[None]:
-    """Let these groups begin no move. Raises Failed and ServerFailed."""
-    ended, threads = Event(), []
-    try:
-        for group in groups:
-            refuse_replaced([group])
-            _pause(group, LEASE_MS)
-            threads.append(Thread(target=_renew, args=(group, ended), name="respraft-pause", daemon=True))
-            threads[-1].start()
-        yield
-    finally:
-        ended.set()
-        for thread in threads:
-            thread.join()
-
-
-def _settled(seed: Group) -> dict[int, Group]:
+def _settled(tool: BlockingTool, seed: Group) -> dict[int, Group]:
     end_s = time.monotonic() + SETTLE_S
     while True:
-        groups = dict(sorted(all_groups(seed).items()))
+        groups = dict(sorted(finish(all_groups(tool, seed)).items()))
         moving = [f"group {number} stays in a move" for number, group in groups.items() if group.map.move]
         # A move may end between the answers of two groups.
-        obstacle = ", ".join(moving) or mistake_of([Part.of(group.map) for group in groups.values()])
+        obstacle = ", ".join(moving) or mistake_of([SavedGroup.of(group.map) for group in groups.values()])
         if not obstacle:
             return groups
         if time.monotonic() > end_s:
@@ -83,26 +65,5 @@ def _settled(seed: Group) -> dict[int, Group]:
         time.sleep(POLL_S)
 
 
-def _renew(group: Group, ended: Event) -> None:
-    while not ended.wait(RENEW_S):
-        with suppress(ServerFailed):
-            _pause(group, LEASE_MS)
-    with suppress(ServerFailed):
-        _pause(group, 0)
-
-
-def _pause(group: Group, duration_ms: int) -> None:
-    def ask(server: Server) -> None:
-        with Connection(server, silence_s=CONNECT_S) as connection:
-            if isinstance(reply := connection.ask(["RAFT.SHARD", "PAUSE", duration_ms]), ServerError):
-                raise ServerFailed(f"{server.address} cannot pause the moves of slots: {reply}")
-
-    others = [at(group.server, node.client) for node in group.about.card.leader_first()]
-    first_answer([group.server, *[each for each in others if each.address != group.server.address]], ask)
-
-
 def _ownership(groups: dict[int, Group]) -> dict[int, object]:
-    return {
-        number: (group.about.card.origin, [each for each in group.map.ranges if each.group == number])
-        for number, group in groups.items()
-    }
+    return {number: (group.about.card.origin, own_ranges(group.map)) for number, group in groups.items()}

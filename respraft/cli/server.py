@@ -27,8 +27,9 @@ from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import MIB, Config, ConfigError, parse_address
-from respraft.config.memory import fitted, host_bytes, is_small, shortage
+from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
+from respraft.config.outside import OutsidePath
 from respraft.config.secrets import read_password
 from respraft.engine.catalog.documentation import published
 from respraft.engine.command_stats import Meter
@@ -44,6 +45,8 @@ from respraft.node.node import ConsensusNode
 from respraft.node.preflight import UNIX_SOCKET, not_usable
 from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
+from respraft.search import vectors
+from respraft.search.processor import numpy_obstacle
 from respraft.server.cluster import join
 from respraft.server.cluster.after_restore import regroup
 from respraft.server.cluster.announce import Announcer
@@ -51,9 +54,12 @@ from respraft.server.cluster.auto_join import AutoJoin
 from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.cluster.founding import found_if_new
 from respraft.server.cluster.twins import refuse_twin, watch_for_twin
+from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
-from respraft.server.runtime import supervision
+from respraft.server.overrides import Overrides
+from respraft.server.runtime import supervision, systemd
 from respraft.server.runtime.bus import Topic
+from respraft.server.runtime.known_answers import check_packages
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
@@ -99,6 +105,9 @@ def _serve(config: Config) -> int:
     events = EventLog()
     events.begin()
     try:
+        check_packages()
+        if numpy_obstacle():
+            vectors.chosen()  # It warns now, and the workers inherit the choice.
         if moved := set_aside_removed(config.node.data_dir):
             _log.warning(
                 "this node was removed, and its data is in %s. Delete that when it has joined", moved
@@ -169,6 +178,7 @@ def _keyspace(config: Config, workers: Workers, store: StateStore) -> KeyspaceMa
         workers=workers,
         read_bytes_max=config.storage.row_cache_bytes,
         changed_bytes_max=config.storage.state_write_buffer_bytes,
+        vector_bytes=vector_bytes(config.node.memory_bytes),
     )
 
 
@@ -186,19 +196,25 @@ async def _run(
 
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, end)
-    waits: list[AutoJoin | Announcer] = []
+    waits: list[AutoJoin | Announcer | UserReset] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)
         await refuse_twin(node)
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
-        node.replica.readiness.joining = partial(_joining, waits, node.replica)
         server = await _start(node, undo, end, events)
-        loop.add_signal_handler(signal.SIGHUP, _reload, node, server)
+        node.replica.readiness.joining = lambda: _has_left(server) or _joining(waits, node.replica)
+        sighup = asyncio.Event()
+        _in_background(_reload(node, server, sighup), undo)
+        loop.add_signal_handler(signal.SIGHUP, sighup.set)
         undo.callback(signal.signal, signal.SIGHUP, signal.SIG_IGN)
         undo.callback(loop.remove_signal_handler, signal.SIGHUP)
         announcer = Announcer(node, settings, server.cluster, server.bus.sender(Topic.ADDRESSES))
         server.bus.receive(Topic.ADDRESSES, announcer)
         waits += [announcer] if auto_join is None else [auto_join, announcer]
+        waits.append(UserReset(node, server.groups, server.accounts))
+        overrides = Overrides(server)
+        server.stats.overridden = overrides.find
+        _in_background(overrides.run(), undo)
         name = f"node {node.node_id}" if node.node_id else "a new node"
         name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
         _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, config.client.listen)
@@ -210,6 +226,7 @@ async def _run(
             _in_background(regroup(node, server.cluster, others), undo)
         if config.cluster.join:
             _in_background(_end_beside_twin(node, server.stats.run_id, end), undo)
+        systemd.notify_started()
         await stop.wait()
         _log.info("stopping")
         stop.clear()
@@ -226,6 +243,7 @@ async def _run(
 async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> None:
     """Serve while load balancers take this node out, and then while consumers finish their jobs."""
     _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
+    server.redirect_clients()
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(hurry.wait(), seconds)
     server.close_blocked()
@@ -233,18 +251,25 @@ async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> Non
         await asyncio.wait_for(hurry.wait(), min(seconds, LAST_JOBS_S))
 
 
-def _reload(node: ConsensusNode[KeyspaceMachine], server: Server) -> None:
-    """Read the files with certificates and secrets again. Connections that have logged in stay."""
-    _log.info("SIGHUP: reading certificates and secrets again. Other settings need a restart")
-    node.read_credentials(forced=True)
-    client = node.config.client
-    if client.requirepass_file:
+async def _reload(node: ConsensusNode[KeyspaceMachine], server: Server, sighup: asyncio.Event) -> None:
+    """Read the files with certificates and secrets at each SIGHUP. Connections that have logged in stay."""
+    key, name = "client.requirepass_file", node.config.client.requirepass_file
+    outside = OutsidePath(f"{key} ({name})")
+    while await sighup.wait():
+        sighup.clear()
+        _log.info("SIGHUP: reading certificates and secrets again. Other settings need a restart")
+        node.read_credentials(forced=True)
+        if not name:
+            continue
         try:
-            password, raw = read_password("client.requirepass_file", Path(client.requirepass_file))
+            password, raw = await outside.call(partial(read_password, key, Path(name)))
         except ConfigError as error:
             _log.error("%s. The old password stays in use", error)
+        except OSError as error:
+            _log.error("%s: %s cannot be read: %s. The old password stays in use", key, name, error.strerror)
         else:
-            node.config = replace(node.config, client=replace(client, requirepass=password), raw_password=raw)
+            client = replace(node.config.client, requirepass=password)
+            node.config = replace(node.config, client=client, raw_password=raw)
             server.accounts.use_password(password, raw)
 
 
@@ -270,7 +295,13 @@ def _in_background(work: Coroutine[None, None, None], undo: contextlib.AsyncExit
     undo.callback(running.cancel)
 
 
-def _joining(waits: list[AutoJoin | Announcer], replica: Replica) -> str:
+def _has_left(server: Server) -> str:
+    """Return why the sharded cluster goes on without this node's group, or ""."""
+    standing = server.standing()
+    return standing.value if standing.has_left else ""
+
+
+def _joining(waits: list[AutoJoin | Announcer | UserReset], replica: Replica) -> str:
     """Return what this node has to do before clients use it, or "". Only joining begins without a leader."""
     possible = [each for each in waits if replica.leader or isinstance(each, AutoJoin)]
     return next((each.unready for each in possible if each.unready), "")
@@ -298,6 +329,7 @@ async def _start(
     http = HttpServer(
         live=lambda: (True, "alive"),
         ready=node.replica.readiness.check,
+        serving=server.check_serving,
         metrics=metrics.render,
         page=page if config.http.status_page else None,
     )
@@ -318,19 +350,16 @@ async def _start(
     reporting = asyncio.create_task(page.run())
     undo.callback(reporting.cancel)
     if config.backup.directory:
-        backups = BackupSchedule(
-            config.backup,
-            snapshots=node.states,
-            bytes_per_second=config.peer.snapshot_bytes_per_second,
-            name=lambda: (node.cluster_id, node.node_id),
-            is_ready=lambda: node.replica.readiness.is_ready,
-        )
-        saving = asyncio.create_task(backups.run())
-        undo.callback(saving.cancel)
+        backups = BackupSchedule(node)
+        server.stats.backups = backups.status
+        _in_background(backups.run(), undo)
+        undo.push_async_callback(backups.finish)
     collector = Collector(server)
     metrics.before_render.append(collector.update)
     node.watch = collector.collect
-    record = undo.enter_context(supervision.shared(node.machine.activity, config.node.data_dir))
+    record = undo.enter_context(
+        supervision.shared(node.machine.activity, node.replica.suspects, config.node.data_dir)
+    )
     undo.enter_context(supervision.watched(record, config, client_hosts))
     node.start()
     found_if_new(node)

@@ -8,7 +8,7 @@ import os
 import shlex
 import shutil
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -149,13 +149,14 @@ def _default_of(key: Key) -> str:
     return shlex.quote(str(default)) if default != "" else ""
 
 
-def configuration(arguments: argparse.Namespace) -> Config:
+def configuration(arguments: argparse.Namespace, environment: Mapping[str, str] | None = None) -> Config:
     """Return the configuration that the arguments and the environment give. Raises ConfigError."""
     if arguments.config and arguments.first_file:
         raise ConfigError("--config and another argument both name a file; a node has only one")
-    path = arguments.config or arguments.first_file or os.environ.get(FILE_VARIABLE, "").strip()
+    environment = os.environ if environment is None else environment
+    path = arguments.config or arguments.first_file or environment.get(FILE_VARIABLE, "").strip()
     home = Path(os.path.expanduser(path)) if path else None  # noqa: PTH111 (It raises no error.)
-    return load(home, os.environ, arguments.settings)
+    return load(home, environment, arguments.settings)
 
 
 def check_arguments(arguments: argparse.Namespace, unknown: Sequence[str]) -> None:

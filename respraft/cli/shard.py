@@ -1,19 +1,18 @@
 """`respraft shard`: each action makes a plan, shows it, and carries it out unless it is a dry run."""
 
 import argparse
+import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from msgspec import structs
 
-from respraft.cli import shard_members as members
-from respraft.cli import shard_moves as moves
 from respraft.cli import shard_status, shard_trial
 from respraft.cli.connect import reach, servers_of
 from respraft.cli.output import Failed, plural, print_json, print_table, say, warn
 from respraft.cli.progress import status
-from respraft.cli.shard_groups import Group, all_groups, first_group, send, wrong
+from respraft.cli.shard_groups import BlockingTool, create, finish
 from respraft.cli.survey import at
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
@@ -28,6 +27,9 @@ from respraft.net.client import (
     server_at,
 )
 from respraft.net.url import parse_urls
+from respraft.sharding import membership, plans
+from respraft.sharding.repair import Repair, repair
+from respraft.sharding.tool import Group, all_groups, wrong
 
 PAUSE_S_MAX: Final = 3600
 
@@ -45,6 +47,7 @@ class _Run:
     def __init__(self, arguments: argparse.Namespace) -> None:
         self.arguments = arguments
         self.servers = servers_of(arguments)
+        self.tool = BlockingTool(self.servers)
         self.is_dry: bool = getattr(arguments, "dry_run", False)
         self.code = EXIT_OK
 
@@ -66,7 +69,7 @@ def run(arguments: argparse.Namespace) -> int:
     """Carry out the action of the arguments, and return the exit code."""
     call = _Run(arguments)
     if arguments.action == "status":
-        return shard_status.show(first_group(call.servers), as_json=arguments.json)
+        return shard_status.show(call.tool, as_json=arguments.json)
     document = _ACTIONS[arguments.action](call)
     if call.is_dry:
         call.say("This was a dry run. Nothing was changed.")
@@ -76,14 +79,15 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _create(call: _Run) -> Document:
-    formed = members.create(call.servers, call.arguments.slots)
+    formed = create(call.servers, call.arguments.slots)
     call.say(f"The cluster has {plural(len(formed.cards), 'group')}. Clients must use Cluster mode.")
+    shard_status.warn_of_unguarded(call.servers)
     return call.groups_of(formed)
 
 
 def _enable(call: _Run) -> Document:
     server = reach(call.servers)
-    planned = members.planned_alone(server)
+    planned = finish(membership.planned_alone(call.tool, server))
     if planned is None:
         call.say("The cluster is sharded already.")
     else:
@@ -92,14 +96,12 @@ def _enable(call: _Run) -> Document:
         )
     if call.is_dry:
         return {} if planned is None else _try_enabling(call, server)
-    if planned is not None:
-        send(server, "CREATE", planned)
-    group = first_group([server])
-    if group.map.unindexed is not None:
-        moves.watch(all_groups(group), "Building the slot index")
+    group = finish(membership.enable(call.tool, server, planned))
     call.say("Let clients use Cluster mode before you move slots to other groups.")
     if not group.about.needs_map:
         call.say(f"Now set {_SET_SHARDED}.")
+    if group.about.needs_map or call.arguments.json:
+        shard_status.warn_of_unguarded([server])
     return call.groups_of(group.map)
 
 
@@ -114,7 +116,7 @@ def _try_enabling(call: _Run, server: Server) -> Document:
     header = ["command", "reason", "count"]
     if rows:
         call.table(header, rows)
-    call.say("This does not see SENTINEL, patterns of SORT, and keys that scripts do not declare.")
+    call.say("This does not check the flags of scripts, and the keys that they do not declare.")
     return {"commands": seen, "refused": [dict(zip(header, row, strict=True)) for row in rows]}
 
 
@@ -122,16 +124,16 @@ def _add(call: _Run) -> Document:
     url, *others = parse_urls(call.arguments.new)
     if others or url.path:
         raise ConfigError("NEW must be the host:port of one node. Add one group at a time")
-    seed = first_group(call.servers)
+    seed = call.tool.first_group()
     server = _log_in_to_new(seed.server, server_at(url))
-    groups = all_groups(seed, without=members.half_added(seed, server))
-    first, planned = groups[FIRST_GROUP], members.planned_with(groups, server)
+    first, planned = finish(membership.planned_with(call.tool, seed, server))
+    call.tool.given.append(at(seed.server, server.address))  # It will have the users of the cluster.
     call.say(f"The group at {server.address} becomes group {planned.group}.")
     if not first.about.needs_map:
         warn(f"set {_SET_SHARDED}")
     if not call.is_dry:
         with status("Adding the group"):
-            members.add(first, server, planned)
+            finish(membership.add(call.tool, first, server, planned))
         call.say("Added. `respraft shard rebalance` gives it slots.")
     return {"group": planned.group}
 
@@ -153,11 +155,11 @@ def _log_in_to_new(known: Server, new: Server) -> Server:
 
 def _remove(call: _Run) -> Document:
     number = call.arguments.group
-    groups = members.removable(first_group(call.servers), number)
+    groups = finish(membership.removable(call.tool, call.tool.first_group(), number))
     call.say(f"Group {number} has no slots, and leaves." if groups else f"Group {number} has left already.")
     if groups and not call.is_dry:
         with status("Removing the group"):
-            members.remove(groups, number)
+            finish(membership.remove(call.tool, groups, number))
         call.say("Removed. Stop its nodes. To use them again, delete their data directories.")
     return {"group": number}
 
@@ -166,55 +168,78 @@ def _move(call: _Run) -> Document:
     arguments = call.arguments
     if not 0 <= arguments.max_pause <= PAUSE_S_MAX:
         raise ConfigError(f"--max-pause is {arguments.max_pause:g}; it must be between 0 and {PAUSE_S_MAX}")
-    planner: moves.Planner = moves.balanced
+    planner: plans.Planner = plans.balanced
     if arguments.action == "move":
-        ranges = members.parse_slots(arguments.slots)
-        planner = moves.to_group({s for first, last in ranges for s in range(first, last + 1)}, arguments.to)
+        ranges = plans.parse_slots(arguments.slots)
+        planner = plans.to_group({s for first, last in ranges for s in range(first, last + 1)}, arguments.to)
     elif arguments.action == "drain":
-        planner = moves.drained(arguments.group)
+        planner = plans.drained(arguments.group)
 
-    def show(steps: list[moves.Step]) -> None:
-        call.table(["slots", "from group", "to group"], [(f"{s.first}-{s.last}", *s[2:]) for s in steps])
+    def show(moves: list[plans.PlannedMove]) -> None:
+        call.table(["slots", "from group", "to group"], [(f"{s.first}-{s.last}", *s[2:]) for s in moves])
 
-    seed, skipped = first_group(call.servers), list[int]()
+    seed, skipped = call.tool.first_group(), list[int]()
     if not call.is_dry:
         pause_ms = max(1, round(1000 * arguments.max_pause)) if arguments.max_pause else 0
-        steps, skipped = moves.carry_out(seed, planner, pause_ms, show)
-        call.say("Done." if steps else "No slot has to move.")
-    elif steps := moves.steps_of(all_groups(seed), planner):
-        show(steps)
+        moves, skipped = finish(plans.carry_out(call.tool, seed, planner, pause_ms, show))
+        call.say("Done." if moves else "No slot has to move.")
+    elif moves := plans.moves_of(finish(all_groups(call.tool, seed)), planner):
+        show(moves)
     if skipped:
         warn(
             f"these slots stay, because their writes would wait longer than --max-pause: "
             f"{', '.join(map(str, skipped))}. See CLUSTER GETKEYSINSLOT. --max-pause 0 moves them"
         )
         call.code = EXIT_OK if arguments.action == "rebalance" else EXIT_FAILED
-    return {"moves": [step._asdict() for step in steps], "skipped": skipped}
+    return {"moves": [move._asdict() for move in moves], "skipped": skipped}
 
 
 def _cancel(call: _Run) -> Document:
-    count = moves.cancel(first_group(call.servers))
+    count = finish(plans.cancel(call.tool, call.tool.first_group()))
     call.say(f"Cancelled the moves of {plural(count, 'slot')}. Slots that have moved stay where they are.")
     return {"cancelled_slots": count}
 
 
 def _repair(call: _Run) -> Document:
-    groups = members.settled_groups(call.servers, cancels=not call.is_dry)
-    if not any(group.about.is_replaced for group in groups):
-        call.say("No group was restored or recovered, so there is nothing to repair.")
-        return call.groups_of(groups[0].map) | {"lost": []}
-    settled, lost = members.repaired(groups)
-    document = call.groups_of(settled)
-    for each in lost:
-        warn(f"no group has the keys of slots {each.first}-{each.last}. Group {each.group} begins them anew")
-    if not call.is_dry:
-        members.repair(groups, settled)
-        call.say("Repaired.")
-    return document | {"lost": [[each.first, each.last] for each in lost]}
+    document: Document = {}
+
+    def show(planned: Repair) -> None:
+        for number in planned.readdressed:
+            call.say(f"Group {number} has new addresses, which the others are told.")
+        if not (planned.replaced or planned.readdressed):
+            call.say("No group was restored or recovered, so there is nothing to repair.")
+        if planned.is_separate:
+            call.say("These groups form a separate cluster. The original stays as it is.")
+        document.update(call.groups_of(planned.map))
+        for each in planned.lost:
+            slots = f"{each.first}-{each.last}"
+            warn(f"no group has the keys of slots {slots}. Group {each.group} begins them anew")
+        if planned.lost and not (call.is_dry or call.arguments.yes) and sys.stdin and sys.stdin.isatty():
+            print(
+                "Another backup may have them. Type yes to go on without them: ",
+                end="",
+                file=sys.stderr,
+                flush=True,
+            )
+            if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+                raise Failed("not repaired. No key was changed, but planned moves were dropped")
+
+    done = finish(
+        repair(call.tool, call.servers, show, is_dry=call.is_dry, is_separate=call.arguments.separate)
+    )
+    empty = sum(each.last + 1 - each.first for each in done.lost)
+    if (done.replaced or done.readdressed) and not call.is_dry:
+        call.say(
+            f"Repaired, but with {plural(empty, 'empty slot')}, whose keys are lost."
+            if empty
+            else "Repaired."
+        )
+    lost = [[each.first, each.last] for each in done.lost]
+    return document | {"lost": lost, "empty_slots": empty, "separate": done.is_separate}
 
 
 def _leaders(call: _Run) -> Document:
-    groups = all_groups(first_group(call.servers))
+    groups = finish(all_groups(call.tool, call.tool.first_group()))
     hosts = {_host_of(node) for group in groups.values() for node in group.about.card.nodes}
     led: Counter[object] = Counter()
     chosen: dict[int, GroupNode] = {}

@@ -78,11 +78,15 @@ def _add_changes(actions: Any) -> None:
         "repair",
         summary="put restored or recovered groups in the place of the old ones",
         description="After `respraft restore` or `respraft recover`, a group serves nothing. This command "
-        "gives each slot to the group with its newest keys, and the others delete theirs. Name one node of "
-        "each group.",
+        "gives each slot to the group with its newest keys, and the others delete theirs. It also tells the "
+        "groups each other's new addresses. Name one node of each group.",
     )
     _add_groups(repair)
     _add_dry_run(repair)
+    repair.add_argument(
+        "--separate", action="store_true", help="form a copy that never talks to the original, which may run"
+    )
+    repair.add_argument("--yes", action="store_true", help="do not ask before slots are left empty")
 
 
 def _add_moves(actions: Any) -> None:

@@ -10,7 +10,6 @@ entries to skip would have to reach every future member.
 In a sharded cluster, no entry is skipped that may change the outcome of a move (`logged_moves.py`).
 """
 
-from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
@@ -18,24 +17,16 @@ from typing import Final
 from respraft.cli.entry_time import written_at
 from respraft.cli.logged_moves import logged_moves
 from respraft.config import Config, ConfigError
-from respraft.engine.acl.users import original
-from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import decode_transaction
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.payload import (
-    EMPTY,
-    KIND_LONG,
-    PACKED_BYTES_MAX,
-    Body,
     UnknownPayload,
     has_commands,
     parse_commands,
     read_header,
 )
-from respraft.replica.state_machine import META_PREFIX, Command
-from respraft.resp.quoting import quote
-from respraft.storage.directory import new_file
+from respraft.replica.state_machine import META_PREFIX
+from respraft.server.cluster.skipping import emptied, lines_of, moves_prevent, save_lines
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.state_files import read_stopped
 
@@ -88,15 +79,10 @@ def skip(config: Config, index: int, term: int) -> str:
         SkipRefused, StartRefused, StorageFailed: See `look`.
         OSError: The file cannot be written. The log is unchanged.
     """
-    path = config.node.data_dir / f"skipped-{index}.txt"
     with closing(_open(config)) as log:
         poison = _look(config, log, index, term)
-        with new_file(path) as file:
-            file.writelines(f"{line}\n".encode("ascii") for line in poison.lines)
-        kind, session, sequence = read_header(poison.entry.payload)
-        # A long entry stays one, because that decides whether the batches up to its verdict run.
-        body = Body([[b"DBSIZE"]], (), PACKED_BYTES_MAX) if kind == KIND_LONG else EMPTY
-        log.replace_payload(index, body.payload(session, sequence, kind))
+        path = save_lines(config.node.data_dir, index, poison.lines)
+        log.replace_payload(index, emptied(poison.entry.payload))
     return (
         f"This node skips entry {index}. The commands are saved in {path}, in the form that redis-cli "
         "reads.\nNext: run the same command on every other member, and start the nodes only after that. A "
@@ -136,40 +122,11 @@ def _look(config: Config, log: RocksLog, index: int, term: int) -> Poison:
     try:
         if entry.kind == KIND_CONFIGURATION or not has_commands(read_header(entry.payload)[0]):
             raise UnknownPayload("it has no commands of clients")
-        commands, databases = parse_commands(entry.payload)
+        parse_commands(entry.payload)
     except UnknownPayload as error:
         reason = error if entry.payload else "it is empty"
         raise SkipRefused(f"entry {index} cannot be skipped: {reason}. Nothing was changed") from error
-    lines = _lines(_as_sent(commands, databases or [0] * len(commands)))
+    lines = lines_of(entry)
     if lines and (moved := logged_moves(config, log).last_index) >= index:
-        raise SkipRefused(
-            f"entry {index} cannot be skipped yet: entry {moved} concerns the slots of this group, and "
-            "another group may know of it. Two groups could then serve one slot. Run `respraft recover` on "
-            "one member, repeat this command there, start that node, and run `respraft shard repair`. "
-            "Nothing was changed"
-        )
+        raise SkipRefused(f"{moves_prevent(index, moved)}. Nothing was changed")
     return Poison(entry, lines, written_at(config, log, index, entry.time_ms))
-
-
-def _as_sent(commands: Sequence[Command], databases: Sequence[int]) -> Iterator[tuple[int, Command]]:
-    """Yield commands as their clients have sent them, each with its database."""
-    for database, args in zip(databases, commands, strict=True):
-        if args[0] == TRANSACTION:
-            transaction = decode_transaction(args)
-            databases_inside = transaction.databases or [database]
-            yield databases_inside[0], [b"MULTI"]
-            yield from _as_sent(transaction.commands, transaction.databases)
-            yield databases_inside[-1], [b"EXEC"]
-        else:
-            yield database, original(args)
-
-
-def _lines(commands: Iterator[tuple[int, Command]]) -> list[str]:
-    lines = []
-    selected = 0
-    for database, args in commands:
-        if database != selected:
-            selected = database
-            lines.append(quote([b"SELECT", b"%d" % database]).decode("ascii"))
-        lines.append(quote(args).decode("ascii"))
-    return lines

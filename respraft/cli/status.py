@@ -15,7 +15,7 @@ from respraft.config.values import MIB
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.logs import printable
 from respraft.net.client import Server, ServerFailed
-from respraft.server.stats.diagnosis import Diagnosis, end_of_log, judge, level_of
+from respraft.server.stats.diagnosis import Diagnosis, end_of_log, judge, level_of, restorable_age_ms
 from respraft.server.stats.node_view import NodeView
 
 GIB: Final = 1024 * MIB
@@ -91,6 +91,7 @@ def document_of(nodes: Sequence[NodeView], verdict: Diagnosis) -> dict[str, obje
         "leader_id": max(leaders, key=[node.leader for node in nodes].count, default=None),
         "feature_level": level_of(nodes) or None,
         "survives_failures": verdict.survives,
+        "restorable_age_ms": restorable_age_ms(nodes),
         "members": [_member_of(node, last_index) for node in nodes],
     }
 

@@ -123,7 +123,7 @@ def survey_any(servers: Sequence[Server]) -> list[NodeView]:
     except ServerFailed as error:
         if not stalls:
             raise
-        stall = max(stalls, key=lambda each: each.step.can_be_skipped)
+        stall = max(stalls, key=lambda each: each.step.entry)
         raise ServerStuck(f"{error}. {stall.advice()}", stall) from error
 
 

@@ -20,7 +20,6 @@ from typing import Final, NamedTuple
 
 from respraft.commands.expiry import TIME_UNITS, expiry_of_option, holds, parse_conditions, parse_options
 from respraft.engine.catalog.definition import Args
-from respraft.engine.effects import PLACE_BITS
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import (
     INT64_MAX,
@@ -41,6 +40,7 @@ from respraft.keyspace.record import (
     encode_record,
     reference_of,
 )
+from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError
 

@@ -22,6 +22,7 @@ from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_sc
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Decimal, NullArray, Reply
+from respraft.search.arithmetic import EARTH_RADIUS_M, LATITUDE_MAX, METRES
 
 STEPS: Final = 26
 """Bits of a cell for each of the two directions."""
@@ -29,11 +30,6 @@ STEPS: Final = 26
 _SIZE: Final = 1 << STEPS
 _CELLS: Final = 1 << 2 * STEPS
 
-LATITUDE_MAX: Final = 85.05112878
-"""The limit of the Web Mercator projection, which excludes the poles."""
-
-EARTH_RADIUS_M: Final = 6372797.560856
-METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 
 _ALPHABET: Final = "0123456789bcdefghjkmnpqrstuvwxyz"
 _HASH_LETTERS: Final = 11

@@ -4,21 +4,33 @@
   because it may also change settings of the node (`server/commands/config.py`). Both use the checks here.
 * ACL SETUSER, DELUSER and LOAD change the replicated users, on behalf of the local commands of those names.
 * SHORTAGE BEGIN and END record that the disk of a node is full (`engine/disk_full.py`).
+* UPKEEP does the work on an index, or the expiry, that needs a worker (`engine/long/upkeep.py`).
 * SCRIPT KILL and FUNCTION KILL are local commands. But transactions of earlier releases may contain them.
 """
 
 import re
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from respraft.commands.shards import may_share, note_shared
-from respraft.compat import Compat
-from respraft.engine.acl.rules import changed, load_user, stored_form, unreadable_error
+from respraft.engine.acl.rules import (
+    User,
+    changed,
+    load_user,
+    sets_passwords,
+    stored_form,
+    unreadable_error,
+    with_passwords_of,
+)
+from respraft.engine.acl.users import CONFIGURED_PASSWORD, DEFAULT
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.context import Context
 from respraft.engine.disk_full import LASTS_MS
 from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
+from respraft.engine.executor import CallingContext
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT, OF_LISTPACKS
+from respraft.engine.state_machine import EXPIRED_KEYS_MAX
+from respraft.keyspace.indexes import catch_up_in_worker
+from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT, OF_LISTPACKS, QUARANTINE_TIME, has_setting
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString
 
@@ -46,6 +58,7 @@ REPLICATED: Final = {
     "list-compress-depth": Limits(0, INT32_MAX),
     "list-max-listpack-size": Limits(-INT32_MAX - 1, INT32_MAX),
     LONG_TIMEOUT: Limits(0, INT32_MAX),
+    QUARANTINE_TIME: Limits(0, INT32_MAX),
     "set-max-intset-entries": _COUNT,
     "set-max-listpack-entries": _COUNT,
     "set-max-listpack-value": _COUNT,
@@ -114,8 +127,16 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
     user = load_user(name, base if stored is None else stored, compat=ctx.compat)
     if user.stops_older_nodes:
         raise unreadable_error(name)
+    is_default = name == DEFAULT and ctx.compat.keeps_configured_password
+    is_configured = is_default and (stored is None or CONFIGURED_PASSWORD in texts)
+    if is_configured:  # `base` has the passwords that the client's node has now.
+        user = with_passwords_of(load_user(name, base, compat=ctx.compat), user)
     user = changed(user, rules, known_only=False)
     texts.put(name, stored_form(user) if ctx.compat.acl_normal_form else user.text(), ctx.revision)
+    if is_configured and sets_passwords(rules):
+        texts.delete(CONFIGURED_PASSWORD)
+    elif is_configured:
+        texts.put(CONFIGURED_PASSWORD, User(CONFIGURED_PASSWORD).text(), ctx.revision)
     ctx.notify(USERS_CHANGED, "setuser", name)
     note_shared(ctx)
     return OK
@@ -126,7 +147,7 @@ def delete_users(ctx: Context, args: Args) -> int:
     """Delete users; return how many there were."""
     may_share(ctx)
     texts = ctx.keyspace.users
-    found = [name for name in dict.fromkeys(args[2:]) if name in texts]
+    found = [name for name in dict.fromkeys(args[2:]) if name in texts and name != CONFIGURED_PASSWORD]
     for name in found:
         texts.delete(name)
         ctx.notify(USERS_CHANGED, "deluser", name)
@@ -167,16 +188,27 @@ def end(ctx: Context, args: Args) -> SimpleString:
     return OK
 
 
+@command("UPKEEP", arity=2, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL, level=5)
+def upkeep(ctx: Context, args: Args) -> SimpleString:
+    """Go on with an index, or without its name with active expiry, if that still waits for a worker."""
+    if (ctx.database, args[1]) not in ctx.keyspace.long_upkeep():
+        return OK
+    if ctx.budget.is_first_try:
+        raise ctx.budget.give_up()
+    if args[1]:
+        catch_up_in_worker(ctx.data, args[1])
+    else:
+        ctx.data.upkeep.pause_until(0)
+        expired = ctx.keyspace.expire(ctx.now_ms, ctx.revision, EXPIRED_KEYS_MAX, in_worker=True)
+        cast(CallingContext, ctx).executor.report_expired(expired, ctx.revision)
+    return OK
+
+
 @command("SCRIPT|KILL", arity=2, kind=Kind.READ, flags=NO_SCRIPT | INTERNAL)
 @command("FUNCTION|KILL", arity=2, kind=Kind.READ, flags=NO_SCRIPT | INTERNAL)
 def kill(_ctx: Context, _args: Args) -> SimpleString:
     """Fail, because no script runs at the same time as a log entry."""
     raise ReplyError("NOTBUSY", "No scripts in execution right now.")
-
-
-def has_setting(name: str, compat: Compat) -> bool:
-    """Tell whether a setting of Redis exists at a feature level."""
-    return compat.listpacks or name not in OF_LISTPACKS
 
 
 def parse_setting(name: str, value: bytes, limits: Limits) -> int:

@@ -23,7 +23,7 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.engine.context import Context
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
-from respraft.engine.key_scan import Select, all_keys, matching_keys, random_key, scan_keys
+from respraft.engine.key_scan import Select, all_keys, count_strays, matching_keys, random_key, scan_keys
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.glob import compile_filter, compile_glob
 from respraft.engine.parsing.numbers import parse_int64
@@ -133,7 +133,7 @@ def randomkey(ctx: Context, _args: list[bytes]) -> bytes | None:
 @command("DBSIZE", arity=1, flags=READONLY | FAST)
 def dbsize(ctx: Context, _args: list[bytes]) -> int:
     """Return the number of keys."""
-    return ctx.count()
+    return ctx.count() - count_strays(ctx)
 
 
 @command("FLUSHDB", arity=-1, flags=WRITE, work=5, differs=True)

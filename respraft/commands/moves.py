@@ -8,7 +8,7 @@
     or CANCEL serves again   ──────────>  DROP, and END in the source
 
 Only the owner gives slots away, and its first verdict counts: GIVE or CANCEL. The target never decides. Each
-command names its move, so it may come late, twice, or from a deposed leader (`server/cluster/mover.py`). A
+command names its move, so it may come late, twice, or from a deposed leader (`sharding/mover.py`). A
 group takes part in one move at a time. Each command changes the map last, because that cannot be undone.
 """
 
@@ -20,16 +20,20 @@ import msgspec
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from respraft.commands.shards import change_map, map_of, shard_command
+from respraft.commands.shards import change_map, map_of, raise_revisions, shard_command
 from respraft.engine.catalog.definition import DENY_OOM, Args, Kind
 from respraft.engine.context import Context
-from respraft.engine.effects import DATABASE_CHANGED, PLACE_BITS, SLOTS_GIVEN, SLOTS_TAKEN
+from respraft.engine.effects import DATABASE_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
 from respraft.keyspace import pieces
+from respraft.keyspace.revision_clock import LAST_PLACE
 from respraft.keyspace.shard_map import SLOTS, Move, Phase, Plan, ShardMap, SlotRange
 from respraft.resp.errors import ReplyError
 
 NO_MOVE: Final = "NOMOVE"
 """Code of the errors of these commands. Clients never see it."""
+
+NO_SLOT: Final = -1
+"""For SKIP: it only stores why the plan waits."""
 
 STEP_ROWS: Final = 2000
 """A move takes about so many rows of a plan, unless one slot has more."""
@@ -89,7 +93,7 @@ def pause(ctx: Context, args: Args) -> int:
 
 @shard_command("SKIP", 4)
 def skip(ctx: Context, args: Args) -> int:
-    """Leave a slot out of the plan because it is too large, or with -1 only note why the plan waits."""
+    """Leave a slot out of the plan because it is too large, and note why it waits: SHARD SKIP slot why."""
     present, slot = map_of(ctx), int(args[2])
     plan = replace(present.plan, obstacle=args[3].decode())
     if slot >= 0 and any(each.first <= slot <= each.last for each in plan.ranges):
@@ -164,16 +168,21 @@ def freeze(ctx: Context, args: Args) -> bytes:
     is_planned = any(r.first <= first <= last <= r.last and r.group == target for r in present.plan.ranges)
     if not (is_planned and present.owns(first, last) and target in present.groups()):
         raise _refused("the plan has changed")
+    number, began_ms = ctx.revision, ctx.unix_time.from_log(ctx.now_ms)
+    if ctx.compat.outlasts_old_disks:  # Revisions fall with an old disk, and a target refuses old numbers.
+        number = max(number, began_ms * 1_000_000, (present.begun or 0) + 1)
+        present = replace(present, begun=number)
     move = Move(
         Phase.FROZEN,
         first,
         last,
-        number=ctx.revision,
+        number=number,
         source=present.group,
         target=target,
         origins=(present.cards[present.group].origin, present.cards[target].origin),
         epoch=1 + max([each.epoch for each in present.overlapping(first, last)]),
-        began_ms=ctx.unix_time.from_log(ctx.now_ms),
+        began_ms=began_ms,
+        time_ms=ctx.now_ms if ctx.compat.outlasts_hung_targets else 0,
     )
     change_map(ctx, replace(present, move=move))
     return msgpack.encode(move)
@@ -197,6 +206,8 @@ def give(ctx: Context, args: Args) -> int:
     move = _own_move(present, args[2], Phase.FROZEN)
     move = replace(move, phase=Phase.GIVEN, pieces=int(args[3]), checksum=int(args[4]))
     move = replace(move, revision=ctx.revision, time_ms=ctx.now_ms)
+    if ctx.compat.outlasts_hung_targets:
+        move = replace(move, hides_keys=True)
     plan = replace(present.plan.without(move.first, move.last), obstacle="")
     ctx.notify(DATABASE_CHANGED, SLOTS_GIVEN, b"%d-%d" % (move.first, move.last), database=0)
     change_map(ctx, replace(_with_owner(present, move), move=move, plan=plan))
@@ -245,6 +256,8 @@ def stage(ctx: Context, args: Args) -> int:
         if any(each.group == present.group for each in present.overlapping(offered.first, offered.last)):
             raise _refused(f"group {present.group} has some of these slots already")
         move = replace(offered, phase=Phase.STAGED, pieces=0, checksum=0)
+        if offered.time_ms and ctx.compat.outlasts_hung_targets:
+            move = replace(move, lead_ms=ctx.now_ms - offered.time_ms)
     if position > move.pieces:
         raise _refused("a piece is missing")
     if position == move.pieces:
@@ -263,8 +276,12 @@ def take(ctx: Context, args: Args) -> int:
         return 0
     if move is None or (move.pieces, move.checksum) != (given.pieces, given.checksum):
         raise _refused(f"group {present.group} lacks the rows of this move. Run `respraft shard repair`")
-    present = present.with_revisions_above(given.revision >> PLACE_BITS, ctx.revision >> PLACE_BITS)
-    move = replace(move, phase=Phase.UNPACKING, revision=given.revision, time_ms=ctx.now_ms - given.time_ms)
+    present = raise_revisions(ctx, present, given.revision)
+    # Each difference is that of the two clocks, plus a delay. So the smaller one ends no TTL early.
+    shift_ms = ctx.now_ms - given.time_ms
+    if move.lead_ms is not msgspec.UNSET:
+        shift_ms = min(shift_ms, move.lead_ms)
+    move = replace(move, phase=Phase.UNPACKING, revision=given.revision, time_ms=shift_ms)
     ended = present.ended | {given.origins[0]: given.number}
     change_map(ctx, replace(_with_owner(present, move), move=move, ended=ended))
     return 1
@@ -295,7 +312,8 @@ def step(ctx: Context, _args: Args) -> int:
         following = keyspace.databases[0].extend_slot_index(present.unindexed, INDEXED_AT_ONCE)
         change_map(ctx, replace(present, unindexed=following), silently=following is not None)
     elif move is not None and move.phase is Phase.UNPACKING:
-        if ctx.revision >> PLACE_BITS > move.revision >> PLACE_BITS:  # Otherwise TAKE is in this entry.
+        given = move.revision if ctx.compat.revisions_follow_time else move.revision | LAST_PLACE
+        if ctx.revision > given:  # Otherwise TAKE is in this entry.
             _unpack(ctx, present, move)
     elif move is not None and move.phase is Phase.PURGING:
         foreign = [each for each in present.overlapping(move.first, move.last) if each.group != present.group]
@@ -315,7 +333,7 @@ def settle(ctx: Context, args: Args) -> int:
     """Take the owners and cards that `shard repair` has chosen: SHARD SETTLE map version-of-own-card.
 
     The move under way ends, and the keys of other groups' slots are purged. Revisions go on above its base.
-    It may raise the version of the users and settings.
+    It may raise the version of the users and settings, and rename the cluster.
     """
     present, settled = map_of(ctx), msgpack.decode(args[2], type=ShardMap)
     is_busy = present.move is not None and present.move.phase in (Phase.UNPACKING, Phase.PURGING)
@@ -330,8 +348,11 @@ def settle(ctx: Context, args: Args) -> int:
     present = replace(
         present, ranges=settled.ranges, cards=settled.cards, heard=heard, silent=(), plan=Plan()
     )
-    present = replace(present, shared_version=max(present.shared_version, settled.shared_version))
-    present = present.with_revisions_above(settled.base(), ctx.revision >> PLACE_BITS)
+    present = replace(
+        present, name=settled.name, shared_version=max(present.shared_version, settled.shared_version)
+    )
+    present = raise_revisions(ctx, present, settled.least_revision())
+    ctx.keyspace.revisions.repair_gap = 0
     change_map(ctx, replace(present, move=Move(Phase.PURGING, 0, SLOTS - 1)))
     return 1
 
@@ -339,7 +360,7 @@ def settle(ctx: Context, args: Args) -> int:
 def _unpack(ctx: Context, present: ShardMap, move: Move) -> None:
     name = b"%d" % move.unpacked
     parts = msgpack.decode(ctx.keyspace.pieces.get(name) or b"", type=list[pieces.Part])
-    reference = pieces.unpack(ctx.keyspace, parts, move.reference, move.time_ms, ctx.revision)
+    reference = pieces.unpack(ctx.keyspace, parts, move.reference, move.shift_ms, ctx.revision)
     ctx.keyspace.pieces.delete(name)
     if move.unpacked + 1 < move.pieces:
         move = replace(move, unpacked=move.unpacked + 1, reference=reference)

@@ -39,7 +39,7 @@ from respraft.commands import (
 from respraft.commands import eval as eval_commands
 from respraft.commands.json import documents as json_documents
 from respraft.commands.json import values as json_values
-from respraft.commands.search import indexes, search
+from respraft.commands.search import aggregate, hybrid, indexes, search
 from respraft.engine.catalog.definition import defined_in
 from respraft.engine.catalog.table import CommandTable
 
@@ -78,6 +78,8 @@ KEYSPACE_COMMANDS: Final = defined_in(
     json_values,
     indexes,
     search,
+    aggregate,
+    hybrid,
 )
 """The commands that work on the keyspace. A new module of commands is added here."""
 

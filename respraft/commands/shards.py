@@ -1,6 +1,6 @@
 """SHARD: the internal commands that keep the map of a sharded cluster, and what its groups share.
 
-The groups send them to each other (`server/cluster/directory.py`). Each may come late, and more than once.
+The groups send them to each other (`sharding/directory.py`). Each may come late, and more than once.
 Their arguments and replies are MessagePack. None of them fails after a change, so they need no undo.
 """
 
@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Function, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.effects import MAP_CHANGED, MESSAGE, PLACE_BITS, SETTINGS_CHANGED, USERS_CHANGED
-from respraft.keyspace.settings import DEFAULTS
+from respraft.engine.effects import MAP_CHANGED, MESSAGE, SETTINGS_CHANGED, USERS_CHANGED
+from respraft.keyspace.revision_clock import PLACE_BITS, REVISION_MAX
+from respraft.keyspace.settings import DEFAULTS, has_setting
 from respraft.keyspace.shard_map import (
     FIRST_GROUP,
     SLOTS,
@@ -54,6 +55,27 @@ class Versions(msgspec.Struct, frozen=True):
     cards: dict[int, int]
     shared: int
     origins: dict[int, int]
+    group: int = 0
+    """0.4.0 lacks this field and the following ones."""
+    ranges: tuple[SlotRange, ...] = ()
+    removed: tuple[int, ...] = ()
+    move: Move | None = None
+    begun: int = 0
+
+    @staticmethod
+    def of(known: ShardMap) -> "Versions":
+        """Return those of a map."""
+        cards = known.cards.values()
+        return Versions(
+            {card.group: card.version for card in cards},
+            known.shared_version,
+            {card.group: card.origin for card in cards},
+            known.group,
+            known.ranges,
+            tuple(card.group for card in cards if card.is_removed),
+            known.move,
+            known.begun or 0,
+        )
 
 
 class Relayed(msgspec.Struct, frozen=True, array_like=True):
@@ -91,7 +113,8 @@ def create(ctx: Context, args: Args) -> int:
     if others := sorted(sizes.keys() - {0}):
         raise ReplyError("ERR", f"database {others[0]} has keys, and a sharded cluster has only database 0")
     own = ShardMap(new.name, new.ranges, new.cards, new.group, shared_version=int(is_founder))
-    own = own.with_revisions_above(new.base(), ctx.revision >> PLACE_BITS)
+    own = raise_revisions(ctx, own, new.least_revision())
+    keyspace.revisions.repair_gap = 0
     if sizes:
         own = replace(own, unindexed=b"", move=None if is_alone else Move(Phase.PURGING, 0, SLOTS - 1))
     change_map(ctx, replace(own, has_history=is_alone or bool(sizes)))
@@ -117,7 +140,7 @@ def learn(ctx: Context, args: Args) -> int:
     """Store what is newer among another group's cards and owners: SHARD LEARN cards ranges. Count the cards.
 
     That never changes the slots of this group. It takes its own card only if that was removed, or if it has
-    another origin: then a restored group has taken the place of this one.
+    another origin: then this group was replaced or set back (`sharding/ownership.py`).
     """
     before = present = map_of(ctx)
     cards, heard, count = dict(present.cards), dict(present.heard), 0
@@ -128,6 +151,8 @@ def learn(ctx: Context, args: Args) -> int:
         cards[card.group], count = card, count + 1
         if old is None or card.origin != old.origin:  # Its revisions may have fallen.
             heard.pop(card.group, None)
+            if old is not None and card.group == present.group and ctx.compat.marks_displaced_groups:
+                cards[card.group] = replace(card, displaces=old.displaces or old.origin)
     for new in msgpack.decode(args[3], type=list[SlotRange]):
         for old_range in before.overlapping(new.first, new.last):
             if (
@@ -160,7 +185,8 @@ def admit(ctx: Context, args: Args) -> int:
         if old.origin != card.origin:
             raise ReplyError("ERR", f"there is a group {card.group} already")
         return old.version
-    card = replace(card, version=1 if old is None else old.version + VERSIONS_A_LIFE)
+    least = 1 if old is None else old.version + VERSIONS_A_LIFE
+    card = replace(card, version=max(least, card.version) if ctx.compat.outlasts_old_disks else least)
     change_map(ctx, replace(present, cards=dict(sorted((present.cards | {card.group: card}).items()))))
     return card.version
 
@@ -185,10 +211,7 @@ def leave(ctx: Context, args: Args) -> int:
 @shard_command("VERSIONS", 2, Kind.READ)
 def versions(ctx: Context, _args: Args) -> bytes:
     """Return `Versions`."""
-    present = map_of(ctx)
-    cards = {group: card.version for group, card in present.cards.items()}
-    origins = {group: card.origin for group, card in present.cards.items()}
-    return msgpack.encode(Versions(cards, present.shared_version, origins))
+    return msgpack.encode(Versions.of(map_of(ctx)))
 
 
 @shard_command("SHARED", 2, Kind.READ)
@@ -214,7 +237,8 @@ def share(ctx: Context, args: Args) -> int:
         if users.get(name) != rules:
             users.put(name, rules, ctx.revision)
     for setting, default in DEFAULTS.items():
-        settings.change(setting, new.settings.get(setting, default))
+        if has_setting(setting, ctx.compat):
+            settings.change(setting, new.settings.get(setting, default))
     ctx.notify(USERS_CHANGED, "load", b"")
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
     change_map(ctx, replace(present, shared_version=new.version))
@@ -253,6 +277,16 @@ def map_of(ctx: Context) -> ShardMap:
     if ctx.keyspace.slots is None:
         raise ReplyError("ERR", "this cluster is not sharded")
     return ctx.keyspace.slots.map
+
+
+def raise_revisions(ctx: Context, shard_map: ShardMap, revision: int) -> ShardMap:
+    """Let later entries have higher revisions than this one. The caller must store the returned map."""
+    if not ctx.compat.revisions_follow_time:
+        return shard_map.with_revisions_above(revision >> PLACE_BITS, ctx.revision >> PLACE_BITS)
+    if revision >= REVISION_MAX:
+        raise ReplyError("ERR", "the revision is out of range")
+    ctx.keyspace.revisions.raise_above(revision, ctx.now_ms)
+    return shard_map
 
 
 def change_map(ctx: Context, shard_map: ShardMap, *, silently: bool = False) -> None:

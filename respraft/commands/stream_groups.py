@@ -68,7 +68,8 @@ def xgroup_create(ctx: Context, args: Args) -> SimpleString:
     if len(args) > _CREATE_ARGS_MAX:
         raise wrong_subcommand("XGROUP", args[1])
     last_id = stream.last_id if args[4] == b"$" else parse_id(args[4])
-    if stream.create_group(name, last_id, _capped(ctx, stream, entries_read)) is None:
+    entries_read = _capped(ctx, stream, entries_read)
+    if stream.create_group(name, last_id, entries_read, reuses=ctx.compat.reuses_stream_numbers) is None:
         raise ReplyError("BUSYGROUP", "Consumer Group name already exists")
     ctx.save(key, stream, STREAM_EVENT, "xgroup-create")
     return OK

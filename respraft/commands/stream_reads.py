@@ -214,7 +214,7 @@ def seen_consumer(ctx: Context, key: bytes, group: Group, name: bytes) -> Consum
     """Return a consumer that tries to read or to claim entries now. It is created if need be."""
     consumer = group.consumer(name)
     if consumer is None:
-        consumer = group.create_consumer(name, ctx.now_ms)
+        consumer = group.create_consumer(name, ctx.now_ms, reuses=ctx.compat.reuses_stream_numbers)
         consumer.active_ms = NEVER_ACTIVE
         ctx.notify(STREAM_EVENT, "xgroup-createconsumer", key)
     consumer.seen_ms = ctx.now_ms

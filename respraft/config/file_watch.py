@@ -3,9 +3,11 @@
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from respraft.config.outside import OutsidePath
 from respraft.config.values import ConfigError
 
 RETRY_S: Final = 2.0
@@ -53,3 +55,19 @@ class FileWatch:
             except OSError:
                 seen.append(())
         return seen
+
+
+class Poll:
+    """Lets an event loop look for changes of files, without waiting for them."""
+
+    def __init__(self, name: str, read: Callable[..., None]) -> None:
+        """`read(forced=...)` runs on a thread, and puts a new content to use. `name` is for the log."""
+        self._outside = OutsidePath(name)
+        self._read = read
+        self._is_forced = False
+
+    def begin(self, *, forced: bool = False) -> None:
+        """Begin to read, unless the last read is running. Then `forced` counts for the next call."""
+        self._is_forced |= forced
+        if self._outside.begin(partial(self._read, forced=self._is_forced)):
+            self._is_forced = False

@@ -52,7 +52,7 @@ def for_group(given: Mapping[str, Any]) -> dict[str, Any]:
     if group > 1 or not (home / "raft").is_dir():  # A cluster from before the sharding stays where it is.
         values["node.data_dir"] = home / f"group-{group}"
     if values.get("backup.directory"):
-        values["backup.directory"] = str(Path(values["backup.directory"], f"group-{group}"))
+        values["backup.directory"] = f"{values['backup.directory'].rstrip('/')}/group-{group}"
     for key in ("cluster.id", "client.unixsocket"):
         if group > 1 and values.get(key):
             values[key] = f"{values[key]}-{group}"

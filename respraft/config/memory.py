@@ -101,6 +101,11 @@ def default_bytes(host: int, nodes: int = 1) -> int:
     return max(share // MIB * MIB, MEMORY_BYTES_MIN)
 
 
+def vector_bytes(memory: int) -> int:
+    """Return what cached vectors may take of the memory that is otherwise left for workers."""
+    return max(0, min(memory, WORKING_BYTES) - PROCESSES_BYTES) // 4
+
+
 def is_small(memory: int) -> bool:
     """Return whether sizes shrink for this `node.memory_bytes`. 0 is no limit."""
     return 0 < memory < PROCESSES_BYTES + FULL_SIZE_BYTES
@@ -221,7 +226,9 @@ def _limit_files(root: Path) -> list[Path]:
     for line in lines:
         _, controllers, name = line.split(":", 2)
         if not controllers or "memory" in controllers.split(","):
-            file = "memory.limit_in_bytes" if controllers else "memory.max"
+            # Above memory.high (MemoryHigh of systemd), the kernel slows a process until it hardly runs.
+            limits = ("memory.limit_in_bytes",) if controllers else ("memory.max", "memory.high")
             group = PurePosixPath(name.lstrip("/"))
-            files += [root / "sys/fs/cgroup" / controllers / each / file for each in (group, *group.parents)]
+            for each in (group, *group.parents):
+                files += [root / "sys/fs/cgroup" / controllers / each / limit for limit in limits]
     return files

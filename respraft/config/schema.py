@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from respraft.config.buckets import bucket_and_key
 from respraft.config.values import (
     GIB,
     KIB,
@@ -128,7 +129,8 @@ class NodeConfig:
     watchdog_s: int = limit(20, 0, 24 * 60 * 60)
     """A node that is stuck for this many seconds in one command exits. A whole log entry may take 15 times as
     long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
-    and pauses of the process, do not count. 0: never.
+    and pauses of the process, do not count. 0: never. After the restart, a worker gets three quarters of
+    this time for the entry.
     """
 
     drain_ms: int = limit(0, 0, _DAY_MS)
@@ -433,8 +435,8 @@ class HttpConfig:
     """[http]: metrics, health checks and the status page."""
 
     listen: str
-    """Address for GET /metrics, /livez, /readyz and the status page at /, host:port. Default: on loopback,
-    200 above the client port."""
+    """Address for GET /metrics, /livez, /readyz, /servez and the status page at /, host:port. Default: on
+    loopback, 200 above the client port."""
 
     status_page: bool = True
     """Show the state of the cluster at /. Visitors without a login see no addresses and no events."""
@@ -509,8 +511,8 @@ class ClusterConfig:
 
     members: tuple[MemberConfig, ...] = ()
     """The nodes that form the cluster at its first start. After that, the members are in the cluster's log,
-    and this list cannot change them. The short form is "1=HOST:PORT,2=HOST:PORT", with the addresses for
-    clients. If a peer port is not 100 above the client port, add @PORT or @HOST:PORT."""
+    and this list can only give them new addresses. The short form is "1=HOST:PORT,2=HOST:PORT", with the
+    addresses for clients. If a peer port is not 100 above the client port, add @PORT or @HOST:PORT."""
 
     join: tuple[str, ...] = ()
     """Client addresses of members, host:port. A node without data joins their cluster, and takes the place of
@@ -520,6 +522,15 @@ class ClusterConfig:
     rejoin_after_removal: bool = False
     """A node that was removed sets its data aside at its next start, and joins as a new member. This needs
     `join`. It is for a Kubernetes pod that finds its old volume."""
+
+    feature_level_max: int = limit(0, 0, 1000)
+    """The feature level does not rise above this by itself, while any member has this setting. So you can go
+    back to the earlier release until `respraft member confirm-upgrade`. 0: no limit. See docs/upgrade.md."""
+
+    group_wait_ms: int = limit(30_000, 0, _DAY_MS)
+    """For a sharded cluster: a group whose nodes have all restarted asks the other groups whether it still
+    owns its slots. If some stay silent for so long, it serves with a warning. 0: it waits until all have
+    answered. See docs/slot-owners.md."""
 
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
@@ -724,17 +735,26 @@ class BackupConfig:
     """
 
     directory: str = ""
-    """Where this node writes its backups. Use another disk than that of the data. Empty: it makes none."""
+    """Where this node writes its backups: a directory on another disk than that of the data, or
+    s3://bucket/prefix. Empty: it makes none."""
 
     interval_s: int = limit(24 * 60 * 60, 1, 365 * 24 * 60 * 60)
     """Seconds from one backup to the next. A restart does not change when the next one is due."""
 
     keep: int = limit(7, 1, 100_000)
     """How many backups of this node stay in the directory. The oldest ones are deleted after a new one is
-    complete."""
+    complete. Extra backups, as after a move of slots, count apart."""
+
+    archive: bool = False
+    """Also copy each applied log entry to the directory, within seconds. `respraft restore --until` can then
+    restore any moment since the oldest backup."""
 
     def __post_init__(self) -> None:
         check_ranges("backup", self)
+        if "://" in self.directory:
+            bucket_and_key(self.directory)
+        if self.archive and not self.directory:
+            raise ConfigError("backup.archive needs a place for the entries. Set backup.directory too")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

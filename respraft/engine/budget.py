@@ -21,8 +21,8 @@ A client's command has one of three sets of limits:
 What a write is charged decides its reply, and where its entry ends. So it is the same on every node, and a
 different charge or limit needs a new switch in `compat.py`. Reads run on one node, and never charge a write.
 
-Steps are a second measure of work. A command has done the larger of its elements and its steps. They never
-make a single command fail.
+Steps are a second measure of work. A command has done the larger of its elements and its steps. A single
+command that may not be long has a higher limit for them, unless it works on a search index.
 
 Two counters lie in `keyspace/`, where the bytes pass: `RowBudget` and `Keyspace.written_bytes`. They are
 parts of `Budget`, which alone begins, ends and rewinds them.
@@ -76,6 +76,9 @@ READ_WORK_MAX: Final = 250_000
 TRANSACTION_WORK_MAX: Final = 300_000
 """Elements that all commands of a transaction may touch. Client libraries send whole pipelines as
 transactions, so 100,000 HSET must fit: 0.4 s on every node. The slowest transactions take 1.2 s."""
+
+SINGLE_STEPS_MAX: Final = TRANSACTION_WORK_MAX * STEPS_PER_ELEMENT
+"""Steps of a single command that may not be long: what it would have in a transaction."""
 
 COMMAND_BYTES_MAX: Final = 256 << 20
 """Bytes of values that one command may look at. MGET of a thousand large values is refused. The same limit
@@ -306,6 +309,13 @@ class Budget:
             self.work_max = self._work_left = self._units_left = _UNLIMITED
             self._written_max = self._keyspace.written_bytes + COMMAND_BYTES_MAX
             self._limit_bytes(returns_data)
+        elif self.compat.bounds_upkeep:
+            self._rows.index_steps_max = work_max * STEPS_PER_ELEMENT
+
+    def limit_single_steps(self) -> None:
+        """Limit the steps of a client's command that has begun, and may not be long."""
+        if self.compat.bounds_single_steps:
+            self._rows.steps_max = SINGLE_STEPS_MAX
 
     def _limit_steps(self) -> None:
         if self.compat.counts_steps and not self.is_unlimited:
@@ -387,7 +397,7 @@ class Budget:
         Args:
             count: Keys or members that the command touches.
             as_weight: A slow operation counts for so many (`costs.py`). That fails no single command.
-            as_steps: The same, for a weight of feature level 4 or later (`RowBudget.step`).
+            as_steps: A weight of feature level 4 or later, in steps (`RowBudget.step`).
             done: The work is done already. Past the limit, the next charge fails.
         """
         if as_steps:

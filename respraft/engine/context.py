@@ -132,6 +132,7 @@ class Context:
     def allow_writes(self, *, allowed: bool) -> None:
         """Begin or end the writes of a log entry."""
         self.is_write, self.revision = allowed, 0
+        self.keyspace.upkeep.now_ms = self.now_ms
         self.keyspace.allow_writes(allowed=allowed)
 
     def undo(self, mark: int) -> None:
@@ -497,6 +498,8 @@ class Context:
 
     def _notify_change(self, data: Database, key: bytes, old: bytes | None, record: bytes | None) -> None:
         """Report that a key had expired before the present command changed it, or that the key is new."""
+        if data.upkeep.is_running:  # It reports by itself.
+            return
         overdue = old is not None and old[0] & EXPIRES != 0 and NO_EXPIRE_TIME < expiry_of(old) <= self.now_ms
         overdue = overdue and not self.imports.is_writing
         if overdue:

@@ -53,7 +53,7 @@ PENDING_CHANGED: Final = 1 << 15
 """A consumer group may have an entry for XREADGROUP CLAIM sooner than before. Only blocked clients care."""
 
 DENIALS: Final = 1 << 16
-"""The same for the nested commands that ACL rules have forbidden. See `scripts/observations.py` for both."""
+"""The same for destructive commands, and denied nested ones. See `scripts/observations.py` for both."""
 
 FOR_ALL_GROUPS: Final = 1 << 18
 """Beside MESSAGE: it was published in this group of a sharded cluster, and the others need it."""
@@ -64,9 +64,6 @@ MAP_CHANGED: Final = 1 << 19
 SLOTS_GIVEN: Final = "slots-given"
 SLOTS_TAKEN: Final = "slots-taken"
 """Events of DATABASE_CHANGED. Their key is a range of slots, such as 0-99."""
-
-PLACE_BITS: Final = 20
-"""Bits of a revision for the position of a command in its entry. The log index is above them."""
 
 
 class Effects:

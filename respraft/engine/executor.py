@@ -40,7 +40,7 @@ from respraft.engine.catalog.definition import (
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context, ExpiryAhead
 from respraft.engine.disk_full import NO_ROOM, full_node
-from respraft.engine.effects import DENIALS, PLACE_BITS
+from respraft.engine.effects import DENIALS
 from respraft.engine.long.entry_reads import EntryReads
 from respraft.engine.long.sliced_reads import Unfinished
 from respraft.engine.multi import (
@@ -54,17 +54,19 @@ from respraft.engine.multi import (
 )
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome
+from respraft.engine.quarantine import Quarantine, name_of
 from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
 from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
 from respraft.keyspace.budget import OverBudget
-from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.keyspace import Expired, Keyspace
+from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.keyspace.rows import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles
-from respraft.resp.errors import ReplyError, not_allowed_inside
+from respraft.resp.errors import Held, ReplyError, not_allowed_inside
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
 from respraft.storage.interface import StorageFailed
 
@@ -142,6 +144,11 @@ class Executor:
         self.on_forget: Callable[[], None] | None = None
         """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
         undone after all raises CannotUndo."""
+        self.on_command: Callable[[Definition, Args, int], None] | None = None
+        """If a worker sets this, it gets each command that no script has called, with its revision. A series
+        has no arguments."""
+        self.quarantine: Quarantine | None = None
+        """Set it with `use_quarantine`. None: nothing has ever failed."""
         self._transaction: Final = Definition(
             name=TRANSACTION,
             arity=2,
@@ -149,6 +156,7 @@ class Executor:
             flags=NO_SCRIPT | INTERNAL,
             function=self._run_transaction,
         )
+        self._index = 0  # Of the entry that is being applied.
         self.left_reads: EntryReads | None = None
         """The reads of the last entry, if they were too much work. The caller takes them."""
         self.context: Final[Context] = CallingContext(keyspace, rng, meter, self)
@@ -161,7 +169,14 @@ class Executor:
         """Run the next commands with these switches."""
         self.context.compat = self.budget.compat = self.resolver.users.compat = compat
         self._keyspace.removals.active = compat.exact_revisions
+        self._keyspace.revisions.follows_time = compat.revisions_follow_time
         self._keyspace.settings.listpacks = compat.listpacks
+        self._keyspace.upkeep.compat = compat
+
+    def use_quarantine(self, quarantine: Quarantine) -> None:
+        """Keep the commands of a quarantine off this executor. Call this again when it has changed."""
+        self.quarantine = quarantine if quarantine.last_ms else None
+        self._keyspace.upkeep.is_in_quarantine = quarantine.has_document if quarantine.last_ms else None
 
     # One command.
 
@@ -176,9 +191,21 @@ class Executor:
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
         context, slots, user = self.context, self._keyspace.slots, self.resolver.user
-        rejection = admit(
-            user, definition, args, caller is _MULTI, slots, self._find, context.is_write, context.database
-        )
+        if self.on_command is not None and caller is not _SCRIPT:
+            self.on_command(definition, args, context.revision)
+        quarantine, rejection = self.quarantine, None
+        if quarantine is None or not quarantine.has_command(definition, args, context.now_ms):
+            quarantine = None
+            rejection = admit(
+                user,
+                definition,
+                args,
+                caller is _MULTI,
+                slots,
+                self._find,
+                context.is_write,
+                context.database,
+            )
         if rejection is not None and rejection.error is HELD and caller is not _CLIENT:
             raise NestedHeld
         refusal = None
@@ -196,8 +223,16 @@ class Executor:
         keyspace.marks.append(len(keyspace.journal))
         try:
             self._begin(definition, args, caller)
+            if quarantine is not None:
+                raise quarantine.stop(definition, args, context.now_ms, self.budget)
             reply: Reply = function(context, args)
             self.budget.charge_reply(reply)
+            if (
+                definition.is_destructive
+                and context.effects.wanted & DENIALS
+                and not isinstance(reply, ReplyError)
+            ):
+                self.scripting.observe().destroy(definition.name, args, context.database, self._index)
             if not context.compat.redis_7_4:
                 reply = with_earlier_doubles(reply)
         except NeedsLogEntry:
@@ -235,13 +270,15 @@ class Executor:
             if is_transaction and len(args) > 1 and self.context.compat.long_commands:
                 # Only its commands name its user.
                 self.resolver.user = self.resolver.sender_of(first_arguments(args))
-            budget.may_be_long = self._allows_long_commands()
+            budget.may_be_long = self._allows_long_commands() or definition.name == b"UPKEEP"
             if self.context.is_write:
                 budget.begin_write(is_transaction=is_transaction, returns_data=definition.returns_data)
             else:
                 budget.begin_read(
                     is_script=definition.flags & CALLS != 0, returns_data=definition.returns_data
                 )
+            if not budget.may_be_long and not definition.flags & INTERNAL:
+                budget.limit_single_steps()
         elif not definition.flags & UNMETERED:
             self._meter.activity.call(definition.name)
             if self.on_forget is not None and len(self._keyspace.journal) > JOURNAL_MAX:
@@ -277,7 +314,10 @@ class Executor:
         counted = self.resolver.named(args) if definition is NO_ROOM else definition
         if caller is _CLIENT:
             self._keyspace.journal.clear()
-            meter.count_failure(counted, reply)
+            if isinstance(reply, Held):  # Its connection sends it again, or counts its refusal.
+                meter.of(counted.name).untimed -= 1
+            else:
+                meter.count_failure(counted, reply)
             if meter.has_tentative:
                 meter.settle()
             if self.context.is_write:
@@ -373,7 +413,10 @@ class Executor:
         replies: list[Reply] = []
         columns = calls.columns(start, end)
         indexes = context.data.indexes if context.is_write else None  # Their work must be charged.
-        is_admitted = admits_series(
+        if self.on_command is not None:
+            self.on_command(definition, [], context.revision)
+        is_free = self.quarantine is None or not self.quarantine.has(name_of(definition), context.now_ms)
+        is_admitted = is_free and admits_series(
             calls.users[start:end], definition, columns, self._keyspace.slots, context.database
         )
         if is_admitted and (indexes is None or not indexes.has_documents(columns[0])):
@@ -415,10 +458,11 @@ class Executor:
         pipelines: Sequence[Pipeline] = (),
     ) -> list[Outcome]:
         """Run the writes of a committed entry, and this node's reads between them (`Machine.apply`)."""
+        self._index = index
         assert len(commands) < 1 << PLACE_BITS, "a revision has room for the position"
         context, keyspace, resolver = self.context, self._keyspace, self.resolver
         context.now_ms = context.log_time_ms = time_ms
-        index, self._has_held = keyspace.revision_index(index), False
+        first, self._has_held = keyspace.revisions.for_writes(index, time_ms, len(commands)), False
         resolver.is_disk_full = full_node(keyspace.shortages, time_ms) is not None
         self.budget.shared.begin_entry(context.compat)
         self.scripting.writes_checksum = 0
@@ -432,7 +476,7 @@ class Executor:
             between = resolver.resolve([read[2] for read in reads], [read[1] for read in reads])
             between.prefetch(keyspace.databases)
             for place, read in enumerate(reads):
-                done = self._run_writes(writes, index << PLACE_BITS, done, read[0], outcomes)
+                done = self._run_writes(writes, first, done, read[0], outcomes)
                 if done < read[0]:
                     return outcomes
                 left = self.left_reads
@@ -444,7 +488,7 @@ class Executor:
                 if left is None:
                     left = self.left_reads = EntryReads(keyspace, writes, between, reads, pipelines)
                 self._leave_read(left, place, outcomes, is_long=is_long)
-        self._run_writes(writes, index << PLACE_BITS, done, len(commands), outcomes)
+        self._run_writes(writes, first, done, len(commands), outcomes)
         return outcomes
 
     def _run_writes(self, calls: Calls, revision: int, start: int, end: int, outcomes: list[Outcome]) -> int:
@@ -510,16 +554,21 @@ class Executor:
         Returns:
             How many keys were deleted or changed.
         """
+        revision = self._keyspace.revisions.for_expiry(index, time_ms)  # Always: `due_ms` differs by node.
         due_ms = self._keyspace.next_expiry()
         if due_ms is None or due_ms > time_ms:
             return 0
-        revision = (self._keyspace.revision_index(index) + 1 << PLACE_BITS) - 1
+        self._keyspace.upkeep.now_ms = time_ms
         self._keyspace.allow_writes(allowed=True)
         try:
             expired = self._keyspace.expire(time_ms, revision, keys_max)
             self._keyspace.build_indexes(keys_max)
         finally:
             self._keyspace.allow_writes(allowed=False)
+        return self.report_expired(expired, revision)
+
+    def report_expired(self, expired: list[Expired], revision: int) -> int:
+        """Collect the effects of a round of expiry. Return how many keys it has deleted or changed."""
         if self.context.effects.wanted:
             slots = self._keyspace.slots
             is_given = slots is not None and slots.has_strays  # Their new group tells of such keys.

@@ -17,6 +17,7 @@ from respraft.keyspace.record import (
     place_of,
     place_start,
 )
+from respraft.keyspace.slots import slot_prefix
 
 RANDOM_KEYS: Final = 16
 """`random_key` draws from so many keys after a random place, because distances between places differ."""
@@ -48,7 +49,7 @@ def matching_keys(
         return 0, []
     rows = ctx.data.records.keys(place_start(cursor), held=False)
     found: list[bytes] = []
-    ahead = next(rows, b"")
+    ahead, slots = next(rows, b""), ctx.keyspace.slots
     while ahead and keys_max > 0 and len(found) < enough:
         size = min(BLOCK_KEYS, keys_max, enough)
         block: list[bytes] = []
@@ -61,6 +62,9 @@ def matching_keys(
             last, ahead = ahead, next(rows, b"")
         ctx.budget.spend(len(block))
         keys_max -= len(block)
+        if slots is not None and slots.hides_strays:
+            ctx.budget.touch(block_bytes, briefly=True)
+            block = [key for key in block if slots.serves(key)]
         selected = select(block)
         ctx.budget.hold(sum(map(len, selected)))
         found += selected
@@ -105,6 +109,8 @@ def random_key(ctx: Context) -> bytes | None:
     """Return a key, each about as likely as any other; None when there is none."""
     ctx.budget.spend(RANDOM_KEY_STEPS, as_steps=True)
     start = ctx.random.randrange(PLACES)
+    if ctx.keyspace.slots is not None and ctx.keyspace.slots.hides_strays:
+        return _served_key(ctx, start)
     behind = ctx.data.keys_from(start)
     in_front = takewhile(lambda key: key < place_start(start), ctx.data.keys_from(0))
     nearest = [key[PLACE_BYTES:] for key in islice(chain(behind, in_front), RANDOM_KEYS)]
@@ -125,6 +131,29 @@ def random_key(ctx: Context) -> bytes | None:
         if next(ctx.data.expiries.keys(low, high), None) is not None:
             raise ExpiryAhead
     return key
+
+
+def _served_key(ctx: Context, start: int) -> bytes | None:
+    """Return one of the next keys from a place on, or else of the first ones."""
+    for first in (start, 0):
+        cursor, found = matching_keys(ctx, list, first, enough=RANDOM_KEYS)
+        while cursor and not found:
+            cursor, found = matching_keys(ctx, list, cursor, enough=RANDOM_KEYS)
+        if found:
+            return ctx.random.choice(found)
+    return None
+
+
+def count_strays(ctx: Context) -> int:
+    """Return how many keys `matching_keys` passes over, because their slots were given away."""
+    slots, index, count = ctx.keyspace.slots, ctx.data.slot_index, 0
+    if slots is not None and slots.hides_strays and slots.map.move is not None and index is not None:
+        for _ in index.keys(
+            slot_prefix(slots.map.move.first), slot_prefix(slots.map.move.last + 1), held=False
+        ):
+            ctx.budget.spend(1)
+            count += 1
+    return count
 
 
 def _lasting_key(ctx: Context, start: int, records_max: int) -> bytes | None:

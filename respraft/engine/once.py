@@ -18,7 +18,6 @@ import msgspec
 from respraft.engine.access import admit
 from respraft.engine.acl.users import AS, DEFAULT, original
 from respraft.engine.catalog.definition import WRAPPER_ARGUMENTS, Args
-from respraft.engine.effects import PLACE_BITS
 from respraft.engine.executor import Executor
 from respraft.engine.long.commands import WRAPPERS
 from respraft.engine.multi import NAME as TRANSACTION
@@ -70,6 +69,13 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
             return _first_reply(executed, client, sequence, -1)
         slot = slot_of(keys[0])
     last = executed.last(client, slot)
+    is_passed = slot >= 0 and sequence < last and executor.context.compat.tells_overtaken_once
+    if is_passed and executed.reply(client, sequence, slot) is None:
+        raise ReplyError(
+            "OVERTAKEN",
+            f"request {last} of this client id has run in this slot. This one will not run, and it is "
+            "unknown whether it has run before. Await each reply before you send a higher number",
+        )
     if sequence <= last:
         return _first_reply(executed, client, sequence, slot)
     if sequence > last + 1 and slot < 0:
@@ -82,7 +88,7 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
     return reply
 
 
-def record_dropped(executor: Executor, index: int, command: Args, error: ReplyError) -> Reply:
+def record_dropped(executor: Executor, revision: int, command: Args, error: ReplyError) -> Reply:
     """Store `error` as the reply of the requests in the dropped write of a long entry. Return its reply.
 
     That is `error`, unless the write is a single request and another copy of it has a reply already. If its
@@ -103,7 +109,7 @@ def record_dropped(executor: Executor, index: int, command: Args, error: ReplyEr
             left -= len(requests)
             if left < 0:
                 break
-            reply = _fail(executor, requests, keyspace.revision_index(index) << PLACE_BITS, error)
+            reply = _fail(executor, requests, revision, error)
     finally:
         keyspace.allow_writes(allowed=False)
         keyspace.journal.clear()

@@ -50,6 +50,10 @@ class ReadyKeys:
         """Return the revision of a key; 0 if there is no such key."""
         return revision_of(self._reading(database), key)
 
+    def share_entry(self, one: int, other: int) -> bool:
+        """Tell whether two revisions are known to be of the same log entry."""
+        return self._keyspace.revisions.share_entry(one, other)
+
     def length_of(self, database: int, key: bytes) -> int:
         """Return the number of elements of a key that is a list or a sorted set."""
         context = self._reading(database)

@@ -6,14 +6,9 @@ field has expired has a provisional revision until the field is removed, usually
 holds for such a hash, because more fields may have expired since its revision was read.
 """
 
-from typing import Final
-
 from respraft.engine.context import Context, ExpiryAhead
-from respraft.engine.effects import PLACE_BITS
 from respraft.keyspace.record import parts_expiry_of, revision_in
-
-_LAST_PLACE: Final = (1 << PLACE_BITS) - 1
-"""The place in an entry at which expired fields are removed. The place before it is the provisional one."""
+from respraft.keyspace.revision_clock import LAST_PLACE
 
 
 def revision_of(ctx: Context, key: bytes) -> int:
@@ -22,7 +17,10 @@ def revision_of(ctx: Context, key: bytes) -> int:
     if record is None:
         return 0
     last = max(record.revision, ctx.swap_revision())
-    return max(last, (last | _LAST_PLACE) - 1) if _has_expired_fields(ctx, key) else last
+    if not _has_expired_fields(ctx, key):
+        return last
+    # It is lower than the revision of the removal, and than those of later entries.
+    return last + 1 if ctx.compat.revisions_follow_time else max(last, (last | LAST_PLACE) - 1)
 
 
 def has_revision(ctx: Context, key: bytes, expected: int) -> bool:

@@ -67,7 +67,7 @@ def misplaced(
         return _moved(slots, slot_of(args[1]), writes)
     if slots.has_strays or slots.is_frozen:
         name = definition.name
-        if name in _DELETES_ALL or (slots.has_strays and name in _READS_ALL):
+        if name in _DELETES_ALL or (slots.has_strays and not slots.hides_strays and name in _READS_ALL):
             return HELD
     return misplaced_keys(slots, all_keys(definition, args, find), writes)
 
@@ -100,5 +100,10 @@ def _moved(slots: Slots, slot: int, writes: bool) -> ReplyError | None:
         return HELD
     if slots.owners[slot] == slots.group:
         return None
-    host, _, port = slots.address_of(slot).rpartition(":")
+    return moved_to(slot, slots.address_of(slot))
+
+
+def moved_to(slot: int, address: str) -> ReplyError:
+    """Return the redirection to a client address."""
+    host, _, port = address.rpartition(":")
     return ReplyError(MOVED, f"{slot} {host.strip('[]')}:{port}")

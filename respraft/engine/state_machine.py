@@ -9,40 +9,61 @@ import random
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from functools import partial
+from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from respraft.compat import NEW_CLUSTER, at_level
 from respraft.costs import STEPS_PER_ELEMENT
 from respraft.engine.acl.users import Users
-from respraft.engine.budget import SHORT_ENTRY_WORK_MAX
+from respraft.engine.budget import FIRST_TRY_COMMANDS_MAX, SHORT_ENTRY_WORK_MAX
 from respraft.engine.calls import by_columns, with_first_subcommand
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
 from respraft.engine.disk_full import full_node
 from respraft.engine.effects import Effects, no_receivers
 from respraft.engine.executor import Executor
-from respraft.engine.long.commands import WRITE, Stopwatch, count_dropped, error_of
+from respraft.engine.long.commands import WRITE, Stopwatch, count_dropped, error_of, innermost
 from respraft.engine.long.reads import LongReadStarter
-from respraft.engine.long.writes import LongWriteRun
+from respraft.engine.long.suspect_entries import EntryResult, SuspectRun, Tracer
+from respraft.engine.long.upkeep import NAME as UPKEEP
+from respraft.engine.long.upkeep import drop_upkeep, timeout_of
+from respraft.engine.long.writes import ALL_KINDS, NO_LIMIT, LongWriteRun
 from respraft.engine.once import record_dropped
 from respraft.engine.outcomes import Outcome, replies_of
+from respraft.engine.quarantine import (
+    DOCUMENT,
+    META_QUARANTINE,
+    UNKNOWN,
+    WRITE_MS_MAX,
+    Quarantine,
+    digest_of,
+    digest_of_key,
+    kind_of,
+)
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
+from respraft.keyspace.indexes import Indexes, indexes_of
 from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
+from respraft.keyspace.revision_clock import RevisionClock
 from respraft.keyspace.slots import Slots
+from respraft.replica.ruling import Blame, Trace
 from respraft.replica.state_machine import (
     ContinueLater,
+    EntryRun,
     InWorker,
     LongRun,
     LongWrite,
+    Machine,
     Pipeline,
     RunLater,
     TooLong,
     Verdict,
 )
 from respraft.resp.replies import Reply, checksum
+from respraft.search.arguments import shown
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
 from respraft.worker.inline import InlineWorkers
@@ -75,6 +96,7 @@ class KeyspaceMachine:
         workers: Workers | None = None,
         read_bytes_max: int = CACHE_BYTES_MAX,
         changed_bytes_max: int = CHANGED_BYTES_MAX,
+        vector_bytes: int = 0,
     ) -> None:
         """Start from what the store holds.
 
@@ -87,6 +109,7 @@ class KeyspaceMachine:
             workers: Run long commands. None: they run at once, in this process.
             read_bytes_max: Memory for rows that were read.
             changed_bytes_max: Memory for changes, until they are in the store.
+            vector_bytes: Memory for cached vectors. Beyond it, they take from that for rows.
         """
         self.meter: Final = meter or Meter()
         self._lookup = self.meter.lookup = lookup
@@ -95,6 +118,7 @@ class KeyspaceMachine:
         self._rng = random.Random() if rng is None else rng
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max
+        self._vector_bytes = vector_bytes
         self._commands = 0  # Of the entry that is being applied.
         self._run_load = 0.0  # The sum of `Budget.entry_load` since the last commit.
         self._wanted_effects = 0
@@ -105,17 +129,24 @@ class KeyspaceMachine:
         self.expired_keys = 0
         """How many keys have gone, or lost fields, because of their TTLs."""
         self._evicted_bytes = 0  # Of earlier states.
+        self._tracer: Tracer | None = None  # In the worker of a suspect entry.
         self._open(store)
 
     def _open(self, store: StateStore) -> None:
         self._store = store
         self._has_old_rows = prepare(store)
         self._keyspace = Keyspace(
-            store, read_bytes_max=self._read_bytes_max, changed_bytes_max=self._changed_bytes_max
+            store,
+            read_bytes_max=self._read_bytes_max,
+            changed_bytes_max=self._changed_bytes_max,
+            vector_bytes=self._vector_bytes,
         )
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter)
+        self._quarantine = Quarantine(self._keyspace.settings, self._keyspace.meta(META_QUARANTINE))
+        self._has_new_failures = False  # The next commit stores the quarantine.
+        self._executor.use_quarantine(self._quarantine)
         self._long_reads = LongReadStarter(
             self._executor,
             workers=self._workers,
@@ -180,13 +211,15 @@ class KeyspaceMachine:
                 self._keyspace.allow_writes(allowed=False)
             return []
         self._commands = len(commands)
+        if self._tracer is not None:
+            self._tracer.commands = commands
         start_s = self.meter.clock_s()
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
         outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines)
         left, self._executor.left_reads = self._executor.left_reads, None
         if left is not None:
-            self._long_reads.start_entry(index, left, [args for _, _, args in reads], outcomes)
+            self._long_reads.start_entry(left, [args for _, _, args in reads], outcomes)
         if outcomes and isinstance(outcomes[-1], TooLong):  # Its try is not counted, nor is the time.
             self.meter.count(_that_ran(commands, reads, outcomes[:-1]), self.meter.clock_s())
         elif left is not None:
@@ -212,6 +245,7 @@ class KeyspaceMachine:
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
         self._keyspace.begin_flush()
+        timeout_ms = timeout_of(self._keyspace, write.command)
         run = LongWriteRun(
             write,
             workers=self._workers,
@@ -219,7 +253,7 @@ class KeyspaceMachine:
             lookup=self._lookup,
             meter=self.meter,
             level=self._compat.level,
-            timeout_ms=self._keyspace.settings.long_command_timeout,
+            timeout_ms=min(timeout_ms, WRITE_MS_MAX) if self._in_quarantine(write) else timeout_ms,
             installed=self._reopen,
         )
         self._long_write = write.index, run.stopwatch
@@ -238,10 +272,69 @@ class KeyspaceMachine:
         begun = self._long_write
         took_us = begun[1].took_us if begun is not None and begun[0] == write.index else 0.0
         count_dropped(self.meter, WRITE, write.command, took_us, verdict)
-        error = error_of(write.command, verdict, self._keyspace.settings.long_command_timeout)
+        drop_upkeep(self._keyspace, write, verdict)
+        found = self._in_quarantine(write)
+        for kind, digest in found:
+            self._note_failure(kind, digest if len(found) == 1 else UNKNOWN, write.time_ms)
+        timeout_ms = self._keyspace.settings.long_command_timeout
+        error = error_of(write.command, verdict, timeout_ms, bool(found) and timeout_ms > WRITE_MS_MAX)
         if not self._compat.records_dropped_once:
             return error
-        return record_dropped(self._executor, write.index, write.command, error)
+        revision = self.revisions.for_writes(write.index, write.time_ms, 1)
+        return record_dropped(self._executor, revision, write.command, error)
+
+    def _in_quarantine(self, write: LongWrite) -> list[tuple[str, int]]:
+        """Return kind and digest of the first two commands of a client's write that are in quarantine."""
+        kinds = [] if write.command[0] == UPKEEP else self._quarantine.kinds(write.time_ms)
+        found: list[tuple[str, int]] = []
+        for args in islice(innermost(write.command), FIRST_TRY_COMMANDS_MAX if kinds else 0):
+            definition = self._executor.resolver.for_keys(args)
+            if len(found) < 2 and (kind := kind_of(definition, args)) in kinds:
+                found.append((kind, digest_of(definition, args)))
+        return found
+
+    def _note_failure(self, kind: str, digest: int, time_ms: int) -> None:
+        self._keyspace.begin()
+        self._quarantine.add(kind, digest, time_ms)
+        self._executor.use_quarantine(self._quarantine)
+        self._has_new_failures = True
+
+    def avoid(self, blame: Blame, index: int, time_ms: int) -> None:
+        """Put a command into quarantine, or end the upkeep that has failed (`Machine.avoid`)."""
+        if blame.is_upkeep and blame.database < self.databases:
+            work = f"indexing the key {shown(blame.key)}" if blame.key else "it"
+            reason = f"{work} has hung or crashed nodes in log entry {index}"
+            self.fail_upkeep(blame.database, blame.index, reason, time_ms)
+            if blame.key:
+                self._note_failure(DOCUMENT, digest_of_key(blame.key), time_ms)
+        elif blame.kind:
+            self._note_failure(blame.kind, blame.digest, time_ms)
+
+    def quarantined(self, log_time_ms: int) -> list[str]:
+        """Return the kinds of commands that run only in a worker."""
+        return self._quarantine.kinds(log_time_ms)
+
+    def begin_entry(self, apply: Callable[[Machine], Sequence[Any]], trace: Trace) -> EntryRun:
+        """Begin a suspect entry in a worker (`Machine.begin_entry`)."""
+        self._keyspace.begin_flush()
+        task = self._workers.start_write(self._store, partial(_run_entry, self._copier(), apply, trace))
+        return SuspectRun(task, self._reopen)
+
+    def _copier(self) -> Callable[[StateStore], "KeyspaceMachine"]:
+        """Return what opens a worker's copy of the state. It can be pickled."""
+        return partial(KeyspaceMachine, lookup=self._lookup, changed_bytes_max=NO_LIMIT)
+
+    def run_traced(self, apply: Callable[[Machine], Sequence[Any]], trace: Trace) -> EntryResult:
+        """Apply a suspect entry to this copy, and write the changes to its store."""
+        tracer = self._tracer = Tracer(trace, self.revisions)
+        self._executor.on_command, self._keyspace.show_upkeep = tracer.command, tracer.upkeep
+        self.want_effects(ALL_KINDS)
+        tracer.other_work()
+        effects = apply(self)
+        changed = self._keyspace.changed_records()
+        self.flush()
+        trace.write(None)
+        return effects, changed
 
     def redirects(self) -> bool:
         """Tell whether a write of an entry may get MOVED or `Held` (`Machine.redirects`)."""
@@ -257,16 +350,31 @@ class KeyspaceMachine:
 
     def expire(self, index: int, time_ms: int) -> int:
         """Remove some of the keys whose expire time the log's time has reached."""
+        if self._tracer is not None:
+            self._tracer.upkeep(0, b"", b"")
         commands, self._commands = self._commands, 0
         most = EXPIRED_KEYS_BESIDES + 2 * commands if commands else EXPIRED_KEYS_MAX
         steps = self._keyspace.budget.steps
         count = self._executor.expire(index, time_ms, most)
-        if self._keyspace.has_indexes():
+        if self._keyspace.budget.steps != steps:
             self._run_load += (self._keyspace.budget.steps - steps) / (
                 STEPS_PER_ELEMENT * SHORT_ENTRY_WORK_MAX
             )
         self.expired_keys += count
         return count
+
+    def long_upkeep(self) -> tuple[int, Args] | None:
+        """Return the database and the write for upkeep that needs a worker (`Machine.long_upkeep`)."""
+        due = self._keyspace.long_upkeep()
+        return (due[0][0], [UPKEEP, due[0][1]]) if due else None
+
+    def fail_upkeep(self, database: int, name: bytes, reason: str, time_ms: int) -> None:
+        """Mark an index as failed, as a part of the present run. Without a name, pause active expiry."""
+        self._keyspace.fail_upkeep(database, name, reason, time_ms)
+
+    def failed_indexes(self) -> list[tuple[int, bytes]]:
+        """Return the database and the name of each search index whose upkeep has failed."""
+        return self._keyspace.failed_indexes()
 
     def run_is_full(self) -> bool:
         """Tell whether the run has changed more than may gather, or done the work of a full entry.
@@ -283,6 +391,11 @@ class KeyspaceMachine:
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""
         self._run_load = 0.0
+        if self._tracer is not None:
+            self._tracer.other_work()
+        if self._has_new_failures:
+            self._has_new_failures = False
+            meta = {**meta, META_QUARANTINE: self._quarantine.encode()}
         if self._has_old_rows and self._compat.converts_old_rows:
             effects = self._executor.context.effects.take()
             self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
@@ -380,6 +493,11 @@ class KeyspaceMachine:
         return self._executor.resolver.users
 
     @property
+    def revisions(self) -> RevisionClock:
+        """Return what knows the revisions of entries. A snapshot or a long write replaces it."""
+        return self._keyspace.revisions
+
+    @property
     def slots(self) -> Slots | None:
         """Return the slots of this group. None: the cluster is not sharded."""
         return self._keyspace.slots
@@ -387,6 +505,10 @@ class KeyspaceMachine:
     def has_indexes(self) -> bool:
         """Tell whether a database has a search index."""
         return self._keyspace.has_indexes()
+
+    def indexes_of(self, database: int) -> Indexes | None:
+        """Return the search indexes of a database."""
+        return indexes_of(self._keyspace.databases[database])
 
     def is_disk_full(self, node_id: int) -> bool:
         """Return whether a node has reported that its disk is nearly full (`disk_full.py`)."""
@@ -450,6 +572,16 @@ class KeyspaceMachine:
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""
         return self._keyspace.digest()
+
+
+def _run_entry(
+    open_copy: Callable[[StateStore], KeyspaceMachine],
+    apply: Callable[[Machine], Sequence[Any]],
+    trace: Trace,
+    store: StateStore,
+) -> EntryResult:
+    """Runs in the worker."""
+    return open_copy(store).run_traced(apply, trace)
 
 
 def _that_ran(

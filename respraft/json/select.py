@@ -22,7 +22,8 @@ def select(path: Path, box: list[Any], spend: Spend) -> list[Place]:
 
 def values_at(path: Path, root: Any, spend: Spend) -> list[Any]:
     """Return the values that a path selects."""
-    return [parent[name] for parent, name in select(path, [root], spend)]
+    box = [root]
+    return _Selection(box, spend).places(path, (box, 0), as_values=True)
 
 
 def are_equal(left: Any, right: Any, spend: Spend, *, strictly: bool = False) -> bool:
@@ -55,19 +56,24 @@ class _Selection:
         self._box = box
         self._spend = spend
 
-    def places(self, path: Path, start: Place) -> list[Place]:
-        places = [start]
-        for selectors, descends in path.segments:
+    def places(self, path: Path, start: Place, *, as_values: bool = False) -> list[Any]:
+        """`as_values`: return their values. A place takes twelve times the memory."""
+        places = [start[0][start[1]] if as_values or path.segments else start]
+        for number, (selectors, descends) in enumerate(path.segments, 1):
             if not places:
                 break
-            parents = [value for parent, name in places if isinstance(value := parent[name], (dict, list))]
+            parents = [value for value in places if isinstance(value, (dict, list))]
             if descends:
                 parents = self._with_descendants(parents)
             self._spend(1 + len(parents) * len(selectors))
             places = []
             for parent in parents:
                 for selector in selectors:
-                    places += [(parent, name) for name in self._selected(parent, selector)]
+                    names = self._selected(parent, selector)
+                    if as_values or number < len(path.segments):
+                        places += map(parent.__getitem__, names)
+                    else:
+                        places += [(parent, name) for name in names]
                     _check_count(places)
         return places
 
@@ -127,8 +133,7 @@ class _Selection:
     def _operand(self, operand: Path | Literal, place: Place) -> list[Any]:
         if isinstance(operand, Literal):
             return [operand.value]
-        places = self.places(operand, place if operand.is_relative else (self._box, 0))
-        return [parent[name] for parent, name in places]
+        return self.places(operand, place if operand.is_relative else (self._box, 0), as_values=True)
 
 
 def _check_count(found: list[Any]) -> None:

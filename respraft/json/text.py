@@ -6,18 +6,25 @@ Replies depend on this form, so `tests/unit/json/test_text.py` pins what msgspec
 no error has a text of msgspec.
 """
 
+import re
 from collections.abc import Callable
 from itertools import accumulate
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from respraft.costs import JSON_BYTES_PER_ELEMENT, JSON_CONTAINERS_PER_ELEMENT, JSON_VALUES_PER_ELEMENT
+from respraft.compat import CURRENT, Compat
+from respraft.costs import (
+    JSON_BYTES_PER_ELEMENT,
+    JSON_CONTAINERS_PER_ELEMENT,
+    JSON_SLOW_NUMBER_ELEMENTS,
+    JSON_VALUES_PER_ELEMENT,
+)
 from respraft.resp.errors import ReplyError
 
 DOCUMENT_BYTES_MAX: Final = 64 << 20
 VALUES_MAX: Final = 4_000_000
-"""Of a document, counted by its commas and brackets. A decoded value takes up to 100 bytes."""
+"""Of a document, by the commas and brackets outside of its strings. A decoded value takes up to 100 bytes."""
 
 DEPTH_MAX: Final = 128
 """As in Redis. It is checked before decoding, because the interpreter's own limit differs between nodes."""
@@ -30,7 +37,11 @@ Spend: TypeAlias = Callable[[int], None]
 
 _CLASSES: Final = bytes.maketrans(b"{123456789", b"[000000000")
 _LONG_NUMBER: Final = b"0" * 19
+_NUMBER_CLASSES: Final = bytes.maketrans(b"123456789E]} \t\r\n", b"000000000e,,,,,,")
+_LARGE_EXPONENT: Final = re.compile(rb"e0000*,")
+_MANY_DIGITS: Final = b"0" * 100
 _LEVELS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_NOT_COUNTED: Final = bytes([byte for byte in range(256) if byte not in b'",[{'])
 _NOT_STRUCTURE: Final = bytes([byte for byte in range(256) if byte not in b'"[]{}'])
 
 _decode: Final = msgspec.json.Decoder().decode
@@ -45,11 +56,12 @@ class Style(NamedTuple):
     space: bytes
 
 
-def parse(text: bytes, spend: Spend) -> Any:
+def parse(text: bytes, spend: Spend, compat: Compat = CURRENT) -> Any:
     """Return the value of a client's text. Raises ReplyError."""
     _check_size(len(text))
     classes = text.translate(_CLASSES)
-    work = _check(text, classes, spend)
+    work = _check(text, classes, spend, compat)
+    _spend_on_numbers(text, spend, compat)
     try:
         value = _decode(text)
         if classes.find(_LONG_NUMBER) < 0:
@@ -64,9 +76,10 @@ def parse(text: bytes, spend: Spend) -> Any:
         ) from None
 
 
-def load(text: bytes, spend: Spend) -> Any:
+def load(text: bytes, spend: Spend, compat: Compat = CURRENT) -> Any:
     """Return the value of a text that `checked` has returned."""
     spend(work_of(text))
+    _spend_on_numbers(text, spend, compat)
     return _decode(text)
 
 
@@ -75,17 +88,17 @@ def compact(value: Any) -> bytes:
     return _encode(value)
 
 
-def checked(value: Any, spend: Spend) -> bytes:
+def checked(value: Any, spend: Spend, compat: Compat = CURRENT) -> bytes:
     """Return the compact form of a document that has changed. Raises ReplyError beyond a limit."""
     text = _encode(value)
     _check_size(len(text))
-    _check(text, text.translate(_CLASSES), spend)
+    _check(text, text.translate(_CLASSES), spend, compat)
     return text
 
 
-def normalized(text: bytes, spend: Spend) -> bytes:
+def normalized(text: bytes, spend: Spend, compat: Compat = CURRENT) -> bytes:
     """Return the compact form of a client's text. Raises ReplyError."""
-    text = _encode(parse(text, spend))
+    text = _encode(parse(text, spend, compat))
     _check_size(len(text))  # 1e15 has 18 bytes then.
     return text
 
@@ -120,6 +133,19 @@ def _work(size: int, commas: int, containers: int) -> int:
     return size // JSON_BYTES_PER_ELEMENT + values
 
 
+def _spend_on_numbers(text: bytes, spend: Spend, compat: Compat) -> None:
+    """Charge the numbers that may need long arithmetic. 1e300 takes a hundred times as long as 0.5."""
+    if compat.charges_json_numbers:
+        classes = text.translate(_NUMBER_CLASSES, b".+-")
+        for _ in _LARGE_EXPONENT.finditer(classes):
+            spend(JSON_SLOW_NUMBER_ELEMENTS)
+        if classes.find(_MANY_DIGITS) >= 0:
+            spend(
+                JSON_SLOW_NUMBER_ELEMENTS
+                * (classes.count(_MANY_DIGITS + b",") + classes.count(_MANY_DIGITS + b"e"))
+            )
+
+
 def _check_size(size: int) -> None:
     if size > DOCUMENT_BYTES_MAX:
         raise _too_large(f"{DOCUMENT_BYTES_MAX >> 20} MiB")
@@ -129,10 +155,12 @@ def _too_large(limit: str) -> ReplyError:
     return ReplyError("ERR", f"a JSON document may have {limit} at most. Divide it among several keys")
 
 
-def _check(text: bytes, classes: bytes, spend: Spend) -> int:
+def _check(text: bytes, classes: bytes, spend: Spend, compat: Compat) -> int:
     """Charge a text, and refuse it if it has too many values or levels. Return the charge."""
     commas, containers = classes.count(b","), classes.count(b"[")
-    if commas + containers > VALUES_MAX:
+    if commas + containers > VALUES_MAX and not (
+        compat.json_of_redis_8_8 and _values(text, spend) <= VALUES_MAX
+    ):
         raise _too_large(f"{VALUES_MAX} values")
     work = _work(len(text), commas, containers)
     spend(work)
@@ -156,3 +184,14 @@ def _with_doubles(value: Any) -> Any:
         for name, each in value.items():
             value[name] = _with_doubles(each)
     return value
+
+
+def _values(text: bytes, spend: Spend) -> int:
+    """Return the number of commas and opening brackets outside of strings, or more than `VALUES_MAX`."""
+    spend(len(text) // (JSON_BYTES_PER_ELEMENT // 4))
+    text = text.replace(b"\\\\", b"").replace(b'\\"', b"")
+    if (quotes := text.count(b'"')) > 4 * VALUES_MAX:  # A member has two strings.
+        return quotes
+    spend(quotes // JSON_VALUES_PER_ELEMENT)
+    outside = b"".join(text.translate(None, _NOT_COUNTED).replace(b'""', b"").split(b'"')[::2])
+    return len(outside)

@@ -54,6 +54,7 @@ class RowBudget:
         "_written",
         "held",
         "held_max",
+        "index_steps_max",
         "pinned_bytes",
         "steps",
         "steps_max",
@@ -70,6 +71,8 @@ class RowBudget:
         self.touched = 0
         self.steps = 0
         self.steps_max = NO_STEPS_MAX
+        self.index_steps_max = 0
+        """What a command that may not be long has left when it first works on an index. 0: no such limit."""
         self.pinned_bytes = 0
         self._bytes_max = 0
         self._pinned: dict[tuple[bytes, bytes], int] = {}  # Sizes by prefix and key.
@@ -78,14 +81,14 @@ class RowBudget:
     def begin(self, bytes_max: int) -> None:
         """Begin a command that may hold so many bytes, and store as many. 0: there is no limit."""
         self._bytes_max = self.held_max = bytes_max
-        self.held = self.stored = self.touched = self.steps = 0
+        self.held = self.stored = self.touched = self.steps = self.index_steps_max = 0
         self.steps_max = NO_STEPS_MAX
         if self._written:
             self._written = {}
 
     def end(self) -> None:
         """Lift the limit. The charges stay as they are."""
-        self._bytes_max = self.held_max = 0
+        self._bytes_max = self.held_max = self.index_steps_max = 0
         self.steps_max = NO_STEPS_MAX
 
     def unpin(self) -> None:
@@ -103,6 +106,11 @@ class RowBudget:
         self.steps += count
         if self.steps > self.steps_max:
             raise OverBudget(self.steps_max)
+
+    def enter_index(self) -> None:
+        """Note that the command works on a search index."""
+        if self.index_steps_max:
+            self.steps_max = min(self.steps_max, self.steps + self.index_steps_max)
 
     def hold(self, size: int) -> None:
         """Charge bytes that stay in memory until the command ends."""

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
-from respraft.keyspace.budget import RowBudget
+from respraft.keyspace.budget import SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.imports import Imports
 from respraft.keyspace.record import (
     ELEMENTS,
@@ -62,7 +62,9 @@ from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.slots import by_slot
+from respraft.keyspace.upkeep import Upkeep
 from respraft.keyspace.write_buffer import StoreWrite
+from respraft.search.matrix import Matrices
 from respraft.storage.state_interface import StateStore
 
 PREFETCH_KEYS: Final = 256
@@ -81,10 +83,10 @@ class SearchIndexes(Protocol):
     """What a database and the executor need of `indexes.Indexes`."""
 
     is_building: bool
+    waiting: list[bytes]
 
     def update(self, key: bytes, old: bytes | None, record: bytes | None) -> None: ...
     def has_documents(self, keys: list[bytes]) -> bool: ...
-    def expiry_steps(self, keys_max: int) -> int: ...
     def may_expire(self, keys: list[bytes], keys_max: int) -> int: ...
     def forget(self, keys: list[bytes]) -> None: ...
     def build(self, keys_max: int) -> None: ...
@@ -194,6 +196,7 @@ class Database:
         "removals",
         "settings",
         "slot_index",
+        "upkeep",
         "values",
     )
 
@@ -208,6 +211,7 @@ class Database:
         budget: RowBudget,
         removals: Removals,
         imports: Imports,
+        upkeep: Upkeep,
     ) -> None:
         """Open a database.
 
@@ -221,6 +225,7 @@ class Database:
             budget: Gets the charges for rows.
             removals: Gets the keys that `put` deletes. All databases have the same.
             imports: Says which keys do not expire. All databases have the same.
+            upkeep: For the search indexes. All databases have the same.
         """
         self._store = store
         self._tally = tally
@@ -233,6 +238,7 @@ class Database:
         self.budget = budget
         self.removals = removals
         self.imports = imports
+        self.upkeep = upkeep
         self.records = self._rows(RECORDS)
         """By key."""
         self.expiries = self._rows(EXPIRY)
@@ -451,11 +457,12 @@ class Database:
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         """Return up to `most` rows of the expiry index that are due, from `low` on, and the next entry."""
         due: list[tuple[bytes, bytes]] = []
-        end = index_key(time_ms + 1, b"")
+        end, is_full = index_key(time_ms + 1, b""), False
         for entry, value in self.expiries.items(low):
-            if len(due) == most or entry >= end:
+            if len(due) == most or is_full or entry >= end:
                 return due, entry
             due.append((entry, value))
+            is_full = len(entry) > SMALL_ROW_BYTES and self.upkeep.left(len(entry)) <= 0
         return due, None
 
     # Large values.
@@ -527,6 +534,8 @@ class Database:
     def clear(self) -> None:
         """Delete everything, in one step however much it is."""
         self._tally.check_writable()
+        if self.indexes is not None:
+            self.matrices.forget()
         self.set_indexes(None)
         self._journal.append(_Cleared(self))
         self.close_maps()
@@ -539,6 +548,11 @@ class Database:
         self.clears = True
         self.count = self.expiring = 0
         self._begin_index_at(None)
+
+    @property
+    def matrices(self) -> Matrices:
+        """The cached vectors of all databases."""
+        return self._tally.matrices
 
     def set_indexes(self, indexes: SearchIndexes | None) -> None:
         """Replace the search indexes. The caller has changed their rows."""

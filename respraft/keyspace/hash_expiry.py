@@ -84,12 +84,19 @@ class FieldExpiry:
             return self.count
         return self._ranks.rank(_BY_TIME + self._stored(time_ms + 1))
 
-    def due_fields(self, time_ms: int, most: int) -> list[bytes]:
-        """Return fields that expire at or before a time, the earliest first."""
+    def due_fields(self, time_ms: int, most: int, steps: int) -> list[bytes]:
+        """Return fields that expire at or before a time, the earliest first. Read them for some steps."""
         if self.first > time_ms:
             return []
         keys = self._rows.keys(_BY_TIME + self._stored(self.first), _BY_TIME + self._stored(time_ms + 1))
-        return [key[9:] for key in islice(keys, most)]
+        budget = self._rows.budget
+        end = budget.steps + steps
+        fields: list[bytes] = []
+        for key in islice(keys, most):
+            fields.append(key[9:])
+            if budget.steps >= end:
+                break
+        return fields
 
     def _add(self, expire_at: int, key: bytes) -> None:
         self._rows.put(key, b"", new=True)

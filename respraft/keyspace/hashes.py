@@ -19,6 +19,7 @@ An expired field is invisible even before it is removed: `hide` sets the current
 
 import struct
 from collections.abc import Iterable
+from functools import partial
 from typing import ClassVar, Final
 
 from respraft.keyspace import packed_pairs
@@ -43,6 +44,7 @@ from respraft.keyspace.record import (
     refer,
 )
 from respraft.keyspace.unix_time import shifted
+from respraft.keyspace.upkeep import FirstTry, within
 
 PACKED_FIELDS_MAX: Final = 128
 """A hash with more fields has rows."""
@@ -371,9 +373,12 @@ class Hash(Value):
         before = self.places
         self.hide(now_ms)
         if self.collection:
-            for field in self._expiries.due_fields(now_ms, most):
-                self._elements.remove(field[PLACE_BYTES:])
+            upkeep = self._database.upkeep
+            for field in self._expiries.due_fields(now_ms, most, upkeep.left()):
+                value = self._elements.remove(field[PLACE_BYTES:])
                 self._set_row_expiry(field, NO_EXPIRE_TIME)
+                if upkeep.left(len(field) + len(value or b"")) <= 0:
+                    break
             self._shrink()
         return before - self.places
 
@@ -496,7 +501,9 @@ def _by_expire_time(flat: list[bytes]) -> list[bytes]:
     return [part for at in order for part in (flat[2 * at], flat[2 * at + 1])]
 
 
-def remove_expired_fields(database: Database, key: bytes, time_ms: int, revision: int, most: int) -> int:
+def remove_expired_fields(
+    database: Database, key: bytes, time_ms: int, revision: int, most: int, limit: FirstTry | None
+) -> int | None:
     """Delete fields that expire at or before a time. Without its last field, the key is deleted, too.
 
     Args:
@@ -505,16 +512,20 @@ def remove_expired_fields(database: Database, key: bytes, time_ms: int, revision
         time_ms: The log's time.
         revision: The new revision of the record.
         most: About how many fields may be deleted.
+        limit: For deleting them.
 
     Returns:
-        How many fields were deleted.
+        How many fields were deleted. None: the limit was reached, and the caller must undo the changes.
     """
     stored = database.get(key)
     assert stored is not None, "the expiry index has a key that is not there"
     record = decode_record(stored)
     fields = Hash(database, int.from_bytes(record.reference[1:], "big"), record.value)
-    removed = fields.remove_expired(time_ms, most)
-    if fields.empty:
+    removed = within(limit, partial(fields.remove_expired, time_ms, most))
+    left = within(limit, partial(len, fields))
+    if removed is None or left is None:
+        return None
+    if not left:
         database.put(key, None, stored)
     else:
         reference = refer(ELEMENTS, fields.collection) if fields.collection else b""

@@ -15,6 +15,7 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
+from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -25,7 +26,7 @@ from respraft.keyspace.database import Database
 from respraft.keyspace.flush_pace import FlushPace
 from respraft.keyspace.hashes import remove_expired_fields
 from respraft.keyspace.imports import META_IMPORTS, Imports
-from respraft.keyspace.indexes import open_indexes
+from respraft.keyspace.indexes import drop_worker, expiry_steps, fail_index, indexes_of, open_indexes
 from respraft.keyspace.once_replies import OnceReplies
 from respraft.keyspace.record import (
     DATABASES,
@@ -47,14 +48,25 @@ from respraft.keyspace.record import (
     prefix_of,
 )
 from respraft.keyspace.removals import Removals
+from respraft.keyspace.revision_clock import META_REVISIONS, RevisionClock
 from respraft.keyspace.row_cache import EVICTED_AT_ONCE
-from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of
+from respraft.keyspace.rows import (
+    FORGOTTEN,
+    RANGE_ROWS_MIN,
+    ROW_OVERHEAD_BYTES,
+    Journal,
+    Rows,
+    Tally,
+    end_of,
+    undo,
+)
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.shard_map import ShardMap
 from respraft.keyspace.slots import META_SLOTS, Slots, stored_slots
 from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
+from respraft.keyspace.upkeep import EXPIRY_PAUSE_MS, META_EXPIRY_PAUSE, FirstTry, Upkeep
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.read_ahead import KEY_BYTES_MAX, KEYS_MAX
 from respraft.storage.state_batches import Block, Step, give_way, in_order
@@ -128,6 +140,7 @@ class Keyspace:
         *,
         read_bytes_max: int = CACHE_BYTES_MAX,
         changed_bytes_max: int = CHANGED_BYTES_MAX,
+        vector_bytes: int = 0,
     ) -> None:
         """Start from what the store holds.
 
@@ -135,11 +148,13 @@ class Keyspace:
             store: Belongs to the keyspace from now on. The caller closes it.
             read_bytes_max: Memory for rows that were read.
             changed_bytes_max: Memory for changes.
+            vector_bytes: Memory for cached vectors. Beyond it, they take from that for rows.
         """
+        self._vector_bytes = vector_bytes
         self._store = store
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max // 2
-        self._tally = Tally(read_bytes_max + PINNED_BYTES_MAX)
+        self._tally = Tally(read_bytes_max + PINNED_BYTES_MAX, vector_bytes + read_bytes_max // 4 * 3)
         self.marks: Final = self._tally.marks
         """See `Tally.marks`."""
         self.budget: Final = RowBudget()
@@ -155,22 +170,15 @@ class Keyspace:
         """The number of the last large value. It is a part of the state."""
         self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal, self._tally)
         self.unix_time: Final = UnixTime(self.meta(META_WALL_OFFSET))
+        self.revisions: Final = RevisionClock(self.meta(META_REVISIONS), self.unix_time, self._revision_index)
         self.removals = Removals(self.meta(META_REMOVALS) or b"", self.journal)
         self.imports: Final = Imports(self.meta(META_IMPORTS), self.journal, self._tally)
-        self._by_number = [
-            Database(
-                store,
-                number,
-                self._tally,
-                self.journal,
-                self._next_number,
-                self.settings,
-                self.budget if number < DATABASES else RowBudget(),
-                self.removals,
-                self.imports,
-            )
-            for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES, PIECES)
-        ]
+        self.upkeep: Final = Upkeep(self.meta(META_EXPIRY_PAUSE), self.budget)
+        self.show_upkeep: Callable[[int, bytes, bytes], None] | None = None
+        """Gets the database as clients number it, an index, and a key or b"", before upkeep works on that
+        index. It gets an empty name when that work has ended without an exception."""
+        numbers = (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES, PIECES)
+        self._by_number = [self._open_database(number) for number in numbers]
         order = self.meta(META_DATABASES) or bytes(range(DATABASES))
         self.databases = [self._by_number[number] for number in order]
         """By the number that clients use."""
@@ -201,6 +209,20 @@ class Keyspace:
         self._due = False  # The buffered changes should go to the store as soon as it is free.
         self._full = False  # The buffer takes nothing more until then.
 
+    def _open_database(self, number: int) -> Database:
+        return Database(
+            self._store,
+            number,
+            self._tally,
+            self.journal,
+            self._next_number,
+            self.settings,
+            self.budget if number < DATABASES else RowBudget(),
+            self.removals,
+            self.imports,
+            self.upkeep,
+        )
+
     def allow_writes(self, *, allowed: bool) -> None:
         """Let changes happen, or let them raise ReadOnly before they change anything."""
         self._tally.writable = allowed
@@ -209,13 +231,14 @@ class Keyspace:
         """Begin a run, unless one has begun. `commit` ends it."""
         self._uncommitted = True
 
-    def expire(self, time_ms: int, revision: int, most: int) -> list["Expired"]:
+    def expire(self, time_ms: int, revision: int, most: int, *, in_worker: bool = False) -> list["Expired"]:
         """Delete about `most` records and fields of hashes that expire at or before a time.
 
         Args:
             time_ms: The log's time.
             revision: The new revision of the records of hashes that have lost fields.
             most: The limit for records and fields together.
+            in_worker: There is no limit for a single hash.
 
         Returns:
             What was deleted in each database, by the number that clients use.
@@ -223,37 +246,112 @@ class Keyspace:
         if self.imports.end_lapsed(time_ms):
             self._uncommitted = True
         expired = [_NOTHING_EXPIRED] * len(self.databases)
+        upkeep, steps = self.upkeep, expiry_steps(most)
+        if 0 < upkeep.paused_until_ms <= time_ms:
+            self._uncommitted = True
+            upkeep.pause_until(NEVER)
         for number, database in enumerate(self.databases):
-            if database.next_expiry() <= time_ms and most > 0:
-                self._uncommitted = True
+            if database.next_expiry() <= time_ms and most > 0 and steps > 0 and not upkeep.paused_until_ms:
+                self._begin_upkeep(number)
+                upkeep.allow(steps)
                 keys, hashes = database.expire(time_ms, most)
                 self.removals.note_many(database.number, keys, revision)  # Their own ones were not read.
                 part = expired[number] = Expired(keys, hashes, [], [])
                 most -= len(keys)
-                indexes, end = database.indexes, self.budget.steps
-                end += 0 if indexes is None else indexes.expiry_steps(max(1, most))
-                for key in hashes:
-                    if indexes is not None and self.budget.steps > end:
-                        break
-                    part.fields.append(remove_expired_fields(database, key, time_ms, revision, max(1, most)))
-                    most -= part.fields[-1]
-                    if database.get(key) is None:
-                        part.emptied.append(key)
-                del hashes[len(part.fields) :]  # They stay in the expiry index.
-        self.journal.clear()
+                self._expire_fields(database, part, time_ms, revision, most, in_worker=in_worker)
+                most -= sum(part.fields)
+                if keys or hashes:  # Otherwise another node may not have looked at this database.
+                    steps = upkeep.left()
+        self._end_upkeep()
         return expired
 
+    def _expire_fields(
+        self, database: Database, part: Expired, time_ms: int, revision: int, most: int, *, in_worker: bool
+    ) -> None:
+        """Delete expired fields of the first of `part.hashes`. The others stay in the expiry index."""
+        upkeep, end = self.upkeep, self.budget.steps + expiry_steps(max(1, most))
+        is_first_try = upkeep.is_bounded and not in_worker
+        for key in part.hashes:
+            self.journal.clear()
+            limit = FirstTry(self.budget, max(0, upkeep.left())) if is_first_try else None
+            removed = remove_expired_fields(database, key, time_ms, revision, max(1, most), limit)
+            if removed is None:
+                undo(self.journal, 0)
+                upkeep.pause_until(NEVER)
+                break
+            part.fields.append(removed)
+            most -= removed
+            if database.get(key) is None:
+                part.emptied.append(key)
+            if upkeep.left() <= 0 or (database.indexes is not None and self.budget.steps > end):
+                break
+        del part.hashes[len(part.fields) :]
+
     def build_indexes(self, keys_max: int) -> None:
-        """Go on with one search index that is not complete. The work grows with the limit of `expire`."""
-        for database in self.databases:
+        """Go on with one search index that has work left. The work grows with the limit of `expire`."""
+        for number, database in enumerate(self.databases):
             if database.indexes is not None and database.indexes.is_building:
-                self._uncommitted = True
+                self._begin_upkeep(number)
                 database.indexes.build(keys_max)
-                self.journal.clear()
+                self._end_upkeep()
                 return
 
+    def _begin_upkeep(self, database: int) -> None:
+        self._uncommitted = self.upkeep.is_running = True
+        if self.show_upkeep is not None:
+            self.upkeep.watcher = partial(self.show_upkeep, database)
+
+    def _end_upkeep(self) -> None:
+        self.upkeep.watcher, self.upkeep.is_running = None, False
+        self.journal.clear()
+
+    def long_upkeep(self) -> list[tuple[int, bytes]]:
+        """Return the database and the name of each index that waits for a worker. No name: expiry does."""
+        waiting: list[tuple[int, bytes]] = []
+        if self.upkeep.paused_until_ms == NEVER and not (self.slots is not None and self.slots.is_frozen):
+            waiting.append((0, b""))
+        for number, database in enumerate(self.databases):
+            if database.indexes is not None:
+                waiting += [(number, name) for name in database.indexes.waiting]
+        return waiting
+
+    def drop_long_upkeep(self, database: int, name: bytes, reason: str, time_ms: int) -> None:
+        """Record that the worker for an item of `long_upkeep` was stopped, outside any command."""
+        if (database, name) in self.long_upkeep():
+            self._record_failure(drop_worker, database, name, reason, time_ms)
+
+    def fail_upkeep(self, database: int, name: bytes, reason: str, time_ms: int) -> None:
+        """Mark an index as failed, outside any command. Without a name, pause active expiry."""
+        self._record_failure(fail_index, database, name, reason, time_ms)
+
+    def _record_failure(
+        self,
+        record: Callable[[Database, bytes, str], None],
+        database: int,
+        name: bytes,
+        reason: str,
+        time_ms: int,
+    ) -> None:
+        self._uncommitted = True
+        if not name:
+            self.upkeep.pause_until(time_ms + EXPIRY_PAUSE_MS)
+            return
+        self.allow_writes(allowed=True)
+        record(self.databases[database], name, reason)
+        self.allow_writes(allowed=False)
+        self.journal.clear()
+
+    def failed_indexes(self) -> list[tuple[int, bytes]]:
+        """Return the database and the name of each index that has failed."""
+        failed: list[tuple[int, bytes]] = []
+        for number, database in enumerate(self.databases):
+            indexes = indexes_of(database)
+            if indexes is not None:
+                failed += [(number, name) for name in indexes.failed]
+        return failed
+
     def has_indexes(self, *, building: bool = False) -> bool:
-        """Tell whether there is a search index, or one that is not complete."""
+        """Tell whether there is a search index, or one for which `build_indexes` has work."""
         for database in self.databases:
             if database.indexes is not None and (database.indexes.is_building or not building):
                 return True
@@ -275,8 +373,7 @@ class Keyspace:
             self.databases[0].open_slot_index()
         self.slots = Slots(shard_map, self.slots)
 
-    def revision_index(self, index: int) -> int:
-        """Return what the revisions of a log entry have in place of its index. Moves of slots raise it."""
+    def _revision_index(self, index: int) -> int:
         return index if self.slots is None else self.slots.revision_index(index)
 
     def commit(self, meta: Mapping[bytes, bytes]) -> None:
@@ -347,9 +444,14 @@ class Keyspace:
         if self.slots is not None and self.slots.is_frozen:
             return None
         leases = self.imports.leases
-        if leases:
+        if self.upkeep.paused_until_ms:
+            first = min([*leases.values(), self.upkeep.paused_until_ms])
+        elif leases:
             return min([*leases.values(), *[database.next_expiry() for database in self.databases]])
-        first = min([database.first_expiry for database in self.databases])
+        else:
+            first = NEVER
+            for database in self.databases:
+                first = min(first, database.first_expiry)
         return None if first == NEVER else first
 
     def sizes(self) -> dict[int, tuple[int, int]]:
@@ -459,6 +561,7 @@ class Keyspace:
             changed: The `changed_records` of a worker, if the states differ only by its write. The other
                 records of these databases stay cached.
         """
+        self.revisions.succeed(earlier.revisions)
         for number, keys in (changed or {}).items():
             self._by_number[number].records.inherit_cache(earlier._by_number[number].records, keys)
         for rows in earlier._tally.reading:
@@ -494,12 +597,13 @@ class Keyspace:
     def trim(self) -> None:
         """Evict rows from the read cache until it is within its limits."""
         tally = self._tally
-        while tally.dropped and tally.read_bytes > self._read_bytes_max:
+        bytes_max = self._read_bytes_max - max(0, tally.matrices.bytes - self._vector_bytes)
+        while tally.dropped and tally.read_bytes > bytes_max:
             tally.free_dropped(EVICTED_AT_ONCE)
         reading = tally.reading
         maps_max = IDLE_MAPS_MAX + len(tally.changed) + len(self._written)
         busy: list[Rows] = []  # Maps that stay, but have nothing more to evict.
-        while reading and (tally.read_bytes > self._read_bytes_max or len(reading) + len(busy) > maps_max):
+        while reading and (tally.read_bytes > bytes_max or len(reading) + len(busy) > maps_max):
             rows = next(iter(reading))
             del reading[rows]
             before = tally.read_bytes
@@ -509,7 +613,7 @@ class Keyspace:
                 self._by_number[rows.prefix[1]].evict(rows)
             else:
                 busy.append(rows)
-            if before > self._read_bytes_max:
+            if before > bytes_max:
                 self.evicted_bytes += before - tally.read_bytes
         for rows in busy:
             reading[rows] = None
@@ -562,8 +666,12 @@ class Keyspace:
             meta[META_REMOVALS] = removals
         if offset := self.unix_time.encode():
             meta[META_WALL_OFFSET] = offset
+        if revisions := self.revisions.encode():
+            meta[META_REVISIONS] = revisions
         if imports := self.imports.encode():
             meta[META_IMPORTS] = imports
+        if pause := self.upkeep.encode():
+            meta[META_EXPIRY_PAUSE] = pause
         if self.slots is not None:
             meta[META_SLOTS] = self.slots.encode()
         return meta

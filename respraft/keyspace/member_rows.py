@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from respraft.keyspace import insertion_order
+from respraft.keyspace.budget import LARGE_ROW_BYTES
 from respraft.keyspace.cursors import short_page
 from respraft.keyspace.database import Database
 from respraft.keyspace.ranks import Ranks
@@ -125,7 +126,7 @@ class MemberRows:
             if self.ordered:
                 insertion_order.append(self._orders, [name])
         elif old != value:
-            self._rows.put(key, value)
+            self._replace(key, old, value)
             self.size += len(value) - len(old)
         return old
 
@@ -143,7 +144,7 @@ class MemberRows:
                 self.size += len(key) - PLACE_BYTES + len(value)
             elif old != value:
                 self.size += len(value) - len(old)
-                self._rows.put(key, value)
+                self._replace(key, old, value)
         self._rows.put_new(new, new_values)
         self._ranks.add_many(sorted(new))
         self.count += len(new)
@@ -156,7 +157,7 @@ class MemberRows:
         key = placed(name)
         old = self._rows.get(key)
         if old is not None:
-            self._rows.delete(key)
+            self._replace(key, old, None)
             self._ranks.discard(key)
             self.count -= 1
             self.size -= len(name) + len(old)
@@ -168,13 +169,18 @@ class MemberRows:
         """Remove elements; return how many were there. If none is left, the rows must not be used again."""
         sought = sorted(set(all_placed(names)))
         keys: list[bytes] = []
+        large: list[bytes] = []
         for key, value in zip(sought, self._values(sought), strict=True):
             if value is not None:
                 keys.append(key)
+                if len(value) > LARGE_ROW_BYTES:
+                    large.append(key)
                 self.size -= len(key) - PLACE_BYTES + len(value)
         self.count -= len(keys)
         if keys and self.count:
             self._rows.delete_all(keys)
+            for key in large:
+                self._rows.jump_over(key)
             self._ranks.discard_many(keys)
             if self.ordered:
                 insertion_order.remove(self._orders, [key[PLACE_BYTES:] for key in keys])
@@ -210,6 +216,11 @@ class MemberRows:
     def scan(self, cursor: int, count: int, *, short: bool) -> tuple[int, list[tuple[bytes, bytes]]]:
         """Return the next cursor, and about `count` elements from `cursor` on."""
         return scan_rows(self._rows, cursor, count, short=short)
+
+    def _replace(self, key: bytes, old: bytes, value: bytes | None) -> None:
+        self._rows.put(key, value)
+        if len(old) > LARGE_ROW_BYTES:
+            self._rows.jump_over(key)
 
     def _values(self, keys: list[bytes]) -> Iterable[bytes | None]:
         if self.size > AT_ONCE_BYTES_MAX:

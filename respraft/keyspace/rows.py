@@ -31,6 +31,7 @@ from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.record import PLACE_BYTES, placed, without_place
 from respraft.keyspace.row_cache import RowCache
 from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
+from respraft.search.matrix import Matrices
 from respraft.storage.key_ranges import Row, overlaid
 from respraft.storage.state_interface import StateStore
 
@@ -127,6 +128,7 @@ class Tally:
         "changed_bytes",
         "dropped",
         "marks",
+        "matrices",
         "read_bytes",
         "read_bytes_max",
         "reading",
@@ -134,7 +136,9 @@ class Tally:
         "written_bytes",
     )
 
-    def __init__(self, read_bytes_max: int = 1 << 62) -> None:
+    def __init__(self, read_bytes_max: int = 1 << 62, matrix_bytes_max: int = 0) -> None:
+        self.matrices = Matrices(matrix_bytes_max)
+        """Cached vectors. The row caches give way to them."""
         self.writable = True
         """False: each change raises ReadOnly."""
         self.marks = [0]
@@ -364,6 +368,12 @@ class Rows:
     def delete(self, key: bytes) -> None:
         """Delete a row, if it is there."""
         self.put(key, None)
+
+    def jump_over(self, key: bytes) -> None:
+        """Keep iterations from loading the earlier value of a row that has just changed. It may be large."""
+        assert not self._placed, "records are small"
+        if key in self._recent.rows and not self._is_created(key):
+            self._recent.hidden.add(key, key + b"\0")
 
     def delete_range(self, low: bytes = b"", high: bytes | None = None) -> int:
         """Delete all rows with low <= key < high; return how many. Takes as long as that many `delete`."""

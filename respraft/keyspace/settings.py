@@ -10,10 +10,12 @@ They do not decide how a value is stored here. For that, each type has limits of
 import re
 from typing import Final
 
+from respraft.compat import Compat
 from respraft.keyspace.rows import Journal, Tally
 from respraft.rdb.values import node_bytes_max
 
 LONG_TIMEOUT: Final = "long-command-timeout"
+QUARANTINE_TIME: Final = "quarantine-time"
 
 DEFAULTS: Final = {
     "hash-max-listpack-entries": 512,
@@ -23,6 +25,7 @@ DEFAULTS: Final = {
     "list-max-listpack-size": -2,
     LONG_TIMEOUT: 30_000,
     "notify-keyspace-events": 0,
+    QUARANTINE_TIME: 600_000,
     "set-max-intset-entries": 512,
     "set-max-listpack-entries": 128,
     "set-max-listpack-value": 64,
@@ -32,7 +35,7 @@ DEFAULTS: Final = {
     "zset-max-listpack-entries": 128,
     "zset-max-listpack-value": 64,
 }
-"""The settings with their defaults. All but those for long commands, RAFT.WATCH and keyspace
+"""The settings with their defaults. All but those for long commands, the quarantine, RAFT.WATCH and keyspace
 notifications are those of Redis 7.4. The state has only what differs from the defaults. So a release that
 changes a default also needs a new feature level."""
 
@@ -40,6 +43,13 @@ OF_LISTPACKS: Final = ("set-max-listpack-entries", "set-max-listpack-value")
 """The settings that exist only with `Compat.listpacks`."""
 
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
+
+
+def has_setting(name: str, compat: Compat) -> bool:
+    """Tell whether a feature level has a setting that this release knows."""
+    if name == QUARANTINE_TIME:
+        return compat.drops_bad_entries
+    return compat.listpacks or name not in OF_LISTPACKS
 
 
 class Settings:
@@ -60,6 +70,8 @@ class Settings:
     notify_keyspace_events: int
     """Bits for the letters (`server/pubsub/keyspace_notifications.py`). 0: each node uses its configuration
     file."""
+    quarantine_time: int
+    """Milliseconds; see `engine/quarantine.py`."""
     set_max_intset_entries: int
     set_max_listpack_entries: int
     set_max_listpack_value: int

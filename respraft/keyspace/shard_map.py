@@ -1,6 +1,6 @@
 """The map of a sharded cluster, as one of its Raft groups has it in its replicated state.
 
-`commands/shards.py` and `commands/moves.py` change it, and `server/cluster/directory.py` brings the changes
+`commands/shards.py` and `commands/moves.py` change it, and `sharding/directory.py` brings the changes
 to the other groups.
 """
 
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from respraft.config import ConfigError, parse_address
 from respraft.config.schema import GROUPS_MAX
+from respraft.keyspace.revision_clock import LAST_PLACE, PLACE_BITS
 
 SLOTS: Final = 16_384
 
@@ -22,6 +23,9 @@ FIRST_GROUP: Final = 1
 
 VERSIONS_A_LIFE: Final = 1 << 32
 """A group that takes the place of another one begins with versions and epochs at least so much higher."""
+
+NO_ORIGIN: Final = 0
+"""No group has it. A group that was set back has it in its own card, until `shard repair`."""
 
 BASES_MAX: Final = 16
 """A map remembers so many, for effects and replies of earlier entries."""
@@ -48,6 +52,8 @@ class Card(msgspec.Struct, frozen=True):
     version: int = 0
     """Rises with each change in the group's own log. Other groups keep the highest."""
     is_removed: bool = False
+    displaces: int | msgspec.UnsetType = msgspec.UNSET
+    """Only in the map of a group that has given way to this one: the origin of that group."""
 
     def leader_first(self) -> list[GroupNode]:
         """Return the nodes in the order in which to try them."""
@@ -82,7 +88,7 @@ class Move(msgspec.Struct, frozen=True):
     first: int
     last: int
     number: int = 0
-    """The revision of FREEZE in the source."""
+    """Rises with each FREEZE of the source. Below level 5, it is that revision."""
     source: int = 0
     target: int = 0
     origins: tuple[int, int] = (0, 0)
@@ -95,10 +101,20 @@ class Move(msgspec.Struct, frozen=True):
     revision: int = 0
     """Of GIVE."""
     time_ms: int = 0
-    """The log's time of GIVE. While the target unpacks: that of TAKE, less that of GIVE."""
+    """The source's log time of GIVE, and before that, from level 5, of FREEZE. See also `shift_ms`."""
     unpacked: int = 0
     reference: bytes = b""
     """Of the large value whose record is not unpacked yet."""
+    lead_ms: int | msgspec.UnsetType = msgspec.UNSET
+    """In the target: its log time of the first STAGE, less the source's of FREEZE."""
+    hides_keys: bool | msgspec.UnsetType = msgspec.UNSET
+    """In the source, after GIVE: scans pass over the keys of the range, and need not wait for the purge."""
+
+    @property
+    def shift_ms(self) -> int:
+        """What the target adds to each time while it unpacks. It is stored in place of `time_ms`."""
+        assert self.phase is Phase.UNPACKING, "TAKE has set it"
+        return self.time_ms
 
     def age_s(self, unix_ms: int) -> float:
         """Return the time since FREEZE. The purge after `shard repair` has none."""
@@ -151,11 +167,15 @@ class ShardMap(msgspec.Struct, frozen=True):
     ended: dict[int, int] = {}
     """By the origin of a source: the number of its last move that has a verdict here."""
     bases: tuple[tuple[int, int], ...] = ()
-    """What revisions add to the log index, each with the index from which it counts."""
+    """Up to level 4: what revisions add to the log index, each with the index from which it counts."""
     unindexed: bytes | None = None
     """After `shard enable`: the slot index lacks records from this placed key on."""
     has_history: bool = False
     """It has the records of RAFT.ONCE from before `shard enable`."""
+    begun: int | msgspec.UnsetType = msgspec.UNSET
+    """From level 5: the number of its last move as a source."""
+    revision_bound: int | msgspec.UnsetType = msgspec.UNSET
+    """Only in a map that `shard repair` sends: revisions go on above it. `bases` has it without its place."""
 
     def groups(self) -> list[int]:
         """Return the groups that were not removed."""
@@ -190,6 +210,11 @@ class ShardMap(msgspec.Struct, frozen=True):
     def base(self) -> int:
         """Return what the revisions of the next entries add to their log index."""
         return self.bases[-1][1] if self.bases else 0
+
+    def least_revision(self) -> int:
+        """Return the revision above which a group goes on when it gets this map from a tool."""
+        bound, rounded = self.revision_bound, self.base() << PLACE_BITS | LAST_PLACE
+        return bound if bound is not msgspec.UNSET and bound | LAST_PLACE == rounded else rounded
 
     def with_revisions_above(self, least: int, present: int) -> "ShardMap":
         """Return a map whose revisions exceed `least` after the `present` entry. Both lack their places."""

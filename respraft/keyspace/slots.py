@@ -67,6 +67,10 @@ class Slots:
         """No key may change by expiry, or with its whole database."""
         self.has_strays: Final[bool] = phase in (Phase.GIVEN, Phase.PURGING, Phase.UNPACKING)
         """The database has keys of slots that the group does not serve."""
+        self.hides_strays: Final[bool] = phase is Phase.GIVEN and move is not None and move.hides_keys is True
+        """They are those of `map.move`, and scans pass over them: the target may be down for long."""
+        self.has_all: Final[bool] = owners.count(self.group) == SLOTS
+        """No other group has a slot."""
 
     def serves(self, key: bytes) -> bool:
         """Tell whether a key belongs to this group."""
@@ -81,7 +85,7 @@ class Slots:
         return True
 
     def revision_index(self, index: int) -> int:
-        """Return what the revisions of a log entry have in place of its index."""
+        """Return what the revisions of a log entry have in place of its index, up to feature level 4."""
         for start, base in reversed(self.map.bases):
             if start <= index:
                 return index + base

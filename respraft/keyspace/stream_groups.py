@@ -28,6 +28,9 @@ from respraft.keyspace.unix_time import UnixTime, shifted
 NOBODY: Final = 0
 """The consumer of a released entry. Its time of delivery is 0."""
 
+NUMBER_MAX: Final = (1 << 32) - 1
+"""Of a group or a consumer."""
+
 NEVER_ACTIVE: Final = -1
 """The `active_ms` of a consumer that has not got an entry yet."""
 
@@ -126,6 +129,7 @@ class Group:
     __slots__ = (
         "_acknowledged",
         "_first_pending",
+        "_found",
         "_last_consumer",
         "_loaded",
         "_number",
@@ -147,6 +151,7 @@ class Group:
             stored: The value of the group's row.
         """
         self._rows = rows
+        self._found: tuple[bytes, int] | None = None  # The name and number of the last `consumer`.
         self._loaded: dict[int, Consumer] = {}
         self.name = name
         (
@@ -192,8 +197,14 @@ class Group:
 
     def consumer(self, name: bytes) -> Consumer | None:
         """Return a consumer, or None."""
+        if self._found is not None and self._found[0] is name:  # The name may be too long to copy often.
+            self._rows.budget.step(1)
+            return self.consumer_of(self._found[1])
         number = self._rows.get(_NAMES + self._number + name)
-        return None if number is None else self.consumer_of(int.from_bytes(number, "big"))
+        if number is None:
+            return None
+        self._found = name, int.from_bytes(number, "big")
+        return self.consumer_of(self._found[1])
 
     def consumer_of(self, number: int) -> Consumer:
         """Return the consumer with a number, which a pending entry has."""
@@ -216,17 +227,26 @@ class Group:
         numbers = [number for _, number in self._rows.items(prefix, end_of(prefix))]
         return [self.consumer_of(int.from_bytes(number, "big")) for number in numbers]
 
-    def create_consumer(self, name: bytes, now_ms: int) -> Consumer:
-        """Create a consumer. There is none of this name."""
-        self._last_consumer += 1
+    def create_consumer(self, name: bytes, now_ms: int, *, reuses: bool = False) -> Consumer:
+        """Create a consumer. There is none of this name. `reuses`: `Compat.reuses_stream_numbers`."""
+        self._last_consumer = self._free_number() if reuses else self._last_consumer + 1
         self.consumers += 1
         consumer = Consumer(self._last_consumer, name, now_ms)
         self._loaded[consumer.number] = consumer
         self._rows.put(_NAMES + self._number + name, _number(consumer.number), new=True)
         return consumer
 
+    def _free_number(self) -> int:
+        number: int = self._last_consumer % NUMBER_MAX + 1
+        prefix = _CONSUMERS + self._number
+        while (stored := self._rows.get(prefix + _number(number))) is not None:
+            self._rows.budget.hold(len(stored))
+            number = number % NUMBER_MAX + 1
+        return number
+
     def delete_consumer(self, consumer: Consumer, *, in_bulk: bool = False) -> None:
         """Delete a consumer and its pending entries. `in_bulk`: many go as ranges."""
+        self._found = None
         number = _number(consumer.number)
         index, prefix = _INDEX + self._number + number, _PENDING + self._number
         are_many = in_bulk and consumer.pending >= RANGE_ROWS_MIN
@@ -435,13 +455,19 @@ def create_group(rows: Rows, name: bytes, number: int, last_id: bytes, entries_r
     Args:
         rows: The rows of all groups of the stream.
         name: No other group has it.
-        number: No other group of the stream ever had it.
+        number: No other group of the stream has it.
         last_id: See `Group`.
         entries_read: See `Group`.
     """
     stored = _group.pack(number, last_id, entries_read, _HIGHEST_ID, 0, 0, 0, 0)
     rows.put(_GROUPS + name, stored, new=True)
     return Group(rows, name, stored)
+
+
+def free_group_number(rows: Rows) -> int:
+    """Return the lowest number that no group has."""
+    used = {_group.unpack_from(stored)[0] for _, stored in rows.items(_GROUPS, end_of(_GROUPS))}
+    return min(set(range(1, len(used) + 2)) - used)
 
 
 def find_group(rows: Rows, name: bytes) -> Group | None:

@@ -20,7 +20,14 @@ from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows
-from respraft.keyspace.stream_groups import Group, all_groups, create_group, find_group
+from respraft.keyspace.stream_groups import (
+    NUMBER_MAX,
+    Group,
+    all_groups,
+    create_group,
+    find_group,
+    free_group_number,
+)
 from respraft.keyspace.stream_producers import Producers, find_producers
 from respraft.keyspace.stream_spans import SPAN_NODES_MIN, Spans, ends_span
 
@@ -301,10 +308,15 @@ class Stream(Value):
 
     # Consumer groups.
 
-    def create_group(self, name: bytes, last_id: bytes, entries_read: int) -> Group | None:
+    def create_group(
+        self, name: bytes, last_id: bytes, entries_read: int, *, reuses: bool = False
+    ) -> Group | None:
         """Create a consumer group; return None if there is one of this name."""
         if self.group(name) is not None:
             return None
+        if reuses and self._last_group == NUMBER_MAX:  # `Compat.reuses_stream_numbers`.
+            rows = self._group_rows()
+            return create_group(rows, name, free_group_number(rows), last_id, entries_read)
         self._last_group += 1
         return create_group(self._group_rows(), name, self._last_group, last_id, entries_read)
 
@@ -491,6 +503,7 @@ class Stream(Value):
         self._discount(key, keeps_node=False)
         rows = self._rows()
         rows.delete(key)
+        rows.jump_over(key)
         self._stored_nodes -= 1
         if not self._stored_nodes:
             self._front = LOWEST_ID

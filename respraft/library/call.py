@@ -102,6 +102,7 @@ def node_failed(error: BaseException) -> NodeFailed:
 
 _ERRORS: Final[Mapping[Refusal, tuple[type[Error], str]]] = {
     Refusal.NO_LEADER: (NoLeader, "no leader is known; nothing was executed"),
+    Refusal.NO_SLOTS: (NotMember, "this group serves no slots; nothing was executed"),
     Refusal.BUSY: (Busy, "too many commands are in progress on this node; nothing was executed"),
     Refusal.LONG_WRITE: (Busy, "a long command is running; nothing was executed"),
     Refusal.LOADING: (Loading, "this node is still replaying its log; nothing was executed"),

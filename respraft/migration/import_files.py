@@ -1,9 +1,10 @@
 """Imports an RDB file, an AOF, or a directory with a manifest. All is checked before anything changes."""
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from respraft.config.values import ConfigError
 from respraft.migration.commands import keys_named
@@ -15,6 +16,9 @@ from respraft.rdb.file_reader import MAGIC, Entry, RdbReader
 from respraft.rdb.primitives import BadValue
 
 Advance = Callable[[int], object]
+
+_EOF_MARK: Final = re.compile(rb"[0-9a-f]{40}")
+"""Ends a diskless replication. `redis-cli --rdb -` cannot cut it off a pipe."""
 
 
 class Checked(NamedTuple):
@@ -66,6 +70,9 @@ def check(path: Path, advance: Advance) -> Checked:
             reader = RdbReader(file, size)
             databases = {item.database for item in reader.items(advance) if isinstance(item, Entry)}
             position = reader.position
+            file.seek(position)
+            if _EOF_MARK.fullmatch(file.read(64)):
+                size = position
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
     checked = Checked(path, position, size)
@@ -115,7 +122,7 @@ def delete_named_keys(files: list[Checked], target: Target | Router) -> None:
 def _commands(file: Checked, advance: Advance) -> Iterator[list[bytes]]:
     with _opened(file.path) as opened:
         position = opened.seek(file.commands_at)
-        for count, args in enumerate(read_commands(opened, file.size)):
+        for count, args in enumerate(read_commands(opened, file.size) if position < file.size else ()):
             yield args
             if count % 1000 == 0:
                 advance(opened.tell() - position)

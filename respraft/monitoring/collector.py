@@ -107,6 +107,7 @@ class Collector:
         self.collect()
         server = self._server
         state = server.replica.status()
+        metrics.IS_READY.set(server.check_serving()[0])
         self._set_raft(state)
         self._set_replica(state)
         self._set_long_commands(state)
@@ -180,6 +181,16 @@ class Collector:
         metrics.FEATURE_LEVEL.labels("supported").set(view.level_max)
         metrics.WRITES_BLOCKED.labels("disk_full").set(view.takes_part and bool(view.full_disks))
         metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
+        metrics.FAILED_INDEXES.set(view.failed_indexes)
+        if (backups := view.backups) is not None:
+            kind = "archive" if backups.archives else "backups"
+            age_ms = float("inf") if backups.age_ms is None else backups.age_ms
+            metrics.BACKUP_AGE_SECONDS.labels(kind).set(age_ms / 1000)
+            metrics.BACKUP_AGE_LIMIT_SECONDS.labels(kind).set(backups.age_ms_max / 1000)
+        metrics.BAD_ENTRY.clear()
+        if (entry := view.bad_entry) is not None and entry.has_failed:
+            state = "waiting" if entry.is_waiting else entry.ruling.lower()
+            metrics.BAD_ENTRY.labels(entry.index, entry.work, entry.user, state).set(1)
         for cause in HOST_PROBLEMS:
             metrics.HOST_PROBLEM.labels(cause).set(cause in view.host_problems)
         if (certificates := self._server.node.certificates) is not None:

@@ -2,6 +2,7 @@
 
     /livez    200 if the process works. If not: 503 with the reason, and the process should be restarted
     /readyz   200 if the node serves clients. If not: 503 with the reason, and clients should use other nodes
+    /servez   the same, but also 503 while its group waits for `shard create`, `add`, `repair` or other groups
     /metrics  metrics in the Prometheus text format
     /         the status page (`status_page.py`). It gets its figures from /status.json
     /login    asks for a user and a password, then shows the status page
@@ -78,7 +79,7 @@ class Page(Protocol):
 
 
 class HttpServer:
-    """Answers requests by calling the functions `live`, `ready` and `metrics` on the event loop."""
+    """Answers requests by calling its functions on the event loop."""
 
     def __init__(
         self,
@@ -86,14 +87,14 @@ class HttpServer:
         live: Health,
         ready: Health,
         metrics: Callable[[], bytes],
+        serving: Health | None = None,
         page: Page | None = None,
         request_seconds_max: float = REQUEST_SECONDS_MAX,
         monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self.request_seconds_max = request_seconds_max
         self.connections: dict[_Connection, None] = {}  # Sorted by their last request, oldest first.
-        self._live = live
-        self._ready = ready
+        self._checks = {"/livez": live, "/readyz": ready, "/servez": serving or ready}
         self._metrics = metrics
         self._page = page
         self._monotonic_s = monotonic_s
@@ -133,15 +134,17 @@ class HttpServer:
     def respond(self, request: "_Request", host: str) -> "_Response":
         """Return the response to a valid request from `host`."""
         path = request.path
-        if path not in ("/metrics", "/livez", "/readyz", *(_PAGE_PATHS if self._page else ())):
-            return _Response(http.HTTPStatus.NOT_FOUND, b"not found; use /metrics, /livez or /readyz\n")
+        if path not in ("/metrics", *self._checks, *(_PAGE_PATHS if self._page else ())):
+            return _Response(
+                http.HTTPStatus.NOT_FOUND, b"not found; use /metrics, /livez, /readyz or /servez\n"
+            )
         if request.method not in _METHODS:
             return _Response(http.HTTPStatus.METHOD_NOT_ALLOWED, b"use GET or HEAD\n")
         if self._page is not None and path in _PAGE_PATHS:
             return _show(self._page, request, host)
         if path == "/metrics":
             return _Response(http.HTTPStatus.OK, self._limited_metrics(), _PROMETHEUS_TEXT)
-        healthy, reason = self._live() if path == "/livez" else self._ready()
+        healthy, reason = self._checks[path]()
         status = http.HTTPStatus.OK if healthy else http.HTTPStatus.SERVICE_UNAVAILABLE
         return _Response(status, f"{reason}\n".encode())
 

@@ -24,7 +24,7 @@ import msgspec
 
 from respraft import version as build
 from respraft.engine.catalog.definition import Definition
-from respraft.keyspace.shard_map import ShardMap, SlotRange
+from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
@@ -246,13 +246,14 @@ class StatusPage:
             verdict = Diagnosis(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
         last_index, known = end_of_log(nodes), self._shard_map()
         of_groups = [] if known is None else _group_findings(known, status)
+        down = [] if known is None else _groups_down(known, status)
         return Figures(
             cluster=status.cluster_id if everything else "",
             version=build.VERSION,
             node=status.node_id,
             feature_level=level_of(nodes),
-            works=verdict.works,
-            headline=verdict.headline if known is None else f"Group {known.group}: {verdict.headline}",
+            works=verdict.works and not down,
+            headline=verdict.headline if known is None else _headline(known, verdict, down),
             findings=[printable(each) for each in (*verdict.findings, *of_groups)],
             notes=[printable(each) for each in (*verdict.notes, verdict.margin) if each],
             nodes=[
@@ -300,6 +301,23 @@ class StatusPage:
         return self._reports.nodes(own, status.members, self._peers())
 
 
+def _groups_down(known: ShardMap, status: NodeStatus) -> list[int]:
+    """Return the groups that have slots, and are known not to serve them."""
+    is_replaced = known.cards[known.group].origin != status.origin
+    return [group for group in ([known.group] if is_replaced else known.silent) if known.count_slots(group)]
+
+
+def _headline(known: ShardMap, own: Diagnosis, down: list[int]) -> str:
+    """Speak of all groups. Only a group that works hears from the others."""
+    if not own.works:
+        about = own.headline.replace("The cluster", "It")
+        return f"Group {known.group} has {known.count_slots(known.group)} of {SLOTS} slots. {about}"
+    if down:
+        names = f"group{'s' * (len(down) > 1)} {', '.join(map(str, down))}"
+        return f"{sum(map(known.count_slots, down))} of {SLOTS} slots are down: those of {names}."
+    return f"All slots are served{', but something is wrong' if own.findings or known.silent else ''}."
+
+
 def _group_findings(known: ShardMap, status: NodeStatus) -> list[str]:
     if known.cards[known.group].origin != status.origin:
         return [f"{REPLACED.capitalize()}."]
@@ -328,6 +346,8 @@ def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[Group
 def _hidden(node: NodeView) -> NodeView:
     """Return a report without what only a user may see."""
     failures = tuple(replace(failure, detail="") for failure in node.link_failures)
+    if node.backups is not None and node.backups.failure:
+        node = replace(node, backups=replace(node.backups, failure="its log says why"))
     return replace(node, address=_HIDDEN, link_failures=failures)
 
 

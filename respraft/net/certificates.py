@@ -60,19 +60,25 @@ class Certificates:
 
     def for_clients(self) -> ssl.SSLContext:
         """Return the context for clients."""
-        return self._renewed().clients
+        return self._loaded.clients
 
     def for_peers(self) -> ssl.SSLContext:
         """Return the context for other nodes: they must have a certificate."""
-        return self._renewed().peers
+        return self._loaded.peers
 
     def outgoing(self) -> ssl.SSLContext:
         """Return the context for connections to other nodes."""
-        return self._renewed().outgoing
+        return self._loaded.outgoing
 
     def watch(self, *, forced: bool = False) -> None:
-        """Read the files if they have changed, or if `forced`. Log the `warnings` from time to time."""
-        self._renewed(forced=forced)
+        """Read the files if they have changed, or if `forced`. Log the `warnings` from time to time.
+
+        It may block, so it runs on a thread (`config/outside.py`). No other method touches a file.
+        """
+        loaded = self._files.read(lambda: _read(self._config), forced=forced)
+        if loaded is not None:
+            self._loaded, self._warned_s = loaded, -math.inf
+            _log.info("new connections use the changed TLS files")
         now_s = time.time()
         has_just_expired = any(self._warned_s < each <= now_s for each in self.expiries.values())
         if has_just_expired or now_s >= self._warned_s + REMINDER_S:
@@ -98,13 +104,6 @@ class Certificates:
                 f"{config.ca_file}, and be valid for serverAuth and clientAuth"
             )
         return found
-
-    def _renewed(self, *, forced: bool = False) -> _Loaded:
-        loaded = self._files.read(lambda: _read(self._config), forced=forced)
-        if loaded is not None:
-            self._loaded, self._warned_s = loaded, -math.inf
-            _log.info("new connections use the changed TLS files")
-        return self._loaded
 
 
 def certificates_of(config: Config) -> Certificates | None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Self
 
 from respraft.config.open_files import UNIX_SOCKET_FILES
+from respraft.config.outside import OutsidePath
 from respraft.net.resolver import RESOLVER, Resolver
 from respraft.net.tls import Incoming, TlsPort
 from respraft.net.unix_socket import SocketFile
@@ -28,6 +29,10 @@ PROBES: Final = 3
 before it closes it. So a blocked client is removed if its host has failed. Redis has the same defaults.
 """
 
+BIND_S: Final = 10.0
+REMOVAL_S: Final = 0.25
+"""How long a node waits for the file of its Unix socket at its start, and when it stops."""
+
 _NOT_HERE: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
@@ -35,10 +40,13 @@ class Listener:
     """An open port, or a Unix socket."""
 
     def __init__(
-        self, servers: Sequence[asyncio.Server | TlsPort], port: int, file: SocketFile | None = None
+        self,
+        servers: Sequence[asyncio.Server | TlsPort],
+        port: int,
+        remove_file: Callable[[], None] | None = None,
     ) -> None:
         self.port = port
-        self._file = file
+        self._remove_file = remove_file
         self._servers = servers
 
     @classmethod
@@ -80,17 +88,24 @@ class Listener:
     @classmethod
     async def open_unix(cls, accept: Callable[[], asyncio.BaseProtocol], path: str, mode: int) -> Self:
         """Listen on a Unix socket with the permissions `mode`. Raises OSError."""
-        file = SocketFile(path, mode)
+        outside = OutsidePath(f"client.unixsocket ({path})", deadline_s=BIND_S)
+        file = await outside.call(lambda: SocketFile(path, mode))
+
+        def remove() -> None:
+            if outside.begin(file.remove):
+                outside.join(REMOVAL_S)
+
         try:
-            return cls(await _serve(accept, file.socket, UNIX_SOCKET_FILES), 0, file)
+            return cls(await _serve(accept, file.socket, UNIX_SOCKET_FILES), 0, remove)
         except BaseException:
-            file.remove()
+            remove()
             raise
 
     def close(self) -> None:
         """Accept no more connections. Accepted connections stay open."""
-        if self._file is not None:
-            self._file.remove()
+        if self._remove_file is not None:
+            self._remove_file()
+            self._remove_file = None
         for server in self._servers:
             server.close()
 

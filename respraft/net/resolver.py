@@ -7,8 +7,6 @@ Each request looks the name up again, so a changed address is noticed. If the an
 or is an error, the last good addresses stay in use. They are kept in memory only.
 """
 
-import asyncio
-import contextlib
 import logging
 import socket
 import threading
@@ -18,6 +16,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Final
 
+from respraft.config.outside import until_done
 from respraft.config.values import ALL_HOSTS
 from respraft.net.limited_log import LimitedLog
 from respraft.net.url import is_ip_address
@@ -98,7 +97,7 @@ class Resolver:
             age_s = self._clock() - name.running[lookup]
             wait_s = self._fresh_s - age_s if name.addresses else self._timeout_s
         if wait_s > 0:
-            await _wait(lookup, wait_s)
+            await until_done(lookup, wait_s)
         return self._result(host, name, lookup)
 
     def resolve_at_start(self, host: str, timeout_s: float = START_S) -> list[str]:
@@ -189,20 +188,6 @@ class Resolver:
 
 RESOLVER: Final = Resolver()
 """For all nodes of this process."""
-
-
-async def _wait(lookup: Future[None], seconds: float) -> None:
-    """Wait until a lookup has ended, or the time is over. The lookup may outlive the event loop."""
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
-
-    def tell(_lookup: Future[None]) -> None:
-        with contextlib.suppress(RuntimeError):  # The loop is closed.
-            loop.call_soon_threadsafe(ended.set)
-
-    lookup.add_done_callback(tell)
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await ended.wait()
 
 
 def _numeric(host: str) -> list[str]:

@@ -34,6 +34,7 @@ this class under virtual time. All methods are called from one thread.
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from math import inf
 from typing import Final, NoReturn
 
 from respraft.config import TICK_MS
@@ -50,12 +51,12 @@ from respraft.raft.ready import LogWrite
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.group_commit import HOLD_MS
 from respraft.replica.health import REPORT_MS
 from respraft.replica.message import HealthReport
 from respraft.replica.replica import Replica
 from respraft.replica.state_machine import Effect
 from respraft.replica.status import Outgoing, ReplicaMessage
+from respraft.replica.window import TIMER_MS
 
 TICKS_PER_CALL_MAX: Final = 5
 """The core gets at most this many ticks at once, however late the timer is."""
@@ -132,7 +133,7 @@ class Driver:
         self._scheduled = False  # The loop will call `_next_pass`.
         self._whole_turn = True  # There is more input than heartbeats and acknowledgements.
         self._stopped = False
-        self._hold_timer = False  # A timer for `_end_hold` is running.
+        self._hold_ms = inf  # When the next timer for `_end_hold` fires.
         self._next_tick_ms = 0.0
         self._heard_peer = False
         self._drain_begun_ms = 0.0  # 0: no tick is waiting for input from peers.
@@ -212,6 +213,11 @@ class Driver:
         if not replica.gathers:
             self.wake()  # With this group the batch is complete or full.
         return refusal
+
+    def reserve_barrier(self) -> int:
+        """See `Replica.reserve_barrier`."""
+        self.wake()
+        return self._replica.reserve_barrier()
 
     def received(self, sender: NodeId, incarnation: int, message: ReplicaMessage) -> None:
         """Take a message from a peer.
@@ -308,9 +314,9 @@ class Driver:
         self.turns_s += took_s
         if outcome.again:
             self.wake()
-        elif outcome.holding and not self._hold_timer:
-            self._hold_timer = True
-            self._loop.call_later(HOLD_MS / 1000, self._end_hold)
+        elif outcome.hold_ms and self._now_ms + outcome.hold_ms + TIMER_MS < self._hold_ms:
+            self._hold_ms = self._now_ms + outcome.hold_ms
+            self._loop.call_later(outcome.hold_ms / 1000, self._end_hold)
 
     def _answer_peers(self) -> bool:
         """Answer the peers' messages. Return False if this takes a whole turn."""
@@ -325,7 +331,7 @@ class Driver:
         return messages is not None
 
     def _end_hold(self) -> None:
-        self._hold_timer = False
+        self._hold_ms = inf
         self.wake()
 
     def _send(self, messages: Iterable[Outgoing]) -> None:

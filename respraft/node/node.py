@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, Generic, NoReturn, TypeVar
 
 from respraft.config import SECRETS_MAX, Config
+from respraft.config.file_watch import Poll
 from respraft.config.secrets import SecretFile
 from respraft.net.certificates import certificates_of
 from respraft.node.disk_probe import DiskProbes
@@ -136,6 +137,7 @@ class ConsensusNode(Generic[M]):
         self._announcer = StatusLog(config, clock=time.monotonic)
         self._housekeeping = Housekeeping(config.raft.keep_bytes, time.monotonic())
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
+        self._credentials = self._polls()
         with contextlib.ExitStack() as opened:
             check_copy(config.node.data_dir)
             if log_store is None:
@@ -221,7 +223,7 @@ class ConsensusNode(Generic[M]):
             return
         if self._has_driver:
             self.driver.stop()
-            self.replica.gate.abandon()
+            self.replica.end_workers()
             await self._close_ends()
         self.machine.flush()
 
@@ -434,6 +436,7 @@ class ConsensusNode(Generic[M]):
             life=self.replica.identity.nonce,
             level=self.replica.identity.level,
             arithmetic=self.arithmetic,
+            held_level=self.config.cluster.feature_level_max,
         )
 
     def _new_states(self) -> StateThread:
@@ -542,9 +545,20 @@ class ConsensusNode(Generic[M]):
             self._rollback_note.update()
 
     def read_credentials(self, *, forced: bool = False) -> None:
-        """Read the TLS files and the cluster secret again if they have changed, or if `forced`."""
+        """Begin to read the TLS files and the cluster secret again if they have changed, or if `forced`."""
+        for poll in self._credentials:
+            poll.begin(forced=forced)
+
+    def _polls(self) -> list[Poll]:
+        polls, tls = [], self.config.tls
         if self.certificates is not None:
-            self.certificates.watch(forced=forced)
+            names = ", ".join(filter(None, (tls.certificate_file, tls.key_file, tls.ca_file)))
+            polls.append(Poll(f"a file of [tls] ({names})", self.certificates.watch))
+        if name := self.config.cluster.secret_file:
+            polls.append(Poll(f"cluster.secret_file ({name})", self._read_secret))
+        return polls
+
+    def _read_secret(self, *, forced: bool) -> None:
         secret = self._secret_file.changed(forced=forced)
         if secret is not None:
             self.network.secret = secret.encode()
@@ -568,6 +582,7 @@ def _identity_of(peer: Introduction) -> PeerIdentity:
         peer.founders,
         peer.life,
         peer.level,
+        peer.held_level,
     )
 
 

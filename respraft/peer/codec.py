@@ -45,6 +45,9 @@ _LENGTH_AND_CRC: Final = struct.Struct("<II")
 _KIND_AND_GROUP: Final = struct.Struct("<BI")
 _HEADER: Final = struct.Struct("<IIBI")
 _UNCOUNTED_BYTES: Final = _LENGTH_AND_CRC.size
+_CRC_OF_KIND: Final = [crc32(_KIND_AND_GROUP.pack(kind, GROUP)) for kind in range(256)]
+_pack_header: Final = _HEADER.pack
+_unpack_header: Final = _HEADER.unpack_from
 
 Buffer: TypeAlias = bytes | bytearray | memoryview
 Frame: TypeAlias = tuple[int, int, memoryview]
@@ -91,8 +94,7 @@ class Codec(Generic[T]):
 
 def encode_frame(kind: int, body: bytes) -> bytes:
     """Return the whole frame. The caller makes sure that it is not longer than the receiver accepts."""
-    head = _KIND_AND_GROUP.pack(kind, GROUP)
-    return _LENGTH_AND_CRC.pack(len(body) + 5, crc32(body, crc32(head))) + head + body
+    return _pack_header(len(body) + _LENGTH_MIN, crc32(body, _CRC_OF_KIND[kind]), kind, GROUP) + body
 
 
 def encode_frame_head(kind: int, prefix: bytes, rest: Buffer) -> bytes:
@@ -124,19 +126,19 @@ class FrameReader:
         frames: list[Frame] = []
         view = memoryview(data)
         position = self._complete_split(view, frames) if self._split else 0
-        end = len(view)
+        end = len(data)
         while end - position >= HEADER_BYTES:
-            stop = position + _UNCOUNTED_BYTES + self._length_at(view, position)
+            length, crc, kind, group = _unpack_header(data, position)
+            stop = position + _UNCOUNTED_BYTES + self._checked(length)
             if stop > end:
                 break
-            frames.append(_check_frame(view[position:stop]))
+            frames.append(_frame(crc, kind, group, view[position + HEADER_BYTES : stop]))
             position = stop
         if position < end:
             self._split += view[position:]
         return frames
 
-    def _length_at(self, view: memoryview | bytearray, position: int) -> int:
-        length: int = _LENGTH_AND_CRC.unpack_from(view, position)[0]
+    def _checked(self, length: int) -> int:
         if not _LENGTH_MIN <= length <= self._length_max:
             allowed = f"{_LENGTH_MIN} to {self._length_max}"
             raise PeerProtocolError(f"invalid frame length {length}; allowed is {allowed}")
@@ -151,20 +153,21 @@ class FrameReader:
             split += view[:used]
             if len(split) < HEADER_BYTES:
                 return len(view)
-        missing = _UNCOUNTED_BYTES + self._length_at(split, 0) - len(split)
+        length, crc, kind, group = _unpack_header(split)
+        missing = _UNCOUNTED_BYTES + self._checked(length) - len(split)
         split += view[used : used + missing]
         if len(view) - used < missing:
             return len(view)
-        frames.append(_check_frame(memoryview(split)))
+        frames.append(_frame(crc, kind, group, memoryview(split)[HEADER_BYTES:]))
         # The frame is a view of the old array, and an array with views cannot grow. So begin a new one.
         self._split = bytearray()
         return used + missing
 
 
-def _check_frame(frame: memoryview) -> Frame:
-    _length, crc, kind, group = _HEADER.unpack_from(frame)
-    if crc32(frame[_UNCOUNTED_BYTES:]) != crc:
+def _frame(crc: int, kind: int, group: int, body: memoryview) -> Frame:
+    of_head = _CRC_OF_KIND[kind] if group == GROUP else crc32(_KIND_AND_GROUP.pack(kind, group))
+    if crc32(body, of_head) != crc:
         raise PeerProtocolError("wrong CRC in a frame")
     if group != GROUP:
         raise PeerProtocolError(f"frame for unknown group {group}")
-    return kind, group, frame[HEADER_BYTES:]
+    return kind, group, body

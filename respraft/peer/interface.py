@@ -40,6 +40,8 @@ class Identity:
     """The feature level that this process supports."""
     arithmetic: int = 0
     """Shows whether floating point functions give the same results on two nodes. 0: not known."""
+    held_level: int = 0
+    """`cluster.feature_level_max`."""
 
 
 class Introduction(msgspec.Struct, array_like=True, frozen=True):
@@ -57,6 +59,7 @@ class Introduction(msgspec.Struct, array_like=True, frozen=True):
     life: Bits64 = 0  # `Identity.life`.
     level: Count = 1  # `Identity.level`.
     arithmetic: Bits64 = 0  # `Identity.arithmetic`.
+    held_level: Count = 0  # `Identity.held_level`.
 
 
 @dataclass(frozen=True, slots=True)

@@ -462,6 +462,7 @@ class PeerNetwork(Generic[M]):
             life=self._identity.life,
             level=self._identity.level,
             arithmetic=self._identity.arithmetic,
+            held_level=self._identity.held_level,
         )
 
     def _log_unknown_peer(self, link: ReceivingLink[M]) -> None:

@@ -28,7 +28,7 @@ appends before the first one is answered, and it limits their number and bytes (
 entries before it are then committed, too. The leader never commits an entry of an older term by counting
 copies (Raft paper, figure 8). So a new leader first appends an empty entry, the *no-op*. A voter refuses a
 candidate whose log lacks entries that the voter has. So every later leader has all committed entries (leader
-completeness).
+completeness). With three voters, a follower can count the copies itself (`vouching.py`).
 
 **The disk.** A message that promises something leaves after the promise is on disk. This holds for votes, for
 requests for votes, and for accepted appends (`ready.py`). Other messages leave at once. A leader sends its
@@ -62,7 +62,7 @@ but never campaigns. A change of the voters goes through a joint configuration, 
 new voters must agree. New members catch up as learners before they get a vote (`membership.py`).
 
 Read the modules in this order: `message`, `ready`, `log`, `state`, `follower`, `leader`, `election`,
-`membership`, `transfer`, `lease`, `node`.
+`membership`, `transfer`, `lease`, `vouching`, `node`.
 
 **What this package does not do:**
 

@@ -3,7 +3,7 @@
 Raft paper: figure 2 (AppendEntries), sections 5.3 and 5.4.
 """
 
-from respraft.raft import rollback
+from respraft.raft import rollback, vouching
 from respraft.raft.message import (
     NOBODY,
     AppendRequest,
@@ -44,6 +44,9 @@ def on_append(state: RaftState, request: AppendRequest) -> None:
     # Bounded by match_index, not last_index: entries after match_index may be old ones that the leader does
     # not have. They must be neither committed nor confirmed (Raft paper, figure 2).
     state.commit_to(min(request.commit_index, match_index))
+    if request.vouched_index > state.leaders_index:
+        state.leaders_index = request.vouched_index
+        vouching.commit(state)
     state.accept(match_index)
     rollback.appended(state, request, match_index)
 
@@ -58,6 +61,7 @@ def on_heartbeat(state: RaftState, request: HeartbeatRequest) -> None:
     _hear_leader(state, request.sender)
     state.clock.follow(request.time_ms)
     state.bind(request.promise_ms)
+    state.distance_ms = request.distance_us / 1000
     lost_index = 0
     if not rollback.is_in_doubt(state, request.commit_index):
         # The leader names only entries that this node has confirmed to it, so the logs agree up to there.

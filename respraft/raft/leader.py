@@ -17,7 +17,7 @@ from math import inf
 from typing import Final
 
 from respraft.config import TICK_MS
-from respraft.raft import membership, transfer
+from respraft.raft import membership, transfer, vouching
 from respraft.raft.message import (
     KIND_NORMAL,
     NOBODY,
@@ -89,6 +89,8 @@ def tick(state: RaftState) -> None:
         state.become_follower(state.term, NOBODY)
         return
     _choose_fast_majority(state)
+    answers_ms = [peer.echoes.least_ms for peer in state.peers.values() if peer.in_fast_majority]
+    state.distance_ms = _as_distance(state, max([0.0, *answers_ms]))
     flows = state.log.commit_index >= state.ticked_index < state.log.last_index
     state.flowing_ticks = state.flowing_ticks + 1 if flows else 0
     state.ticked_index = state.log.last_index
@@ -165,7 +167,7 @@ def on_read_index_request(state: RaftState, request: ReadIndexRequest) -> None:
         state.answer_read(request.sender, request.token, 0)
         return
     if _is_proven(state) and state.quorum.has_quorum((state.node_id, request.sender)):
-        _let_read(state, request.sender, request.token, state.log.commit_index)
+        _let_read(state, request.sender, request.token, vouching.read_index(state))
     else:
         state.reads.add(request.sender, request.token)
 
@@ -226,6 +228,13 @@ def advance_commit(state: RaftState) -> None:
         state.commit_to(index)
 
 
+def vouch(state: RaftState) -> None:
+    """Queue the appends that tell waiting followers of the leader's last write."""
+    for peer_id, peer in state.peers.items():
+        if vouching.index_for(state, peer_id, peer, peer.next_index - 1):
+            _replicate(state, peer_id, peer)
+
+
 def has_output(state: RaftState) -> bool:
     """Whether `prepare_output` has work that must not wait for the next tick."""
     quorum = state.quorum
@@ -236,7 +245,7 @@ def has_output(state: RaftState) -> bool:
         or state.node_id not in quorum.voters
     ):
         return True
-    due = [peer for peer in state.peers.values() if _is_due(state, peer)]
+    due = [peer for peer_id, peer in state.peers.items() if _is_due(state, peer_id, peer)]
     return bool(due)
 
 
@@ -248,13 +257,14 @@ def prepare_output(state: RaftState) -> bool:
     """
     if not state.quorum.settled:
         membership.advance(state)
-    commit_index = state.log.commit_index
+    read_index = vouching.read_index(state)
     proven = _is_proven(state)
     if proven and state.lease_void_term != state.term and state.lease.holds(state.clock.monotonic_ms):
         for asker, token in state.reads.take_waiting():
-            _let_read(state, asker, token, commit_index)
-    if state.ticks >= state.heartbeat_tick or (proven and state.reads.wants_round):
-        _send_round(state, commit_index if proven else None)
+            _let_read(state, asker, token, read_index)
+    wants_round = proven and state.reads.wants_round(overlaps=state.distance_ms > 0)
+    if wants_round or state.ticks >= state.heartbeat_tick:
+        _send_round(state, read_index if proven else None)
     more = False
     for peer_id, peer in state.peers.items():
         more |= _replicate(state, peer_id, peer)
@@ -268,7 +278,8 @@ def prepare_output(state: RaftState) -> bool:
 def _send_round(state: RaftState, read_index: Index | None) -> None:
     """Send a heartbeat: to all peers if it is due, otherwise only to the fast majority for waiting reads."""
     round_number = state.reads.begin_round(read_index)
-    _confirm_reads(state)  # If this node alone is a majority, reads are confirmed now.
+    if state.quorum.has_quorum((state.node_id,)):
+        _confirm_reads(state)
     now_ms = state.clock.monotonic_ms
     if state.ticks >= state.heartbeat_tick:
         state.heartbeat_tick = state.ticks + state.heartbeat_ticks
@@ -289,10 +300,24 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
         peer = state.peers[peer_id]
         peer.echoes.sent(round_number, now_ms)
         commit = min(peer.match_index, commit_index)
+        distance_us = int(1000 * _distance_of(state, peer_id, peer))
         state.send(
             peer_id,
-            HeartbeatRequest(state.node_id, state.term, commit, round_number, time_ms, promise_ms),
+            HeartbeatRequest(
+                state.node_id, state.term, commit, round_number, time_ms, promise_ms, distance_us
+            ),
         )
+
+
+def _as_distance(state: RaftState, least_ms: float) -> float:
+    """Return a least answer time, or 0 if it is very short or unknown."""
+    return least_ms if state.distance_ms_min <= least_ms < inf else 0.0
+
+
+def _distance_of(state: RaftState, peer_id: NodeId, peer: Progress) -> float:
+    """Return a follower's distance: that to the leader, and on to a quorum unless the two are one."""
+    is_all = not state.distance_ms or state.quorum.has_quorum((state.node_id, peer_id))
+    return _as_distance(state, peer.echoes.least_ms) + (0.0 if is_all else state.distance_ms)
 
 
 def _choose_fast_majority(state: RaftState) -> None:
@@ -362,8 +387,8 @@ def _commit_report_due(state: RaftState, peer: Progress, base_index: Index) -> b
     )
 
 
-def _is_due(state: RaftState, peer: Progress) -> bool:
-    """Whether an append must be sent to a peer now: with entries, as a probe, or to report a commit."""
+def _is_due(state: RaftState, peer_id: NodeId, peer: Progress) -> bool:
+    """Whether a peer must get an append now: with entries, as a probe, to report a commit or to vouch."""
     if peer.snapshot:
         return peer.check_due
     if peer.paused:
@@ -373,6 +398,7 @@ def _is_due(state: RaftState, peer: Progress) -> bool:
         or peer.check_due
         or (_takes_entries(state, peer) and not _may_gather(state, peer))
         or _commit_report_due(state, peer, peer.next_index - 1)
+        or vouching.index_for(state, peer_id, peer, peer.next_index - 1) > 0
     )
 
 
@@ -408,7 +434,7 @@ def _takes_entries(state: RaftState, peer: Progress) -> bool:
 
 def _replicate(state: RaftState, peer_id: NodeId, peer: Progress) -> bool:
     """Queue at most one append for a peer. Return whether the peer could take more now."""
-    if not _is_due(state, peer):
+    if not _is_due(state, peer_id, peer):
         return False
     if peer.snapshot:
         _ask_for_base(state, peer_id, peer)
@@ -427,20 +453,27 @@ def _replicate(state: RaftState, peer_id: NodeId, peer: Progress) -> bool:
     if entries:
         peer.acks.sent(last_index, state.clock.monotonic_ms)
     peer.sent(last_index, sum([len(entry.payload) for entry in entries]), state.ticks)
-    peer.sent_commit = min(log.commit_index, last_index)
-    base_term = log.term(base_index)
-    state.send(
-        peer_id,
-        AppendRequest(state.node_id, state.term, base_index, base_term, log.commit_index, entries),
-    )
+    if vouched := vouching.index_for(state, peer_id, peer, last_index):
+        peer.vouched_index = max(peer.vouched_index, vouched)
+        state.vouched_index = max(state.vouched_index, vouched)
+    peer.sent_commit = min(max(log.commit_index, peer.vouched_index), last_index)
+    _send_append(state, peer_id, peer, base_index, entries)
     return bool(entries) and not peer.probing and last_index < log.last_index
 
 
 def _ask_for_base(state: RaftState, peer_id: NodeId, peer: Progress) -> None:
     """Ask a peer that waits for a snapshot whether it has the base. Its earlier answer may be lost."""
-    base = state.log.base
     peer.asked(state.ticks)
+    _send_append(state, peer_id, peer, state.log.base.index, [])
+
+
+def _send_append(
+    state: RaftState, peer_id: NodeId, peer: Progress, base_index: Index, entries: list[Entry]
+) -> None:
+    log = state.log
+    commit_index, base_term = log.commit_index, log.term(base_index)
+    vouched = peer.vouched_index if peer.vouched_index > commit_index else 0
     state.send(
         peer_id,
-        AppendRequest(state.node_id, state.term, base.index, base.term, state.log.commit_index, []),
+        AppendRequest(state.node_id, state.term, base_index, base_term, commit_index, entries, vouched),
     )

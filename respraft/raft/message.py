@@ -142,7 +142,7 @@ class VoteResponse(msgspec.Struct, tag=4, array_like=True, frozen=True):
     log_time: HeardTime = NO_TIME
 
 
-class AppendRequest(msgspec.Struct, tag=5, array_like=True, frozen=True):
+class AppendRequest(msgspec.Struct, tag=5, array_like=True, frozen=True, omit_defaults=True):
     """Leader to follower: put `entries` after the entry at `base_index`.
 
     Without entries it is a probe or a commit notification. It asks whether the follower has the base, and
@@ -155,6 +155,8 @@ class AppendRequest(msgspec.Struct, tag=5, array_like=True, frozen=True):
     base_term: Term
     commit_index: Index
     entries: list[Entry]  # Contiguous. The first index is base_index + 1.
+    # The leader has its log on disk up to here, and is a quorum together with the receiver (`vouching.py`).
+    vouched_index: Index = 0
 
 
 class AppendResponse(msgspec.Struct, tag=6, array_like=True, frozen=True):
@@ -179,6 +181,7 @@ class HeartbeatRequest(msgspec.Struct, tag=7, array_like=True, frozen=True):
     * `commit_index` is at most what the follower has confirmed, so the follower needs no check of its log.
     * `time_ms` is the log's time on the leader. A later leader continues from there.
     * `promise_ms`: with its answer, the follower promises to elect nobody for this long (`lease.py`).
+    * `distance_us`: the follower's `RaftState.distance_ms`, which the leader has measured.
     """
 
     sender: NodeId
@@ -187,6 +190,7 @@ class HeartbeatRequest(msgspec.Struct, tag=7, array_like=True, frozen=True):
     round: Count
     time_ms: TimeMs
     promise_ms: PromiseMs = 0  # 0: the leader uses no lease.
+    distance_us: Count = 0  # Releases before 0.5.0 ignore it.
 
 
 class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True, omit_defaults=True):

@@ -14,7 +14,7 @@ contract. The process must then stop, because its state cannot be trusted.
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from respraft.raft import election, follower, leader, membership, rollback, transfer, violations
+from respraft.raft import election, follower, leader, membership, rollback, transfer, violations, vouching
 from respraft.raft.configuration import ChangeId, Configuration, Member
 from respraft.raft.message import (
     KIND_CONFIGURATION,
@@ -141,8 +141,11 @@ class RaftNode(RaftState):
         self.end_write(number)
         if self.role is Role.LEADER:
             leader.advance_commit(self)
+            leader.vouch(self)
         elif self.role is Role.CANDIDATE:
             election.own_vote_durable(self)
+        else:
+            vouching.commit(self)
 
     def applied(self, index: Index) -> None:
         """Note that the state machine has applied everything up to `index`."""
@@ -340,8 +343,10 @@ class RaftNode(RaftState):
         This is a fast path for turns that only received messages. Most heartbeats, their answers and
         confirmed appends need at most an answer. Work that may wait for the next tick is left for it.
         """
-        if self._has_output():
-            return None
+        return None if self._has_output() else self.take_queued()
+
+    def take_queued(self) -> list[tuple[NodeId, Message]]:
+        """Return the messages that are queued, so that they leave before the next `Ready`."""
         messages, self.messages = self.messages, []
         return messages
 

@@ -26,6 +26,9 @@ from respraft.raft.message import Index
 RISE_ANSWERS: Final = 8
 """A peer's usual answer time follows slower answers over about so many of them, and a faster one at once."""
 
+LEAST_WINDOW_MS: Final = 2000.0
+"""A peer's least answer time is that of the last one or two such periods."""
+
 
 class AnswerTime:
     """Measures how long a peer takes to answer one kind of message. It times one message at a time."""
@@ -33,6 +36,9 @@ class AnswerTime:
     def __init__(self) -> None:
         self.last_ms = inf  # Infinite: no answer yet.
         self.usual_ms = inf
+        self.least_ms = inf
+        self._window_least_ms = inf
+        self._window_end_ms = 0.0
         self._number = 0  # The message that is being timed. 0: none.
         self._sent_ms = 0.0
 
@@ -49,6 +55,11 @@ class AnswerTime:
             self.last_ms = last_ms = now_ms - self._sent_ms
             usual_ms = min(self.usual_ms, last_ms)
             self.usual_ms = usual_ms + (last_ms - usual_ms) / RISE_ANSWERS
+            if now_ms >= self._window_end_ms:
+                self.least_ms, self._window_least_ms = self._window_least_ms, inf
+                self._window_end_ms = now_ms + LEAST_WINDOW_MS
+            if last_ms < self._window_least_ms:
+                self._window_least_ms, self.least_ms = last_ms, min(self.least_ms, last_ms)
 
     def missing_ms(self, now_ms: float) -> float:
         """How long the current answer is missing."""
@@ -83,6 +94,7 @@ class Progress:
         "sent_commit",
         "sent_tick",
         "snapshot",
+        "vouched_index",
     )
 
     def __init__(self, next_index: Index, tick: int) -> None:
@@ -104,7 +116,8 @@ class Progress:
         self.echoes = AnswerTime()  # Heartbeats, numbered by round.
         self.acks = AnswerTime()  # Appends with entries, numbered by last index.
         self.in_fast_majority = True  # See `leader.py`.
-        self.sent_commit: Index = 0  # Highest commit index that was sent with an append.
+        self.sent_commit: Index = 0  # Highest index that an append has committed, or has vouched for.
+        self.vouched_index: Index = 0  # The peer may have committed up to here by itself (`vouching.py`).
         self.awaited_commit: Index = 0  # Clients of this peer wait for the commit of entries up to here.
         # The current round of catching up ends when the peer has this entry.
         self.round_index: Index = next_index

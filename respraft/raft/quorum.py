@@ -49,7 +49,9 @@ class Quorum:
 
         The numbers are log indexes or heartbeat rounds. A voter that is missing in `match` counts as 0.
         """
-        return min([_reached(group, match) for group in self._groups])
+        groups = self._groups
+        reached = _reached(groups[0], match)
+        return reached if len(groups) == 1 else min(reached, _reached(groups[1], match))
 
 
 def _reached(group: tuple[NodeId, ...], match: Mapping[NodeId, Index]) -> Index:
@@ -58,6 +60,9 @@ def _reached(group: tuple[NodeId, ...], match: Mapping[NodeId, Index]) -> Index:
     A majority of n voters is n // 2 + 1. In ascending order, it has reached the number at position (n - 1) //
     2: the middle one of 3, and the lower middle one of 4.
     """
+    if len(group) == 3:  # This runs for each read and each write.
+        one, two, three = match.get(group[0], 0), match.get(group[1], 0), match.get(group[2], 0)
+        return max(min(one, two), min(max(one, two), three))
     numbers = sorted([match.get(voter, 0) for voter in group])
     return numbers[(len(numbers) - 1) // 2] if numbers else 0
 
@@ -81,6 +86,11 @@ class ConfigurationHistory:
     def committed(self) -> Configuration | None:
         """The newest configuration that this node knows to be committed."""
         return self._known[0][1]
+
+    @property
+    def committed_index(self) -> Index:
+        """The index of `committed`. After a restart or a snapshot, it may be a later index."""
+        return self._known[0][0]
 
     def known(self) -> list[Configuration]:
         """All configurations that count or may count again: the newest committed one and all later ones."""

@@ -7,8 +7,9 @@ has applied this index.
 
 * A read joins only a round that is sent after the read arrived. `take_ready()` sends the rounds, so all reads
   of one turn share a round.
-* One round for reads is in progress at a time. Reads that arrive meanwhile wait for the next one. Periodic
-  heartbeats are rounds, too, so a lost round is repeated.
+* Without distance, one round for reads is in progress at a time. Reads that arrive meanwhile wait for the
+  next one. Periodic heartbeats are rounds, too, so a lost round is repeated.
+* With distance, a round leaves at once. The nodes pace their requests (`replica/window.py`).
 * A round for reads goes only to the fast majority (`leader.py`). If an answer takes too long, the next tick
   sends a round to everybody.
 * Reads wait until the leader has committed an entry of its own term. Before that, its commit index may lack
@@ -24,12 +25,15 @@ This module keeps the queue. `leader.py` sends the rounds and counts the echoes.
 """
 
 from collections import deque
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from respraft.raft.message import Index, NodeId
 
 Reader: TypeAlias = tuple[NodeId, object]
 """The node that asked (NOBODY: this node itself), and the token that the answer carries."""
+
+ROUNDS_MAX: Final = 64
+"""Rounds for reads that are in progress at a time, if the voters are apart."""
 
 
 class ReadIndex:
@@ -50,10 +54,9 @@ class ReadIndex:
         """Whether reads wait for a round that is not sent yet."""
         return bool(self._waiting)
 
-    @property
-    def wants_round(self) -> bool:
-        """Whether reads wait for a new round, and no earlier round is in progress."""
-        return bool(self._waiting) and not self._under_way
+    def wants_round(self, *, overlaps: bool) -> bool:
+        """Whether reads wait for a new round, and need not wait for the earlier ones."""
+        return bool(self._waiting) and len(self._under_way) < (ROUNDS_MAX if overlaps else 1)
 
     @property
     def under_way(self) -> bool:

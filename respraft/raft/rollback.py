@@ -9,7 +9,8 @@ for candidates that have all entries which were committed with its help: that le
 of a later term. Its answers to heartbeats tell the leader to forget what it has confirmed. The leader then
 probes it like a new follower. A leader before 0.4.0 ignores that, and the node waits for the next one.
 
-**The end.** The node has on disk all that a leader has committed, including an entry of that leader's term.
+**The end.** The node has on disk all that a leader has committed, including an entry of that leader's term,
+and all for which the leader has vouched to it (`vouching.py`).
 
 **A doubt.** An older copy may have entries of an earlier term where the node has confirmed others. So a
 heartbeat commits only in a log that has an entry of its term, or as far as this process has accepted appends.
@@ -53,7 +54,7 @@ def is_in_doubt(state: RaftState, index: Index) -> bool:
 
 def appended(state: RaftState, request: AppendRequest, match_index: Index) -> None:
     """Note that the log agrees with the leader's up to `match_index`."""
-    lost, index = state.rollback, request.commit_index
+    lost, index = state.rollback, max(request.commit_index, request.vouched_index)
     if lost is None or state.regained_index or (state.term, index) < (lost.term, lost.index):
         return
     if state.log.base.index <= index <= match_index and state.log.term(index) == state.term:

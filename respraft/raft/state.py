@@ -51,6 +51,9 @@ SHORT_TIMEOUT_TICKS: Final = 5
 least this long before it tries again. One attempt takes two round trips and two log writes. The limit must be
 much longer than that."""
 
+DISTANCE_MS_MIN: Final = 1.0
+"""A shorter round trip counts as no distance: the timers of an event loop cannot divide it."""
+
 
 @dataclass(slots=True)
 class Transfer:
@@ -63,21 +66,6 @@ class Transfer:
 
 class RaftState:
     """The state of one node. All of `raft/` may use it; drivers use `RaftNode`."""
-
-    # Advice of the driver. It only narrows who tries to lead, so safety does not depend on it.
-    abstains: bool = False  # This node does not campaign at present.
-    stalled: frozenset[NodeId] = frozenset()  # No transfer to these nodes begins.
-    avoided: frozenset[NodeId] = frozenset()  # They are the last choice for a transfer.
-
-    # A disk that was set back (`rollback.py`).
-    rollback: Rollback | None = None  # This node has lost entries that it had confirmed.
-    regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
-    agreed_index: Index = 0  # This process has seen that the log agrees with this term's leader up to here.
-
-    # When a leader lets entries gather for a peer (`leader.py`).
-    large_index: Index = 0  # The last large entry that this node appended as a leader.
-    ticked_index: Index = 0  # The end of the log at the leader's last tick.
-    flowing_ticks: int = 0  # Ticks in a row with new entries, and with all earlier ones committed.
 
     def __init__(
         self,
@@ -137,6 +125,30 @@ class RaftState:
         self.resigning = False  # This leader was removed and has begun a leadership transfer.
         self.lease_void_term: Term = 0  # A transfer began in this term, so leases are not valid in it.
         self.reports_commits_at_once = True  # False: the driver calls `expect_commit` where clients wait.
+
+        # Advice of the driver. It only narrows who tries to lead, so safety does not depend on it.
+        self.abstains = False  # This node does not campaign at present.
+        self.stalled: frozenset[NodeId] = frozenset()  # No transfer to these nodes begins.
+        self.avoided: frozenset[NodeId] = frozenset()  # They are the last choice for a transfer.
+
+        # A disk that was set back (`rollback.py`).
+        self.rollback: Rollback | None = None  # This node has lost entries that it had confirmed.
+        self.regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
+        self.agreed_index: Index = 0  # This process has seen the log agree with this term's leader so far.
+
+        # When a leader lets entries gather for a peer (`leader.py`).
+        self.large_index: Index = 0  # The last large entry that this node appended as a leader.
+        self.ticked_index: Index = 0  # The end of the log at the leader's last tick.
+        self.flowing_ticks = 0  # Ticks in a row with new entries, and with all earlier ones committed.
+
+        # Commits by followers (`vouching.py`). The indexes are of this term.
+        self.vouches = False  # The driver sets this when all members know the rule.
+        self.vouched_index: Index = 0  # The highest one that this node has vouched for.
+        self.leaders_index: Index = 0  # The highest one that the leader has vouched for to this node.
+
+        self.distance_ms = 0.0
+        """The least time that a read or a write of this node spends on the network. 0: hardly any."""
+        self.distance_ms_min = DISTANCE_MS_MIN
 
         # Output for the next `Ready`.
         self.messages: list[tuple[NodeId, Message]] = []
@@ -248,7 +260,7 @@ class RaftState:
         self.clock.enter_term(term)
         self.durable_messages.clear()
         self.accepted = None
-        self.agreed_index = 0
+        self.agreed_index = self.vouched_index = self.leaders_index = 0
 
     def reset_election_timer(self) -> None:
         """Draw a random election timeout from [n, 2n), so that two nodes seldom campaign together.

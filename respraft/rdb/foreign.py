@@ -3,6 +3,7 @@
 from string import ascii_lowercase, ascii_uppercase, digits
 from typing import Final
 
+from respraft.rdb import cbor
 from respraft.rdb.primitives import BadValue, ForeignValue, Reader, encode_length, encode_string
 
 _LETTERS: Final = ascii_uppercase + ascii_lowercase + digits + "-_"
@@ -16,6 +17,8 @@ _END, _SIGNED, _UNSIGNED, _FLOAT, _DOUBLE, _STRING = range(6)
 _JSON: Final = sum([_LETTERS.index(letter) << 6 * place for place, letter in enumerate("ReJSON-RL"[::-1])])
 _JSON_TEXT: Final = 3
 """The version in which a value is one string. All releases since RedisJSON 2.0 load it."""
+_JSON_CBOR: Final = 4
+"""Of Redis 8.8. It is one string, too."""
 
 _ARRAY_STRINGS: Final = (0, 3)
 _ARRAY_NUMBERS: Final = (1, 2)
@@ -42,10 +45,11 @@ def is_json(type_id: bytes) -> bool:
     return type_id[:1] == b"\x81" and int.from_bytes(type_id[1:], "big") >> 10 == _JSON
 
 
-def decode_json(reader: Reader) -> bytes:
+def decode_json(reader: Reader, *, takes_cbor: bool = True) -> bytes:
     """Return the text of a JSON value. Raises ForeignValue behind any other value of a module."""
     type_id = reader.length()
-    if type_id != _JSON << 10 | _JSON_TEXT:
+    is_cbor = takes_cbor and type_id == _JSON << 10 | _JSON_CBOR
+    if type_id != _JSON << 10 | _JSON_TEXT and not is_cbor:
         _skip_parts(reader)
         if type_id >> 10 == _JSON:
             raise ForeignValue(f"JSON value in encoding {type_id & 1023}. Copy it with JSON.GET and JSON.SET")
@@ -53,7 +57,7 @@ def decode_json(reader: Reader) -> bytes:
     text = reader.string() if reader.length() == _STRING else None
     if text is None or reader.length() != _END:
         raise BadValue("a JSON value is damaged")
-    return text
+    return cbor.text_of(text, reader.spend) if is_cbor else text
 
 
 def skip_module_data(reader: Reader) -> str | None:

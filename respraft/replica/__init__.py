@@ -8,9 +8,11 @@
 
 * `command_group`, `batch`, `payload`: the commands of one client, of one log entry, and their encoding
 * `session`: each batch is applied exactly once, however often it is sent
-* `proposer`, `group_commit`: collect batches on the client's node, and send them until they are applied
+* `proposer`: collects batches on the client's node, and sends them until they are applied
+* `window`, `group_commit`: when the next batch or read barrier leaves
 * `admission`: which batches a leader appends
-* `read_barrier`: when a read can be answered from the local state
+* `read_barrier`, `reservations`: when a read can be answered from the local state
+* `gate`, `suspects`: entries that run in a worker, because they are long or have stopped a node
 * `snapshots`, `compaction`: flush the state, compact the log, send and install snapshots
 * `bootstrap`, `membership`, `reconfiguration`: form a cluster, accept peers, change the members
 * `feature_level`: which commands and formats all members support

@@ -21,6 +21,8 @@ class Refusal(enum.Enum):
     """A long write has kept these commands waiting for too long: not executed."""
     NO_CLUSTER = enum.auto()
     """This node is not a member of a cluster: not executed."""
+    NO_SLOTS = enum.auto()
+    """The server may not serve the slots of a sharded cluster: not executed."""
     LOADING = enum.auto()
     """This node applies its log after a start: not executed."""
     STALLED = enum.auto()

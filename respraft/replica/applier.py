@@ -15,26 +15,31 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.feature_level import check_level, decode_level
+from respraft.replica.feature_level import UnsupportedLevel, check_level, decode_level
 from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
     COMPARE_PAYLOAD,
     KIND_LEVEL,
     KIND_OFFSET,
     KIND_OPEN,
+    KIND_RULING,
     KIND_VERDICT,
+    UnknownPayload,
     has_commands,
     newest_offset,
     parse_commands,
     parse_header,
+    parse_ruling,
 )
 from respraft.replica.proposer import Proposer
 from respraft.replica.rollback_check import has_start_counter
+from respraft.replica.ruling import Ruling
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import (
     AttachedRead,
     Command,
     Effect,
+    EntryRun,
     InWorker,
     LongRun,
     LongWrite,
@@ -45,6 +50,7 @@ from respraft.replica.state_machine import (
     Verdict,
 )
 from respraft.replica.status import ReplicaCounters, Samples
+from respraft.storage.interface import StorageFailed
 from respraft.version import VERSION
 
 DECODED_MAX: Final = 64
@@ -57,6 +63,7 @@ META_LEVEL: Final = b"level"
 META_FINGERPRINT: Final = b"fingerprint"
 META_UNEXECUTED: Final = b"unexecuted"
 META_LONG: Final = b"long"
+META_DROPPED: Final = b"dropped"
 
 _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
@@ -102,6 +109,7 @@ class Applier:
         self.fingerprints: Final = Fingerprints(VERSION)
         self.clock_step = 0, 0
         """How far the last change of the offset has moved the cluster's Unix time, and its log time."""
+        self._dropping: Index = 0  # The last suspect that `drop_suspect` has got.
         self.load()
         self._node_id = node_id
         self._proposer = proposer
@@ -127,7 +135,11 @@ class Applier:
         self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
         self.unexecuted_index: Index = int(machine.meta(META_UNEXECUTED) or 0)
         """The last batch whose first write has not run, because of a long write; 0: none."""
-        self._long_index: Index = int(machine.meta(META_LONG) or 0)  # It is applied, but not its verdict.
+        self.long_index: Index = int(machine.meta(META_LONG) or 0)
+        """The long entry that is applied, but whose verdict is not; 0: none."""
+        self.dropped = [int(word) for word in (machine.meta(META_DROPPED) or b"").split()]
+        """The dropped suspects whose rulings are not applied yet."""
+        self._stored_dropped = self.dropped
         configuration = machine.meta(META_CONFIGURATION)
         self.configuration = Configuration.decode(configuration) if configuration else None
         self._old_configuration = is_first_release_configuration(configuration)
@@ -171,7 +183,7 @@ class Applier:
         assert entries[0].index == self.index + 1, "entries are applied without a gap"
         answers: list[Answer] = []
         meta: dict[bytes, bytes] = {}
-        level, unexecuted, long_index = self.level, self.unexecuted_index, self._long_index
+        level, unexecuted, long_index = self.level, self.unexecuted_index, self.long_index
         activity = self.machine.activity
         try:
             for entry in entries:
@@ -181,31 +193,42 @@ class Applier:
                     self._configure(entry.payload)
                 elif entry.payload:
                     answers += self._apply_payload(entry, now_ms, samples)
-                self.machine.expire(entry.index, entry.time_ms)
+                if entry.index != self._dropping:
+                    self.machine.expire(entry.index, entry.time_ms)
                 self.fingerprints.entry_applied()
+                activity.show(entry.index)
                 last = entry
-                if self.machine.run_is_full():
+                if self.machine.run_is_full() or (entry.kind == KIND_CONFIGURATION and self._is_removed()):
                     break
-        except Exception as error:
+        except (StorageFailed, UnknownPayload, UnsupportedLevel):  # The entry is not at fault.
+            activity.end()
+            raise
+        except Exception as error:  # The record stays, so that the next start suspects the entry.
             step = activity.step
-            if step is not None and step.can_be_skipped:
+            if step is not None and step.command:
                 error.add_note(f"This happened in {step.place()}. {step.remedy()}")
             raise
-        finally:
-            activity.end()
         meta[META_APPLIED] = encode_applied(last.index, last.term, last.time_ms)
         meta[META_SESSIONS] = self.sessions.encode()
         if self.level > level:
+            activity.end()  # The commit may convert all rows.
             meta[META_LEVEL] = b"%d" % self.level
         if self.unexecuted_index > unexecuted:
             meta[META_UNEXECUTED] = b"%d" % self.unexecuted_index
-        if self._long_index != long_index:
-            meta[META_LONG] = b"%d" % self._long_index
+        if self.long_index != long_index:
+            meta[META_LONG] = b"%d" % self.long_index
+        if self.dropped is not self._stored_dropped:
+            self._stored_dropped = self.dropped
+            meta[META_DROPPED] = b" ".join([b"%d" % index for index in self.dropped])
         if at_level(self.level).fingerprints:
             meta[META_FINGERPRINT] = self.fingerprints.encode()
         effects = self.machine.commit(meta)
+        activity.end()
         self.index, self.term, self.log_time_ms = last.index, last.term, last.time_ms
         return answers, effects
+
+    def _is_removed(self) -> bool:
+        return self.configuration is not None and self._node_id in self.configuration.removed_ids
 
     def _configure(self, payload: bytes) -> None:
         before, configuration = self.configuration, Configuration.decode(payload)
@@ -213,14 +236,18 @@ class Applier:
         self._old_configuration = is_first_release_configuration(payload)
         self.sessions.retain(configuration.ids())
         if before is not None and before.origin != configuration.origin:
-            self._long_index = 0  # `respraft recover` has founded a cluster, whose log may lack the verdict.
+            self.long_index = 0  # `respraft recover` has founded a cluster, whose log may lack the verdict.
 
     def _apply_payload(self, entry: Entry, now_ms: float, samples: Samples) -> list[Answer]:
         kind, first, second = parse_header(entry.payload)
         if has_commands(kind):
             return self._apply_batch(entry, first, second, now_ms, samples)
-        if kind == KIND_VERDICT and first == self._long_index:
-            self._long_index = 0
+        if kind == KIND_VERDICT and first == self.long_index:
+            self.long_index = 0
+        if kind == KIND_RULING:
+            self.dropped = [index for index in self.dropped if index != first]
+            if (blame := parse_ruling(entry)[2]) is not None:
+                self.machine.avoid(blame, first, entry.time_ms)
         if kind == KIND_OFFSET:
             offset_ms = newest_offset([entry], 0)
             self.clock_step = offset_ms - (self.machine.wall_offset_ms or 0), entry.time_ms
@@ -249,7 +276,8 @@ class Applier:
             if own:
                 self._proposer.skipped()
             return []
-        if self._long_index:  # It lies between a long entry and its verdict (`gate.py`).
+        # It lies between a long entry and its verdict (`gate.py`), or it is a dropped suspect.
+        if self.long_index or entry.index == self._dropping:
             self.unexecuted_index = entry.index
             if own:
                 self._proposer.take_back(sequence)
@@ -312,12 +340,32 @@ class Applier:
             fingerprints.value = self.machine.checksum(_of_writes(replies, reads), fingerprints.value)
         return replies, is_too_long
 
+    # A suspect entry. `Suspects` calls these methods in place of `apply`.
+
+    def keep_suspect(self, entry: Entry, run: EntryRun) -> Sequence[Effect]:
+        """Apply an entry by taking over what its worker has produced. That has no replies."""
+        self.machine.activity.show(entry.index)
+        effects = run.keep()
+        self.decoded.pop(entry.index, None)
+        self.load()
+        assert self.index == entry.index, "the worker has applied this entry"
+        return effects
+
+    def drop_suspect(self, entry: Entry, ruled: Entry, now_ms: float, samples: Samples) -> Sequence[Effect]:
+        """Apply an entry without its commands and its upkeep. `ruled` has its ruling."""
+        _, ruling, blame = parse_ruling(ruled)
+        # Commands in front of a SKIP may have been acknowledged, so a quarantine must not stop them.
+        if blame is not None and (ruling is Ruling.DROP or blame.is_upkeep):
+            self.machine.avoid(blame, entry.index, ruled.time_ms)
+        self._dropping, self.dropped = entry.index, [*self.dropped, entry.index]
+        return self.apply([entry], now_ms, samples)[1]
+
     # A long entry. `Gate` calls these methods in place of `apply`.
 
     def runs(self, entry: Entry) -> bool:
         """Tell whether the commands of the next entry run. Otherwise `apply` skips them."""
         _, session, sequence = parse_header(entry.payload)
-        return not self._long_index and self.sessions.is_next(session, sequence)
+        return not self.long_index and self.sessions.is_next(session, sequence)
 
     def long_write(self, entry: Entry) -> LongWrite:
         """Return the write of a long entry, which is the next one to apply."""
@@ -358,7 +406,7 @@ class Applier:
     def _end_long(self, entry: Entry, reply: Reply, now_ms: float) -> list[Answer]:
         _, session, sequence = parse_header(entry.payload)
         self.sessions.advance(session, sequence)
-        self._long_index = entry.index
+        self.long_index = entry.index
         self.fingerprints.entry_applied()
         self.index, self.term, self.log_time_ms = entry.index, entry.term, entry.time_ms
         self._counters.commands_applied += 1

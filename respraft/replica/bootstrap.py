@@ -42,6 +42,7 @@ class PeerIdentity(msgspec.Struct, frozen=True):
     founders: tuple[NodeId, ...] = ()  # The members with which it waits to form a cluster.
     life: int = 0  # The nonce of its session: see `rollback_check.py`.
     level: int = 1  # The feature level that it supports: see `feature_level.py`.
+    held_level: int = 0  # Its `cluster.feature_level_max`.
 
 
 class Objection(msgspec.Struct, frozen=True):

@@ -20,6 +20,7 @@ class CommandGroup:
 
     __slots__ = (
         "arrived_ms",
+        "barrier",
         "client",
         "database",
         "is_long",
@@ -56,6 +57,8 @@ class CommandGroup:
         self.reads = reads
         self.request_bytes = request_bytes
         self.stale = stale
+        self.barrier = 0
+        """Without writes: the read barrier that was reserved after all commands had arrived. 0: none."""
         self.is_long = False
         """The next command is a write that has reached a limit for work. It needs a long entry."""
         self.arrived_ms = 0.0

@@ -5,8 +5,8 @@ enough has been applied since the last flush, in bytes or in entries. After the 
 to the last entry that the flush has covered, but these entries stay:
 
 * some more (`keep_bytes`, `keep_entries`), so that a node that was away for a moment needs no snapshot;
-* entries that connected followers and running transfers need, up to `keep_bytes_max`. If more is needed, the
-  log is compacted anyway, and these nodes get a new snapshot.
+* entries that connected followers, running transfers and the archive need, up to `keep_bytes_max`. If more is
+  needed, the log is compacted anyway. These nodes then get a new snapshot, and the archive has a gap.
 
 So the size of the log is limited whatever the followers do.
 

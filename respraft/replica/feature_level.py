@@ -9,6 +9,8 @@ The state contains the level. While all members are connected to the leader and 
 leader raises it with a log entry (`payload.py`). Before that entry, every node can go back to the previous
 release. After it, the other members refuse a node whose release does not support the level. If such a node
 finds the level in its log, its state or a snapshot, it stops.
+
+Any member can *hold* the level (`cluster.feature_level_max`). It then rises only when an operator confirms.
 """
 
 from collections.abc import Mapping
@@ -32,6 +34,9 @@ class Peer(Protocol):
 
     @property
     def level(self) -> int: ...
+
+    @property
+    def held_level(self) -> int: ...
 
 
 def decode_level(value: bytes | None, level_max: int = FEATURE_LEVEL) -> int:
@@ -61,18 +66,26 @@ def check_level(level: int, level_max: int) -> None:
 class LevelRaiser:
     """The leader's part: finds out which level all members support, and raises the level of the cluster."""
 
-    def __init__(self, core: RaftNode, level_max: int) -> None:
-        """Create it for a node that supports `level_max`."""
+    def __init__(self, core: RaftNode, level_max: int, held_level: int) -> None:
+        """Create it for a node that supports `level_max`. A `held_level` of 0 holds nothing."""
         self._core = core
+        self._held_level = held_level
         self._level_max = level_max
         self._proposed: tuple[Term, int] = (0, 0)  # The last entry, which may not be applied yet.
 
-    def tick(self, level: int, peers: Mapping[NodeId, Peer]) -> None:
+    def lacking(self, peers: Mapping[NodeId, Peer]) -> list[NodeId]:
+        """Return the members that are not known to support the level of this node."""
+        configuration = self._core.configuration
+        members = () if configuration is None else configuration.peers_of(self._core.node_id)
+        return [each for each in members if each not in peers or peers[each].level < self._level_max]
+
+    def tick(self, level: int, peers: Mapping[NodeId, Peer], *, is_confirmed: bool = False) -> None:
         """Append an entry if the level can rise.
 
         Args:
             level: The current level of the cluster.
             peers: All nodes to which this node is connected.
+            is_confirmed: No member holds it this time.
         """
         core, configuration = self._core, self._core.configuration
         if self._level_max <= level or configuration is None or not core.takes_proposals:
@@ -80,6 +93,10 @@ class LevelRaiser:
         # Removed members still get the log for a while. They would stop at a level that they do not support.
         receivers = {*configuration.peers_of(core.node_id), *core.peers}
         common = min([self._level_max, *(peers[each].level if each in peers else 0 for each in receivers)])
+        if common > level and not is_confirmed:
+            common = min(
+                [common, *filter(None, [self._held_level, *(peers[n].held_level for n in receivers)])]
+            )
         if common > level and self._proposed != (core.term, common):
             self._proposed = (core.term, common)
             core.propose(level_payload(common))
@@ -95,9 +112,9 @@ class LevelWait:
     def __init__(self, core: RaftNode, level_max: int) -> None:
         """Create it for a node that supports `level_max`."""
         self.active = False
-        """The server sets this if it starts without a state. Once false, it stays so."""
+        """Set by a server that starts without a state, or from an old backup. Once false, it stays so."""
         self._core = core
-        self._level_max = level_max
+        self.level: Final = level_max
         self._ticks = 0
 
     def tick(self, level: int, applied_index: int, peers: Mapping[NodeId, Peer]) -> None:
@@ -107,5 +124,7 @@ class LevelWait:
         core = self._core
         if core.leader != NOBODY and 0 < core.commit_index <= applied_index:
             self._ticks += 1
-        has_older_peer = any(peer.level < self._level_max for peer in peers.values())
-        self.active = level < self._level_max and not has_older_peer and self._ticks < WAIT_TICKS
+        has_older_peer = any(
+            peer.level < self.level or 0 < peer.held_level <= level for peer in peers.values()
+        )
+        self.active = level < self.level and not has_older_peer and self._ticks < WAIT_TICKS

@@ -23,13 +23,20 @@ from collections.abc import Callable
 from typing import Final
 
 from respraft.config import ClientConfig
-from respraft.raft.message import KIND_NORMAL, NOBODY, Entry, Index, NodeId, Term
+from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.command_group import Client
 from respraft.replica.message import WorkerReport
-from respraft.replica.payload import KIND_VERDICT, UnknownPayload, has_commands, read_header, verdict_payload
+from respraft.replica.payload import (
+    KIND_VERDICT,
+    UnknownPayload,
+    has_commands,
+    kind_of,
+    read_header,
+    verdict_payload,
+)
 from respraft.replica.proposer import Proposer
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import FAILURES, Effect, LongRun, LongWrite, Verdict
@@ -225,7 +232,7 @@ class Gate:
         end = min(log.commit_index, log.stable_index)
         while wait.verdict is None and wait.scanned < end:
             for entry in log.entries(wait.scanned + 1, end + 1, _SCAN_BYTES):
-                wait.verdict = _verdict_in(entry, wait.entry.index)
+                wait.verdict = verdict_in(entry, wait.entry.index)
                 if wait.verdict is not None:
                     break
                 wait.scanned = entry.index
@@ -233,7 +240,7 @@ class Gate:
 
     def _take_back(self, wait: _Wait, entry: Entry) -> None:
         """Tell the proposer if an entry in front of the verdict uses up one of its sequences."""
-        if entry.kind == KIND_NORMAL and entry.payload and has_commands(entry.payload[0]):
+        if has_commands(kind_of(entry)):
             _, session, sequence = read_header(entry.payload)
             if wait.sessions.advance(session, sequence) and session == self._proposer.session:
                 self._proposer.take_back(sequence)
@@ -271,7 +278,7 @@ class Gate:
         if wait.verdict is None:
             return excess < 0 and state is TaskState.DIED and self._core.leader != self._core.node_id
         if excess >= 0 and wait.retry_ms is None:
-            wait.retry_ms = now_ms + min(RETRY_MS * (1 << min(excess, 16)), RETRY_MS_MAX)
+            wait.retry_ms = now_ms + retry_pause_ms(wait.attempts)
         return wait.retry_ms is None or now_ms >= wait.retry_ms
 
     def _decide(self, wait: _Wait, run: LongRun, now_ms: float) -> None:
@@ -293,6 +300,12 @@ class Gate:
             self._send(core.leader, report)
 
 
+def retry_pause_ms(attempts: int) -> float:
+    """Return the pause before the next worker, after so many have failed."""
+    excess = attempts - ATTEMPTS_MAX
+    return 0.0 if excess < 0 else min(RETRY_MS * (1 << min(excess, 16)), RETRY_MS_MAX)
+
+
 def _due_verdict(wait: _Wait, run: LongRun, now_ms: float) -> Verdict | None:
     if wait.is_killed:
         return Verdict.KILLED
@@ -305,9 +318,9 @@ def _due_verdict(wait: _Wait, run: LongRun, now_ms: float) -> Verdict | None:
     return FAILURES.get(run.state, Verdict.TIMED_OUT if now_ms - wait.running_ms >= run.timeout_ms else None)
 
 
-def _verdict_in(entry: Entry, index: Index) -> Verdict | None:
+def verdict_in(entry: Entry, index: Index) -> Verdict | None:
     """Return what an entry says about the long entry `index`."""
-    if entry.kind != KIND_NORMAL or not entry.payload or entry.payload[0] != KIND_VERDICT:
+    if kind_of(entry) != KIND_VERDICT:
         return None
     _, about, code = read_header(entry.payload)
     try:

@@ -14,7 +14,7 @@ A node is in one of these states:
 
 The node connects to the members of the newest configuration in its log, and of the committed one while the
 newest may still be replaced. If a peer knows a newer configuration, the node uses the address that the peer
-has given.
+has given. After a start, it also tries those of `cluster.members` (`relisted.py`).
 
 Changes of the membership are in `reconfiguration.py`. This module sends and receives their messages.
 """
@@ -45,6 +45,7 @@ from respraft.replica.command_group import Client
 from respraft.replica.conf_change import Action
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
 from respraft.replica.reconfiguration import Asker, Reconfigurator
+from respraft.replica.relisted import Relisted
 from respraft.replica.status import Identity, ReplicaMessage
 
 _log: Final = logging.getLogger("respraft.replica")
@@ -80,6 +81,7 @@ class Membership:
         """Why the cluster refuses this node; None: it does not."""
         self.removed = False
         """This node was removed from its cluster. `refused` has the text."""
+        self._has_joined = self._has_left = False  # See `lets_apply`.
         self._node_id = identity.node_id
         self._incarnation = identity.incarnation
         self._core = core
@@ -88,6 +90,12 @@ class Membership:
         # False for a node that replaces a listed one: it has a new id, and joins.
         self._listed = identity.node_id in listed
         self._contacts = listed if self._listed else {}
+        own = listed.get(identity.node_id)
+        self._relisted = Relisted(
+            {node_id: peer for node_id, peer in listed.items() if node_id != identity.node_id},
+            core.configuration,
+            has_moved=own == config.announced[0] and own != self.own_address[0],
+        )
         self._looks_first = bool(config.cluster.join)  # For a cluster that exists, before it forms one.
         self._asker = Asker(
             identity.start_counter, park_ms=config.client.park_ms, resend_ms=config.raft.election_timeout_ms
@@ -126,6 +134,18 @@ class Membership:
     def joining(self) -> bool:
         """Return whether this node has an id and waits to be added to a cluster."""
         return self._core.configuration is None and not self._listed and self._node_id != NOBODY
+
+    def lets_apply(self) -> bool:
+        """Tell whether this node may apply entries: a committed one on its disk has added it, and no applied
+        one has removed it. Any other node is not asked before an entry is dropped (`suspects.py`)."""
+        if not self._has_joined:
+            history, node_id = self._core.configurations, self._node_id
+            known = history.committed
+            if known is None:
+                return True
+            if history.committed_index <= self._core.log.stable_index:
+                self._has_joined = known.member(node_id) is not None or node_id in known.removed_ids
+        return self._has_joined and not self._has_left
 
     @property
     def origin(self) -> int:
@@ -302,6 +322,7 @@ class Membership:
             self._removed_leader,
             self.removed and self._core.role is not Role.LEADER,
             self._newer_addresses(),
+            self._relisted.addresses,
         )
         before = self._dialled
         if before and all(now is was or now == was for now, was in zip(made_from, before, strict=True)):
@@ -351,6 +372,7 @@ class Membership:
         if self._removed_leader in self._addresses:
             targets[self._removed_leader] = self._addresses[self._removed_leader]
         targets.update(self._newer_addresses())
+        targets.update(self._relisted.addresses)
         targets.pop(self._node_id, None)
         return dict(sorted(targets.items()))
 
@@ -381,6 +403,13 @@ class Membership:
     def tick(self, now_ms: float) -> None:
         """Check all timeouts."""
         self._reconfigurator.tick(now_ms)
+        if self._relisted.others and (stored := self._core.configuration) is not None:
+            self._relisted.tick(
+                now_ms,
+                stored,
+                self.linked,
+                has_leader=self._core.leader == self._node_id or self._core.leader in self.linked,
+            )
         if self._asker.asked:
             self._answers += self._asker.tick(now_ms)
 
@@ -408,7 +437,8 @@ class Membership:
         """
         if self._asker.asked:
             self._answers += self._asker.applied(self._node_id, index, configuration)
-        if configuration is not None and not self.removed and self._node_id in configuration.removed_ids:
+        self._has_left = configuration is not None and self._node_id in configuration.removed_ids
+        if self._has_left and not self.removed:
             self.expel(f"node id {self._node_id} was removed from this cluster")
             return True
         return False

@@ -4,6 +4,7 @@ import msgspec
 
 from respraft.raft.message import Count, Index, NodeId, Term
 from respraft.replica.conf_change import Action
+from respraft.replica.ruling import Blame, Ruling
 
 
 class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):
@@ -72,6 +73,22 @@ class WorkerReport(msgspec.Struct, tag=38, array_like=True, frozen=True):
     index: Index
     running: bool
     kill: bool  # A client has asked to drop the write.
+
+
+class SuspectReport(msgspec.Struct, tag=40, array_like=True, frozen=True):
+    """A node with a mark to all others, again and again: how far it is with that entry (`suspects.py`).
+
+    A node that has applied the entry answers with `has_finished`.
+    """
+
+    sender: NodeId
+    index: Index
+    term: Term  # Of the entry.
+    has_finished: bool = False
+    has_hung: bool = False  # This and the next two: see `Mark`.
+    may_have_shown: bool = True
+    promise: Blame | None = None
+    asked: Ruling | None = None  # By a client of the sender.
 
 
 class HealthReport(msgspec.Struct, tag=39, array_like=True, frozen=True):

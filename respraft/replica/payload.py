@@ -7,6 +7,7 @@
     LONG    kind u8 = 5 | as BATCH, with one command (`gate.py`)
     VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
     OFFSET  kind u8 = 7 | Unix time less the log's time in ms, i64 | 0 u64 (`wall_offset.py`)
+    RULING  kind u8 = 8 | index of the suspect entry u64 | ruling u64 | msgpack `Blame` or nil (`suspects.py`)
 
 Forms of a body:
 
@@ -32,6 +33,7 @@ import msgspec
 
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.columns import Columns, columns_of
+from respraft.replica.ruling import Blame, Ruling
 from respraft.replica.state_machine import Command
 
 KIND_BATCH: Final = 1
@@ -41,6 +43,7 @@ KIND_LEVEL: Final = 4
 KIND_LONG: Final = 5
 KIND_VERDICT: Final = 6
 KIND_OFFSET: Final = 7
+KIND_RULING: Final = 8
 
 FORM_ROWS: Final = 0
 FORM_COLUMNS: Final = 1
@@ -67,6 +70,7 @@ FORM_AT: Final = _HEADER.size
 _encode = msgspec.msgpack.Encoder().encode
 _decode_rows = msgspec.msgpack.Decoder(tuple[list[Command], list[int]]).decode
 _decode_columns = msgspec.msgpack.Decoder(tuple[bytes, list[list[bytes]]]).decode
+_decode_blame = msgspec.msgpack.Decoder(Blame | None).decode
 
 TIME_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 0, 0)
 """For an entry that only advances the log's time, so that keys expire when no commands come."""
@@ -130,6 +134,20 @@ def verdict_payload(index: int, verdict: int) -> bytes:
     return _HEADER.pack(KIND_VERDICT, index, verdict)
 
 
+def ruling_payload(index: int, ruling: Ruling, blame: Blame | None) -> bytes:
+    """Return the payload that decides the suspect entry `index`."""
+    return _HEADER.pack(KIND_RULING, index, ruling) + _encode(blame)
+
+
+def parse_ruling(entry: Entry) -> tuple[int, Ruling, Blame | None]:
+    """Return what `ruling_payload` got. Raises UnknownPayload."""
+    _, index, code = read_header(entry.payload)
+    try:
+        return index, Ruling(code), _decode_blame(entry.payload[_HEADER.size :])
+    except (ValueError, msgspec.DecodeError) as error:
+        raise UnknownPayload(f"a ruling is not known to this version of respraft: {error}") from error
+
+
 def offset_payload(offset_ms: int) -> bytes:
     """Return the payload that sets the offset between the log's time and Unix time."""
     return _OFFSET.pack(KIND_OFFSET, offset_ms, 0)
@@ -138,9 +156,14 @@ def offset_payload(offset_ms: int) -> bytes:
 def newest_offset(entries: Iterable[Entry], before_ms: int) -> int:
     """Return the offset after these entries, if it was `before_ms` in front of them."""
     for entry in entries:
-        if entry.kind == KIND_NORMAL and entry.payload and entry.payload[0] == KIND_OFFSET:
+        if kind_of(entry) == KIND_OFFSET:
             before_ms = _OFFSET.unpack(entry.payload)[1]
     return before_ms
+
+
+def kind_of(entry: Entry) -> int:
+    """Return the kind of an entry's payload. 0: it is a configuration, or empty."""
+    return entry.payload[0] if entry.kind == KIND_NORMAL and entry.payload else 0
 
 
 def has_commands(kind: int) -> bool:
@@ -170,7 +193,7 @@ def parse_header(payload: bytes) -> tuple[int, int, int]:
         UnknownPayload: This version does not know the kind.
     """
     kind, first, second = read_header(payload)
-    if not KIND_BATCH <= kind <= KIND_OFFSET:
+    if not KIND_BATCH <= kind <= KIND_RULING:
         raise UnknownPayload(f"payload kind {kind} is not known to this version of respraft")
     return kind, first, second
 

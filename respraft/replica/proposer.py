@@ -10,8 +10,8 @@ Commands are collected in batches. A batch goes through these states:
 * A batch gets its sequence when it is sent to a leader. If it is refused before that, it was not executed.
 * A numbered batch stays outstanding until it is applied, because a session has no gaps. If that takes too
   long, the clients are told that the outcome is unknown. The batch is then sent again without commands.
-* While `OUTSTANDING_MAX` batches are outstanding, new commands wait in the open batch. So under load, batches
-  grow instead of becoming more (group commit, `group_commit.py`). A full batch does not wait.
+* New commands wait in the open batch until `window.py` lets it leave. So under load, batches grow instead of
+  becoming more. A full batch does not wait. A client has one group in flight, so none overtakes its own.
 * All outstanding batches are sent again to a new leader, when the link to the leader comes back, and when a
   batch was skipped. If the leader refuses a batch, it says which sequence it expects. If nothing happens for
   an election timeout, it is asked.
@@ -33,15 +33,10 @@ from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.batch import Batch
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.group_commit import GroupCommit
 from respraft.replica.payload import open_payload
 from respraft.replica.session import Session
 from respraft.replica.state_machine import Command
-
-OUTSTANDING_MAX: Final = 1
-"""Outstanding batches at a time, unless batches are full. Each batch has a fixed cost on every node. More
-batches would not make a client faster, because it waits for one at a time.
-"""
+from respraft.replica.window import Window
 
 PARKED_SLICE_MS: Final = 50.0
 """While no batch can leave, a new batch begins after this time. So commands are refused when their time is
@@ -84,9 +79,8 @@ class Proposer:
         self._moved_ms = 0.0  # When the oldest batch was last sent, or a batch was applied.
         self._resent_after = -1  # `_applied` when batches were last sent again because one was skipped.
         self._gap_at = 0  # The sequence from which batches were last sent again because of a refusal.
-        self._gathering = GroupCommit()
+        self.window = Window()
         self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
-        self.holding = False  # The open batch could leave, and waits for more commands (`group_commit.py`).
         self.gate_is_closed = False  # This node waits in front of a long entry (`gate.py`).
         self.awaits_verdict = False  # It knows no verdict of that entry yet.
         self._gated_ms = -math.inf  # When the gate was last closed, and there was a leader.
@@ -116,12 +110,12 @@ class Proposer:
     def gathers(self) -> bool:
         """Return whether commands wait in the open batch and cannot leave yet.
 
-        They wait for an outstanding batch, or for more commands. Another command for this batch needs no
-        turn."""
+        Another command for this batch needs no turn.
+        """
         gathered = len(self._open.groups)
         if not gathered or self._waiting:
             return False
-        return len(self._outstanding) >= OUTSTANDING_MAX or self._gathering.lacks(gathered)
+        return self.window.is_shut(len(self._outstanding), gathered)
 
     @property
     def can_go(self) -> bool:
@@ -171,7 +165,7 @@ class Proposer:
         self._bytes -= newcomers.bytes_total
         for group in (*rest, *newcomers.groups, *begun):
             self._add(group, now_ms)
-        self.holding = self._gathering.lacks(len(self._open.groups))
+        self.window.gathered(len(self._open.groups))
 
     def _add(self, group: CommandGroup, now_ms: float) -> None:
         size = group.request_bytes
@@ -207,7 +201,7 @@ class Proposer:
 
     def flush(self, leader: NodeId, term: Term, now_ms: float) -> None:
         """Send batches to `leader` if they can leave. Call this once per turn."""
-        self.holding = False
+        self.window.hold_ms = 0.0
         if leader == NOBODY:
             self._target = (NOBODY, 0)
             self._slice(now_ms)
@@ -299,8 +293,10 @@ class Proposer:
         self._moved_ms = now_ms
         self._bytes -= batch.bytes_total
         gathered = len(self._open.groups)
-        self._gathering.answered(len(batch.groups), gathered, now_ms)
-        self.holding = gathered > 0 and self._gathering.lacks(gathered)
+        self.window.took(now_ms - batch.handed_ms)
+        self.window.answered(len(batch.groups), gathered, now_ms)
+        if gathered:
+            self.window.gathered(gathered)
         return batch
 
     def take_back(self, sequence: int) -> None:
@@ -444,12 +440,11 @@ class Proposer:
 
     def _number(self, now_ms: float) -> Iterator[Batch]:
         """Yield the batches that can leave now, with their sequences. A full batch can always leave."""
-        while self._waiting or (self._open.groups and len(self._outstanding) < OUTSTANDING_MAX):
+        while self._waiting or self._open.groups:
             if self._is_behind_long:
                 return
             if not self._waiting:
-                if self._gathering.holds(len(self._open.groups), now_ms):
-                    self.holding = True
+                if not self.window.opens(len(self._outstanding), len(self._open.groups), now_ms):
                     return
                 self._close_open(now_ms)
             batch = self._before_long(now_ms) if self._waiting[0].is_long else self._waiting[0]

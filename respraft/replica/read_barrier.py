@@ -7,11 +7,15 @@ linearizable.
 
     gathering ──(a request is sent)──> asked ──(index confirmed)──> waiting until it is applied ──> run
 
-* A read needs a request that is sent after the read has arrived. Reads that arrive during a request wait for
-  the next one. So there is one request at a time, and all reads that wait share it.
+* A read needs a request that is sent after the read has arrived. All reads that wait share the next request,
+  which leaves when `window.py` allows it. The answer to a request also serves all earlier ones.
 * Each request has a number. The token of a request is this number and the start counter of the process. So
   answers to repeated requests, or to requests of an earlier process, are ignored.
 * If there is a new leader, or if no answer comes, the reads wait for a request with a new number.
+* A leader may name an entry that the next leader lacks (`raft/vouching.py`). So in a new term, reads are
+  asked for again unless their entry is known to be committed.
+* Reads that wait behind other commands of their client *reserve* a request when they arrive
+  (`reservations.py`). Their group later joins that request, or runs at once if it has passed.
 
 A *stale* read (READONLY) runs at once if the state is recent enough: if the request of the last passed
 barrier was sent at most `max_stale_ms` ago. Then the state contains every write that was acknowledged before
@@ -21,12 +25,28 @@ requested whenever half of `max_stale_ms` has passed."""
 import math
 from collections import deque
 from collections.abc import Iterator
+from typing import Final
 
 from respraft.config import ClientConfig, RaftConfig
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.group_commit import GroupCommit
+from respraft.replica.window import Window
+
+LATE_ANSWERS_MAX: Final = 6
+SLOW_PATIENCE: Final = 4
+"""After so many answers to requests that were given up, a request may take so many election timeouts. With
+five nodes it needs two round trips, so on a slow network no read would ever pass."""
+
+
+class _Request:
+    __slots__ = ("asked_ms", "groups", "index", "number")
+
+    def __init__(self, number: int, asked_ms: float, groups: list[CommandGroup]) -> None:
+        self.number = number
+        self.asked_ms = asked_ms
+        self.groups = groups  # In the order of their `arrived_ms`.
+        self.index: Index = 0  # 0: not confirmed.
 
 
 class ReadBarrier:
@@ -40,37 +60,47 @@ class ReadBarrier:
         self._client = client
         self._raft = raft
         self._gathering: list[CommandGroup] = []
-        self._asked: list[CommandGroup] = []
+        self._asked: deque[_Request] = deque()
+        self._confirmed: deque[_Request] = deque()
+        self._cleared: list[CommandGroup] = []  # Those of this turn whose reserved request has passed.
         self._stale: list[CommandGroup] = []  # Those of this turn.
-        self._under_way = False  # A request was sent and is not answered.
+        self.passed = 0  # The number of the last request whose index is applied.
         self.fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
         self._refresh = False  # Stale reads need a new barrier soon.
-        self._is_wanted = False  # `refresh` has asked for one.
+        self._is_wanted = False  # `refresh` or `reserve` has asked for one.
         self._number = 0  # The number of the last request.
+        self._late_answers = 0  # Since the last one that came within the election timeout.
         self._target: tuple[NodeId, Term] = (NOBODY, 0)
-        self._asked_ms = 0.0
-        self._pace = GroupCommit()
-        self.holding = False  # A request could be sent, and waits for more reads (`group_commit.py`).
-        # Confirmed index, when the request was sent, and its reads.
-        self._confirmed: deque[tuple[Index, float, list[CommandGroup]]] = deque()
+        self.window = Window()
 
     @property
     def is_waiting(self) -> bool:
         """Whether a request or reads wait for something."""
-        return self._under_way or bool(self._gathering or self._confirmed)
+        return bool(self._asked or self._gathering or self._confirmed)
 
     @property
     def awaited_index(self) -> Index:
         """The highest confirmed index that is not applied; 0: there is none."""
-        return self._confirmed[-1][0] if self._confirmed else 0
+        return self._confirmed[-1].index if self._confirmed else 0
 
     def refresh(self) -> None:
         """Request a barrier without reads, unless one is on its way. It advances `fresh_ms`."""
         self._is_wanted |= not self.is_waiting
 
+    def reserve(self) -> int:
+        """Request a barrier for reads that have arrived, and are submitted later. Return its number."""
+        self._is_wanted = True
+        return self._number + 1
+
     def submit(self, group: CommandGroup) -> None:
-        """Let a client's reads wait for the next request."""
-        self._gathering.append(group)
+        """Let a client's reads wait for the request that they have reserved, or else for the next one."""
+        if not group.barrier:
+            self._gathering.append(group)
+        elif group.barrier <= self.passed:
+            self._cleared.append(group)
+        else:
+            sent = [each for each in (*self._confirmed, *self._asked) if each.number >= group.barrier]
+            (sent[0].groups if sent else self._gathering).append(group)
 
     def submit_stale(self, group: CommandGroup) -> None:
         """Let a client's reads run in this turn if the state is recent enough; see `take_stale`."""
@@ -88,23 +118,23 @@ class ReadBarrier:
         self._gathering += groups
         return []
 
-    def ask(self, leader: NodeId, term: Term, now_ms: float) -> int | None:
+    def ask(self, leader: NodeId, term: Term, commit_index: Index, now_ms: float) -> int | None:
         """Return the number of the request to send now, or None. Call this once per turn."""
-        if (leader, term) != self._target:
+        if leader != self._target[0] or term != self._target[1]:
+            while term != self._target[1] and self.awaited_index > commit_index:
+                self._asked.appendleft(self._confirmed.pop())
             self._target = (leader, term)
             self._ask_again()
-        elif self._under_way and now_ms - self._asked_ms >= self._patience_ms():
+        elif self._asked and now_ms - self._asked[0].asked_ms >= self._patience_ms():
             self._ask_again()
-        self.holding = False
-        if leader == NOBODY or self._under_way or not (self._gathering or self._refresh or self._is_wanted):
+        self.window.hold_ms = 0.0
+        if leader == NOBODY or not (self._gathering or self._refresh or self._is_wanted):
             return None
-        if self._gathering and self._pace.holds(len(self._gathering), now_ms):
-            self.holding = True
+        if not self.window.opens(len(self._asked), len(self._gathering), now_ms):
             return None
-        self._asked, self._gathering = self._gathering, []
-        self._under_way, self._refresh, self._is_wanted = True, False, False
         self._number += 1
-        self._asked_ms = now_ms
+        self._asked.append(_Request(self._number, now_ms, self._gathering))
+        self._gathering, self._refresh, self._is_wanted = [], False, False
         return self._number
 
     def link_restored(self, peer: NodeId) -> None:
@@ -122,23 +152,30 @@ class ReadBarrier:
             now_ms: Monotonic.
 
         Returns:
-            How long the request took, in ms; None if it was refused or is not the last one.
+            How long the request took, in ms; None if it was refused or is not in flight.
         """
-        if number != self._number or not self._under_way or not index:
+        asked = self._asked
+        if not index or not asked or not asked[0].number <= number <= asked[-1].number:
+            self._late_answers += bool(index and asked)
             return None
-        self._confirmed.append((index, self._asked_ms, self._asked))
-        self._asked, self._under_way = [], False
-        return now_ms - self._asked_ms
+        while asked and asked[0].number <= number:
+            asked[0].index = index
+            self._confirmed.append(asked.popleft())
+        took_ms = now_ms - self._confirmed[-1].asked_ms
+        if took_ms < self._raft.election_timeout_ms:
+            self._late_answers = 0
+        self.window.took(took_ms)
+        return took_ms
 
     def due(self, applied_index: Index, now_ms: float) -> list[CommandGroup]:
         """Return the groups whose index has been applied. The caller answers them."""
-        groups: list[CommandGroup] = []
-        # Later requests never have a lower index.
-        while self._confirmed and self._confirmed[0][0] <= applied_index:
-            _, self.fresh_ms, passed = self._confirmed.popleft()
-            groups += passed
+        groups, self._cleared = self._cleared, []
+        while self._confirmed and self._confirmed[0].index <= applied_index:
+            request = self._confirmed.popleft()
+            self.passed, self.fresh_ms = request.number, request.asked_ms
+            groups += request.groups
         if groups:
-            self._pace.answered(len(groups), len(self._gathering), now_ms)
+            self.window.answered(len(groups), len(self._gathering), now_ms)
         return groups
 
     def tick(self, now_ms: float) -> list[Answer]:
@@ -150,31 +187,37 @@ class ReadBarrier:
         patience = client.park_ms if leaderless else client.request_timeout_ms
         reason = Refusal.NO_LEADER if leaderless else Refusal.READ_UNCONFIRMED
         limit = now_ms - patience
-        late = [*self._split(self._gathering, limit), *self._split(self._asked, limit)]
-        for *_, groups in self._confirmed:
-            late += self._split(groups, now_ms - client.request_timeout_ms)
+        late = list(self._split(self._gathering, limit))
+        for request in self._asked:
+            late += self._split(request.groups, limit)
+        for request in self._confirmed:
+            late += self._split(request.groups, now_ms - client.request_timeout_ms)
         return refuse(late, reason)
 
     def refuse_all(self, reason: Refusal) -> list[Answer]:
-        """Refuse all groups whose request is not confirmed."""
-        groups = [*self._asked, *self._gathering, *self._stale]
-        self._asked, self._gathering, self._stale, self._under_way = [], [], [], False
+        """Refuse all groups, except those that wait until their index is applied."""
+        self._ask_again()
+        groups = [*self._gathering, *self._stale, *self._cleared]
+        self._gathering, self._stale, self._cleared = [], [], []
         return refuse(groups, reason)
 
     def refuse_confirmed(self, reason: Refusal) -> list[Answer]:
         """Refuse all groups that wait until their index is applied."""
-        groups = [group for *_, waiting in self._confirmed for group in waiting]
+        groups = [group for request in self._confirmed for group in request.groups]
         self._confirmed.clear()
         return refuse(groups, reason)
 
     def _patience_ms(self) -> int:
         """Return when a request counts as lost. One without reads must not hold those that arrive."""
-        holds_others = self._gathering and not self._asked
+        holds_others = self._gathering and not self._asked[0].groups and not self.window.overlaps
+        if self._late_answers >= LATE_ANSWERS_MAX and not holds_others:
+            return SLOW_PATIENCE * self._raft.election_timeout_ms
         return self._raft.heartbeat_ms if holds_others else self._raft.election_timeout_ms
 
     def _ask_again(self) -> None:
-        self._gathering = [*self._asked, *self._gathering]
-        self._asked, self._under_way = [], False
+        groups = [group for request in self._asked for group in request.groups]
+        self._gathering = sorted([*groups, *self._gathering], key=_arrived_ms)
+        self._asked.clear()
 
     @staticmethod
     def _split(groups: list[CommandGroup], limit: float) -> Iterator[CommandGroup]:
@@ -185,3 +228,7 @@ class ReadBarrier:
         late = groups[:count]
         del groups[:count]
         return iter(late)
+
+
+def _arrived_ms(group: CommandGroup) -> float:
+    return group.arrived_ms

@@ -70,7 +70,7 @@ class Readiness:
         self.draining = False
         """Set this when the node is about to stop. It is unready from then on, and serves as before."""
         self.joining: Callable[[], str] = lambda: ""
-        """Returns what a starting server still has to do before clients use it, or ""."""
+        """Returns why the server wants no clients, such as what it still has to do after its start; or ""."""
         self._core = core
         self._barrier = barrier
         self._proposer = proposer

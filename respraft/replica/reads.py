@@ -87,7 +87,7 @@ class Reads:
         if leads or self._leads:
             self._leads, self._led_ms = leads, now_ms
         self._stale = self._barrier.take_stale(now_ms)
-        number = self._barrier.ask(leader, core.term, now_ms)
+        number = self._barrier.ask(leader, core.term, core.commit_index, now_ms)
         if number is None:
             return
         self._counters.barriers_asked += 1

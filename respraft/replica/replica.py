@@ -42,8 +42,9 @@ from respraft.raft.message import (
     ReadIndexResponse,
 )
 from respraft.raft.node import RaftNode
-from respraft.raft.ready import Ready
+from respraft.raft.ready import Ready, Role
 from respraft.replica.answer import Answer, Refusal
+from respraft.replica.applied_log import AppliedLog
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
 from respraft.replica.command_group import Client, CommandGroup
@@ -53,6 +54,7 @@ from respraft.replica.gate import Gate
 from respraft.replica.health import LOOK_TICKS, Health
 from respraft.replica.leader import Leader
 from respraft.replica.long_reads import LongReads
+from respraft.replica.long_upkeep import LongUpkeep
 from respraft.replica.lookahead import Lookahead
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
@@ -62,10 +64,11 @@ from respraft.replica.message import (
     ForwardRefusal,
     ForwardRequest,
     HealthReport,
+    SuspectReport,
     TransferRequest,
     WorkerReport,
 )
-from respraft.replica.payload import KIND_LONG
+from respraft.replica.payload import KIND_LONG, has_commands
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.readiness import Readiness
@@ -84,6 +87,7 @@ from respraft.replica.status import (
     ReplicaStatus,
     Samples,
 )
+from respraft.replica.suspects import Suspects
 from respraft.replica.wall_offset import WallOffset
 
 LOADING_ENTRIES: Final = 5_000
@@ -139,12 +143,23 @@ class Replica:
             level_max=identity.level,
         )
         self.fingerprints = self._applier.fingerprints
-        self._level_raiser = LevelRaiser(core, identity.level)
-        self.level_wait = LevelWait(core, identity.level)
+        held_level = config.cluster.feature_level_max
+        self.level_raiser = LevelRaiser(core, identity.level, held_level)
+        self.level_wait = LevelWait(core, min(identity.level, held_level or identity.level))
         self.wall_offset = WallOffset(core, self._applier)
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
-        # After a start, the state may be behind the log, and not know the newest processes of other nodes.
-        self._lives_in_log = lives_in(core.log.iterate(self._applier.index + 1))
+        self.suspects = Suspects(
+            core=core,
+            applier=self._applier,
+            config=config,
+            linked=self.membership.linked,
+            send=self._send,
+        )
+        # After a start, the state may be behind the log, and lack rulings and the newest processes of peers.
+        unapplied = core.log.iterate(self._applier.index + 1)
+        of_replicas = [entry for entry in unapplied if entry.payload and not has_commands(entry.payload[0])]
+        self._lives_in_log = lives_in(of_replicas)
+        self.suspects.note(of_replicas)
         self.leading = Leader(core=core, applier=self._applier, machine=machine, raft=config.raft)
         self._forwarding = Forwarding(
             core=core,
@@ -154,8 +169,14 @@ class Replica:
             counters=self.counters,
         )
         self.snapshots = Snapshots(
-            config=config.raft, core=core, machine=machine, applier=self._applier, counters=self.counters
+            config=config.raft,
+            core=core,
+            machine=machine,
+            applier=self._applier,
+            counters=self.counters,
+            is_archived=config.backup.archive,
         )
+        self.applied_log = AppliedLog(core, self._applier)
         self.gate = Gate(
             core=core,
             applier=self._applier,
@@ -168,6 +189,7 @@ class Replica:
         self.long_reads = LongReads(self._read_at_entry)
         self._applier.note_long_reads = self.long_reads.note
         self._reads = self._new_reads()
+        self._long_upkeep = LongUpkeep(machine, self._proposer)
         self._lookahead = Lookahead(machine)
         self.health = Health(core=core, client=config.client, linked=self.membership.linked, send=self._send)
         self._resignation = Resignation(core=core, health=self.health, transfer=self.leading.transfer)
@@ -222,10 +244,14 @@ class Replica:
             self._look_tick = core.ticks + LOOK_TICKS
             self._look_at_health()
         self.leading.refresh()  # The tick may have ended this node's leadership.
+        core.vouches = self.compat.followers_commit
+        self._proposer.window.distance_ms = self._barrier.window.distance_ms = core.distance_ms
         self.leading.append_time(self._now_ms)
+        if core.takes_proposals and not self.gate.is_closed and self._closed() is None:
+            self._long_upkeep.tick(self._now_ms)
         self.wall_offset.tick()
         if self._applier.level < self.identity.level or self.level_wait.active:
-            self._level_raiser.tick(self._applier.level, self.membership.linked)
+            self.level_raiser.tick(self._applier.level, self.membership.linked)
             self.level_wait.tick(self._applier.level, self._applier.index, self.membership.linked)
         self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
@@ -247,9 +273,11 @@ class Replica:
             or self.readiness.is_trying
             or self.long_reads.is_waiting
             or self.level_wait.active
+            or self.suspects.is_active
             or self.health.waited_ms
             or self.wall_offset.is_in_doubt
             or self._machine.has_background_work()
+            or (self.leading.active and self._machine.long_upkeep() is not None)
         )
         if has_work:
             return 0
@@ -284,6 +312,20 @@ class Replica:
         else:
             self._barrier.submit(group)
         return None
+
+    @property
+    def overlaps_reads(self) -> bool:
+        """Whether reads gain from `reserve_barrier`, because the nodes are apart."""
+        return self._barrier.window.overlaps
+
+    def reserve_barrier(self) -> int:
+        """Request a read barrier for a later group. Return the value for `CommandGroup.barrier`."""
+        return self._barrier.reserve()
+
+    @property
+    def passed_barrier(self) -> int:
+        """Return the last read barrier for which no group has to wait."""
+        return self._barrier.passed
 
     def follows_since(self, since_ms: float) -> bool:
         """Tell whether this node has not led since a monotonic time; see `Reads.follows_since`."""
@@ -343,6 +385,8 @@ class Replica:
             self.gate.on_report(message, self._now_ms)
         elif isinstance(message, HealthReport):
             self.health.on_report(message)
+        elif isinstance(message, SuspectReport):
+            self.suspects.on_report(message, self._now_ms)
         else:
             self._core.step(message)
             if isinstance(message, ReadIndexResponse):
@@ -354,10 +398,13 @@ class Replica:
         self._write_in_flight = 0
         if self._installing is not None:
             self._switch_state(self._installing)  # First, because the core returns later entries next.
-        self._core.persisted(number)
-        self._again = self._core.due  # For a write that completes within a turn.
-        term = self._core.term
-        return [(to, message) for to, message in self._durable_messages if message.term == term]
+        core = self._core
+        core.persisted(number)
+        messages: list[Outgoing] = [each for each in self._durable_messages if each[1].term == core.term]
+        if core.vouches and core.role is Role.LEADER:  # A follower's clients wait for this.
+            messages += core.take_queued()
+        self._again = core.due  # For a write that completes within a turn.
+        return messages
 
     def install_snapshot(self, install: InstallSnapshot) -> bool:
         """Install a snapshot that has arrived. Return False if it is not needed.
@@ -368,13 +415,18 @@ class Replica:
         self._core.install_snapshot(install, state_is_wrong=is_wrong)
         if self._core.installing is not install:
             return False
-        self.gate.abandon()
+        self.end_workers()
         return True
 
     def give_up_state(self) -> None:
         """Serve no clients until a snapshot has replaced the state of this node, which is wrong."""
-        self.gate.abandon()
+        self.end_workers()
         self._wait_for_state()
+
+    def end_workers(self) -> None:
+        """End the worker of a long or suspect entry, because the state is replaced or the node stops."""
+        self.gate.abandon()
+        self.suspects.abandon()
 
     def _wait_for_state(self) -> None:
         self.snapshots.state_is_wrong = True
@@ -386,6 +438,7 @@ class Replica:
     def link_up(self, peer: PeerIdentity) -> None:
         """Note that this node is connected to `peer`."""
         self.membership.link_up(peer)
+        self.suspects.link_up()
         self._proposer.link_restored(peer.node_id)
         self._barrier.link_restored(peer.node_id)
 
@@ -475,6 +528,7 @@ class Replica:
         self._forwarding.release()
         if not self.membership.removed:  # It gets no verdict, so nothing would end a runaway.
             self.gate.advance(self._now_ms)
+        is_suspect = self.suspects.is_active and self._advance_suspects()
         is_gated = self._proposer.gate_is_closed = self.gate.is_closed
         self._proposer.awaits_verdict = self.gate.awaits_verdict
         leader = NOBODY if self.level_wait.active else core.leader
@@ -483,9 +537,11 @@ class Replica:
         self._reads.ask(leader, self._now_ms)
         self.membership.flush(self._now_ms)
         applies = self._machine.takes_more() and not self.snapshots.state_is_wrong and not is_gated
+        applies = applies and not is_suspect and self.membership.lets_apply()
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
         self._lookahead.show(ready.write)
         if ready.write is not None:
+            self.suspects.note(ready.write.entries)
             self._write_in_flight = ready.write.number
             self._durable_messages = ready.write.messages
             self._installing = ready.write.snapshot
@@ -505,25 +561,30 @@ class Replica:
             self._apply(ready.committed)
         elif self.gate.is_closed:
             self._pass_gate()
+        elif self.suspects.is_active:
+            self._pass_suspect()
         if self.membership.applied(self._applier.index, self._applier.configuration):
             self._serve_nobody(Refusal.NO_CLUSTER)  # All batches that could be applied are applied.
         if not self.snapshots.state_is_wrong:
             self._answers += self._reads.answer(self.gate.readable_index, self._now_ms)
         self._answers += self.gate.take_answers()
         self._answers += self.membership.take_answers()
+        if self._long_upkeep.is_waiting:
+            self._answers = self._long_upkeep.take_answer(self._answers, self._now_ms)
         answers, self._answers = self.long_reads.exchange(self._answers, self._now_ms), []
         effects, self._effects = self._effects, ()
         effects_missed, self._effects_missed = self._effects_missed, False
         # This changes rarely and takes long, so it is checked once per tick.
         targets = self.membership.changed_targets() if self._ticked else None
         self._ticked = False
+        of_writes, of_reads = self._proposer.window.hold_ms, self._barrier.window.hold_ms
         return Applied(
             answers,
             self._applier.index - applied_before,
             effects,
             effects_missed,
             self._again or self._reads.again or ready.more or bool(self._messages),
-            self._proposer.holding or self._barrier.holding,
+            min(of_writes, of_reads) or max(of_writes, of_reads),
             self.snapshots.flush_due(),
             ready.snapshots,
             targets,
@@ -597,6 +658,7 @@ class Replica:
             long_write=None if self.membership.removed else self.gate.status(self._now_ms),
             long_reads=self.long_reads.running(self._now_ms),
             stall=self.health.stall,
+            suspect=self.suspects.status(self._now_ms),
         )
 
     # -- Steps of a turn -----------------------------------------------------------------------------
@@ -623,6 +685,8 @@ class Replica:
             return f"refused by the cluster: {membership.refused}"
         if self.health.stall:
             return f"its disk hangs: the {self.health.stall} cannot be written"
+        if (entry := self.suspects.entry) is not None:
+            return f"waits in front of log entry {entry.index}, in which a node has hung or crashed"
         if self.snapshots.state_is_wrong:
             return "its data differs from that of the majority; waits for the data of the leader"
         if self._loading:
@@ -653,21 +717,26 @@ class Replica:
 
     def _serve_nobody(self, outstanding: Refusal) -> None:
         """Refuse all waiting clients, because this node has no place in the cluster."""
-        self.gate.abandon()
+        self.end_workers()
         self._answers += self._proposer.refuse_waiting(Refusal.NO_CLUSTER)
         self._answers += self._proposer.refuse_outstanding(outstanding)
         self._answers += self._barrier.refuse_all(Refusal.NO_CLUSTER)
 
     def _switch_state(self, install: InstallSnapshot) -> None:
-        """Replace the state by a snapshot that the log has named.
-
-        If the snapshot contains batches of this node's clients, their replies are lost, and the clients are
-        told so. Reads that wait for an index need no special care."""
+        """Replace the state by a snapshot that the log has named."""
         self._installing = None
         self._effects_missed = True
-        applier = self._applier
-        applied_before = applier.index
+        applied_before = self._applier.index
         self.snapshots.switch_state(install)
+        self.suspects.state_switched()
+        self._applied_elsewhere(applied_before)
+
+    def _applied_elsewhere(self, applied_before: Index) -> None:
+        """Continue after another node or a worker has applied entries for this one.
+
+        If they contain batches of this node's clients, their replies are lost, and the clients are told so.
+        Reads that wait for an index need no special care."""
+        applier = self._applier
         answers, groups = self._proposer.installed(
             applier.sessions.of(self.identity.node_id),
             self._now_ms,
@@ -680,14 +749,18 @@ class Replica:
         self._loading = self._core.commit_index - self._applier.index > LOADING_ENTRIES
 
     def _apply(self, entries: list[Entry]) -> None:
-        """Apply entries, up to a long one. The core hands out the others again in a later turn."""
+        """Apply entries, up to a long or suspect one. The core hands out the others again in a later turn."""
         applier = self._applier
         session = self._proposer.session
         count = _before_long(entries)
+        most = self.suspects.unsuspected(entries) if self.suspects.is_active else len(entries)
         if not count and applier.runs(entries[0]):
             self.gate.close(entries[0], self._now_ms)
+        elif not most:
+            self.suspects.stop_at(entries[0], self._now_ms)
         else:
-            answers, self._effects = applier.apply(entries[: count or 1], self._now_ms, self.samples)
+            run = entries[: min(count or 1, most)]
+            answers, self._effects = applier.apply(run, self._now_ms, self.samples)
             self._answers += answers
             self._core.applied(applier.index)
         if applier.index < entries[-1].index:
@@ -709,17 +782,55 @@ class Replica:
         if opened is not None:
             entry, answers, self._effects = opened
             self._answers += answers
-            self._core.log.hand_out_again()
-            self._core.applied(entry.index)
-            self.snapshots.applied([entry])
-            self.snapshots.keep_state()  # If the gate was closed, the state has lacked only this entry.
-            self._again = True
+            self._passed(entry)
         elif self.gate.needs_snapshot():
             _log.error(
                 "the workers of this node cannot execute the long command in log entry %d, which other nodes "
                 "have executed. This node serves no clients until it has copied the data of the leader, or "
                 "another worker succeeds. Give it as much memory as the others (node.memory_bytes)",
                 self._applier.index + 1,
+            )
+            self._wait_for_state()
+
+    def _passed(self, entry: Entry) -> None:
+        """Note that the entry is applied in front of which this node has waited."""
+        self._core.log.hand_out_again()
+        self._core.applied(entry.index)
+        self.snapshots.applied([entry])
+        self.snapshots.keep_state()  # If it was given up, the state has lacked only this entry.
+        self._again = True
+
+    def _advance_suspects(self) -> bool:
+        """Do the work for suspect entries. Return whether this node waits in front of one."""
+        suspects = self.suspects
+        if not self.membership.removed:
+            suspects.advance(self._now_ms)
+        self._answers += suspects.take_answers()
+        if index := suspects.disobeyed():
+            _log.critical(
+                "this node has executed log entry %d, which an operator has dropped with RAFT.SKIP. It "
+                "serves no clients until it has copied the data of the leader",
+                index,
+            )
+            self.give_up_state()
+        return suspects.entry is not None
+
+    def _pass_suspect(self) -> None:
+        """Apply the suspect entry, if there is one, and its ruling or this node's worker allows it."""
+        entry = self.suspects.entry
+        if entry is None:
+            return
+        opened = self.suspects.open(self._now_ms, self.samples)
+        if opened is not None:
+            in_worker, self._effects = opened
+            self._passed(entry)
+            if in_worker:
+                self._applied_elsewhere(entry.index - 1)
+        elif self.suspects.needs_snapshot():
+            _log.error(
+                "the workers of this node cannot execute log entry %d, which another node has executed. This "
+                "node serves no clients until it has copied the data of the leader, or a worker succeeds",
+                entry.index,
             )
             self._wait_for_state()
 

@@ -43,7 +43,7 @@ class SessionTable:
         self, sessions: dict[NodeId, Session] | None = None, members: Container[NodeId] = ()
     ) -> None:
         """Begin with these sessions. Only `members` can open others."""
-        self._by_node = sessions or {}
+        self._by_node = dict(sorted((sessions or {}).items()))  # `encode` needs this order.
         self._by_number = {session.number: session for session in self._by_node.values()}
         self._members = members
 
@@ -54,11 +54,9 @@ class SessionTable:
 
     def encode(self) -> bytes:
         """Return the table as it is stored in the state. Every node has the same bytes."""
-        stored = {}
-        for node_id in sorted(self._by_node):
-            session = self._by_node[node_id]
-            stored[node_id] = session.number, session.nonce, session.sequence
-        return _encode(stored)
+        return _encode(
+            {node: (each.number, each.nonce, each.sequence) for node, each in self._by_node.items()}
+        )
 
     def copy(self) -> "SessionTable":
         """Return an independent copy."""
@@ -91,7 +89,7 @@ class SessionTable:
         if current is not None:
             del self._by_number[current.number]
         session = Session(index, nonce, 0)
-        self._by_node[node_id] = session
+        self._by_node = dict(sorted({**self._by_node, node_id: session}.items()))
         self._by_number[index] = session
         return True
 

@@ -37,8 +37,9 @@ class Snapshots:
         machine: Machine,
         applier: Applier,
         counters: ReplicaCounters,
+        is_archived: bool = False,
     ) -> None:
-        """Compact the log as far as the state on disk allows."""
+        """Compact the log as far as the state on disk allows, unless the archive may still need it."""
         self._config = config
         self._core = core
         self._machine = machine
@@ -59,7 +60,10 @@ class Snapshots:
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
         self.installed_index: Index = 0
         """The last entry in the last snapshot that this process has installed; 0: none."""
-        self._compact_log(applier.index)
+        self.needed_by_archive: Callable[[], list[Index]] = list
+        """Returns the last archived entry, if the later ones should stay as for a follower that is behind."""
+        if not is_archived:
+            self._compact_log(applier.index)
 
     # Flushing
 
@@ -162,7 +166,9 @@ class Snapshots:
     def _compact_log(self, flushed_index: Index, *, margin: bool = True) -> None:
         core = self._core
         index = self._compaction.compactable_index(
-            flushed_index, core.needed_by_peers(), margin=margin and not self._compact_all
+            flushed_index,
+            [*core.needed_by_peers(), *self.needed_by_archive()],
+            margin=margin and not self._compact_all,
         )
         if index > core.log.base.index:
             core.compact_to(index)

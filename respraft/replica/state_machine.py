@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping, Sequence, Sized
 from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeAlias
 
+from respraft.replica.ruling import Blame, Trace
 from respraft.watchdog.activity import Activity
 from respraft.worker.interface import TaskState
 
@@ -106,6 +107,17 @@ class LongRun(Protocol):
     def close(self) -> None:
         """End the worker. This is the last call."""
         ...
+
+
+class EntryRun(Protocol):
+    """A suspect entry in a worker (`suspects.py`). The methods are as those of `LongRun`."""
+
+    @property
+    def state(self) -> TaskState: ...
+
+    def keep(self) -> Sequence[Effect]: ...
+
+    def close(self) -> None: ...
 
 
 class ReadRun(Protocol):
@@ -250,6 +262,20 @@ class Machine(Protocol):
         """
         raise TypeError("the log has a long write, but this state machine has no workers")
 
+    def begin_entry(self, apply: Callable[["Machine"], Sequence[Effect]], trace: Trace) -> EntryRun:
+        """Let a worker call `apply` with a copy of this state machine, which writes its steps to `trace`.
+
+        Only the state machine of a node that keeps marks needs this method and the next one.
+        """
+        raise TypeError("an entry is suspect, but this state machine has no workers")
+
+    def avoid(self, blame: Blame, index: int, time_ms: int) -> None:
+        """Keep the work that has stopped nodes in entry `index` off the event loop, from `time_ms` on.
+
+        This is a part of the run, and may come twice.
+        """
+        raise TypeError("the log has a ruling, but this state machine has no workers")
+
     def redirects(self) -> bool:
         """Tell whether `apply` may refuse a write that its client must send again, perhaps elsewhere."""
         return False
@@ -267,6 +293,10 @@ class Machine(Protocol):
         This is called once for every log entry, after its commands.
         """
         ...
+
+    def long_upkeep(self) -> DatabaseCommand | None:
+        """Return a write for the leader to propose, because `expire` has left work that needs a worker."""
+        return None
 
     def run_is_full(self) -> bool:
         """Return whether the entries since the last `commit` have used up the memory or time of a run.

@@ -1,6 +1,8 @@
 """The inputs and outputs of a replica: its identity, what a turn returns, counters and status."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
@@ -16,9 +18,11 @@ from respraft.replica.message import (
     ForwardRefusal,
     ForwardRequest,
     HealthReport,
+    SuspectReport,
     TransferRequest,
     WorkerReport,
 )
+from respraft.replica.ruling import Ruling
 from respraft.replica.state_machine import Command, Effect
 
 ReplicaMessage = (
@@ -29,6 +33,7 @@ ReplicaMessage = (
     | AdminResponse
     | TransferRequest
     | WorkerReport
+    | SuspectReport
     | HealthReport
     | BusMessage
 )
@@ -60,7 +65,7 @@ class Applied(msgspec.Struct):
     effects: Sequence[Effect]  # Of these entries. Deliver them after `answers`.
     effects_missed: bool  # A snapshot has replaced the state, so effects of some entries are unknown.
     again: bool  # Take another turn soon, even without new input.
-    holding: bool  # Commands wait for more commands (`group_commit.py`). Take another turn within HOLD_MS.
+    hold_ms: float  # Commands wait (`window.py`). Take another turn after this time. 0: none wait.
     flush: Callable[[], None] | None = None  # Call this on another thread, then `Snapshots.flushed`.
     snapshots: list[NodeId] = []  # Send each of them a snapshot, then call `Snapshots.ended`.
     peers: dict[NodeId, str] | None = None  # Connect to exactly these nodes from now on; None: no change.
@@ -115,6 +120,42 @@ class LongReadStatus(msgspec.Struct, frozen=True):
     age_ms: float
 
 
+_OUTCOMES: Final = {
+    Ruling.KEEP.name: "has stopped some nodes, but another one has executed it. They copy its data",
+    Ruling.DROP.name: "has stopped all nodes, and was dropped. No client had got its result",
+    Ruling.SKIP.name: "was dropped with RAFT.SKIP. Its writes may have been acknowledged",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class SuspectStatus:
+    """An entry in which a node has hung or crashed (`suspects.py`). It is a part of `NodeView`."""
+
+    index: int
+    term: int
+    work: str
+    """See `Blame.work`."""
+    user: str
+    ruling: str = ""
+    is_waiting: bool = False
+    """This node has not applied it."""
+    has_failed: bool = False
+    """It is no false alarm: workers have failed in it, too."""
+    silent: tuple[int, ...] = ()
+    """The members that prevent a ruling, because they say nothing."""
+    unsure: tuple[int, ...] = ()
+    """Those that prevent it, because they may have shown the result."""
+
+    @property
+    def outcome(self) -> str:
+        """What its ruling means."""
+        return _OUTCOMES.get(self.ruling, "has no ruling")
+
+    def __str__(self) -> str:
+        about = ", ".join(filter(None, [self.work, self.user and f"user {self.user}"]))
+        return f"log entry {self.index}" + (f" ({about})" if about else "")
+
+
 class ReplicaStatus(msgspec.Struct, frozen=True):
     """The state of a replica at one moment."""
 
@@ -141,3 +182,4 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     long_write: LongWriteStatus | None = None
     long_reads: Sequence[LongReadStatus] = ()
     stall: str = ""  # What cannot be written: "log" or "state" (`health.py`).
+    suspect: SuspectStatus | None = None

@@ -25,6 +25,17 @@ _LACKING: Final = {
     for name in names.split()
 }
 
+_STILL_LACKING: Final = {
+    **_LACKING,
+    **dict.fromkeys((b"LANGUAGE", b"LANGUAGE_FIELD", b"EXPANDER"), "stemming other than English"),
+    **dict.fromkeys((b"EXPLAINSCORE", b"SCORE_FIELD"), "explanations of scores, and no score fields"),
+    **dict.fromkeys((b"PHONETIC", b"$PHONETIC"), "phonetic matching"),
+    b"GEOSHAPE": "shapes, but only points",
+    b"FILTER": "filters in the definition of an index",
+    b"WITHCURSOR": "cursors for this command",
+}
+"""From feature level 5 on."""
+
 _NUMBER: Final = re.compile(
     rb"[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf(?:inity)?)", re.I
 )
@@ -36,9 +47,9 @@ def shown(text: bytes) -> str:
     return quoted(text[:SHOWN_BYTES])
 
 
-def unknown(word: bytes) -> ReplyError:
-    """Return the error for an option."""
-    what = _LACKING.get(word.upper())
+def unknown(word: bytes, *, is_whole: bool = True) -> ReplyError:
+    """Return the error for an option. `is_whole`: `Compat.whole_search`."""
+    what = (_STILL_LACKING if is_whole else _LACKING).get(word.upper())
     if what is None:
         return ReplyError("ERR", f"Unknown argument `{shown(word)}`")
     return ReplyError(
@@ -89,6 +100,11 @@ class Arguments:
         if number is None:
             raise ReplyError("ERR", f"Bad arguments for {what}: `{shown(text)}` is no number")
         return number
+
+    def language(self) -> None:
+        """Take the argument of LANGUAGE."""
+        if self.take("LANGUAGE").lower() != b"english":
+            raise unknown(b"LANGUAGE")
 
     def counted(self, what: str) -> list[bytes]:
         """Take a count, and so many arguments."""

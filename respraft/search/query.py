@@ -1,13 +1,17 @@
-"""Parses the query of FT.SEARCH into a tree. Its leaves name fields by their position in the schema.
+"""Parses a query into a tree (`nodes.py`).
 
     query     union [=>[KNN count @field $vector [AS name]]]
     union     intersection | ...
-    operand   -operand   (union)   *   word   "phrase"   ismissing(@field)
+    operand   -operand   ~operand   operand=>{$weight: number}   (union)   *
+              word   %word%   "phrase"   ismissing(@field)
               @field:operand   @field:{tag | ...}   @field:[min max]   @field>=number
-              @field:[VECTOR_RANGE radius $vector]
+              @field:[longitude latitude radius unit]   @field:[VECTOR_RANGE radius $vector]
 
 In dialect 1, `|` binds closer than a space, words that follow each other are one operand, and single quotes
-make no phrase.
+make no phrase. A field's name covers a whole union. `-` covers all up to the next `-`, `~` or phrase, and `~`
+all up to the next `~`.
+
+Below feature level 5, those three cover one operand, and what concerns scores, stems and points is refused.
 """
 
 import re
@@ -16,13 +20,35 @@ from dataclasses import dataclass, replace
 from math import inf, nextafter
 from typing import Final, TypeAlias
 
-from respraft.costs import QUERY_TOKEN_ELEMENTS, TEXT_BYTES_PER_ELEMENT
+from respraft.costs import QUERY_TOKEN_ELEMENTS, STEM_ELEMENTS, TEXT_BYTES_PER_ELEMENT
 from respraft.json.text import Spend
 from respraft.resp.errors import ReplyError
-from respraft.search import vectors
+from respraft.search import stems, vectors
 from respraft.search.arguments import as_count, as_number, shown, unknown
+from respraft.search.arithmetic import METRES, is_point
+from respraft.search.nodes import (
+    EVERYTHING,
+    NOTHING,
+    And,
+    Circle,
+    Fuzzy,
+    Maybe,
+    Missing,
+    Near,
+    Node,
+    Not,
+    Or,
+    Part,
+    Range,
+    Terms,
+    Text,
+    Weighted,
+    joined,
+    plain,
+)
 from respraft.search.schema import (
     CASE_SENSITIVE,
+    GEO,
     INDEX_EMPTY,
     INDEX_MISSING,
     NO_INDEX,
@@ -32,10 +58,11 @@ from respraft.search.schema import (
     VECTOR,
     Schema,
 )
-from respraft.search.words import WORD, as_term, unescaped, words_in
+from respraft.search.words import WORD, as_term, unescaped, with_plain_punctuation, words_in
 
 QUERY_BYTES_MAX: Final = 1 << 20
 NESTING_MAX: Final = 64
+FUZZY_BYTES_MAX: Final = 100
 
 _TUNING: Final = (b"EF_RUNTIME", b"EPSILON", b"HYBRID_POLICY", b"BATCH_SIZE")
 """An exact search has no use for them."""
@@ -55,69 +82,11 @@ _MISSING: Final = re.compile(rb"ismissing\s*\(\s*@(%b)\s*\)" % WORD, re.IGNORECA
 _LACKING: Final = re.compile(rb"[~%]|w'")
 _ATTRIBUTES: Final = re.compile(rb"\s*=>\s*\{")
 _END: Final = re.compile(rb"\Z|[|)]|=>")
-
-
-@dataclass(frozen=True)
-class Terms:
-    """The field has one of these tags or words."""
-
-    field: int
-    terms: frozenset[bytes]
-
-
-@dataclass(frozen=True)
-class Part:
-    """The field's cell contains these bytes: a prefix, a suffix, an infix or a phrase (`entries.Cell`)."""
-
-    field: int
-    part: bytes
-
-
-@dataclass(frozen=True)
-class Range:
-    """The field has a number from `low` to `high`, both included."""
-
-    field: int
-    low: float
-    high: float
-
-
-@dataclass(frozen=True)
-class Missing:
-    field: int
-
-
-@dataclass(frozen=True)
-class Near:
-    """The field has a vector within a radius. For KNN, it is among the `count` nearest."""
-
-    field: int
-    vector: bytes
-    radius: float = inf
-    count: int = 0
-    name: bytes = b""
-    """Of the distance in the reply."""
-
-
-@dataclass(frozen=True)
-class Not:
-    operand: "Node"
-
-
-@dataclass(frozen=True)
-class And:
-    operands: tuple["Node", ...]
-
-
-@dataclass(frozen=True)
-class Or:
-    operands: tuple["Node", ...]
-
-
-Node: TypeAlias = Terms | Part | Range | Missing | Near | Not | And | Or
-
-EVERYTHING: Final = And(())
-NOTHING: Final = Or(())
+_END_OF_MINUS: Final = re.compile(rb'\Z|[|)~"]|=>|-(?![0-9])')
+_END_OF_TILDE: Final = re.compile(rb"\Z|[|)~]|=>")
+_NUMBER: Final = re.compile(rb"()(-?[0-9]+(?:\.[0-9]+)?(?:[eE]-?[0-9]+)?)(\*?)")
+"""It is one word, with its sign. Its groups are those of `_TERM`."""
+_FUZZY: Final = re.compile(rb"(%%{1,3})\s*(\$?%b)\s*\1" % WORD)
 
 
 @dataclass(frozen=True)
@@ -133,6 +102,8 @@ _Operand: TypeAlias = Node | _Stop
 @dataclass
 class Query:
     filter: Node
+    """`plain`."""
+    scored: Node
     nearest: Near | None
     distances: list[bytes]
     """The names that it yields."""
@@ -141,11 +112,24 @@ class Query:
 class QueryParser:
     """All methods raise ReplyError."""
 
-    def __init__(self, schema: Schema, parameters: Mapping[bytes, bytes], dialect: int, spend: Spend) -> None:
+    def __init__(
+        self,
+        schema: Schema,
+        parameters: Mapping[bytes, bytes],
+        dialect: int,
+        spend: Spend,
+        *,
+        is_whole: bool = True,
+    ) -> None:
+        """`is_whole` is `Compat.whole_search`."""
         spend(len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
         self.stops = schema.stops()
         self.scope = [at for at, field in enumerate(schema.fields) if field.kind == TEXT]
         """The fields in which words are sought."""
+        self.stems = schema.is_ranked
+        self._is_whole = is_whole
+        self._is_ranked = schema.is_ranked
+        self._groups_widely = is_whole and dialect == 1
         self._fields = schema.fields
         self._positions = {field.name: at for at, field in enumerate(schema.fields)}
         self._parameters = parameters
@@ -160,12 +144,13 @@ class QueryParser:
         if len(text) > QUERY_BYTES_MAX:
             raise ReplyError("ERR", f"a query may have {QUERY_BYTES_MAX} bytes at most. Use PARAMS")
         self._spend(len(text) // TEXT_BYTES_PER_ELEMENT + text.count(b"\\") // 4)
-        self._text = text
+        self._text, self._at = text, 0
         found = self._expression() if text.strip() else NOTHING
         nearest = self._nearest() if self._takes(b"=>") else None
         if self._text[self._at :].strip():
             raise self._error("the end")
-        return Query(NOTHING if isinstance(found, _Stop) else found, nearest, self._distances)
+        node = NOTHING if isinstance(found, _Stop) else found
+        return Query(plain(node) if self._is_whole else node, node, nearest, self._distances)
 
     def positions(self, names: list[bytes], kind: bytes) -> list[int]:
         """Return those of some fields that can match. Dialect 1 takes a wrong name for one that cannot."""
@@ -184,24 +169,43 @@ class QueryParser:
         first, last = self._limit(low, inf), self._limit(high, -inf)
         if first is None or last is None:
             return NOTHING
-        return _joined(Or, [Range(field, first, last) for field in fields])
+        return joined(Or, [Range(field, first, last) for field in fields])
+
+    def circle(self, name: bytes, longitude: bytes, latitude: bytes, radius: bytes, unit: bytes) -> Node:
+        """Return a circle on the earth."""
+        centre, metres = (
+            (self._number(longitude), self._number(latitude)),
+            METRES.get(self._resolved(unit).upper()),
+        )
+        if not is_point(*centre):
+            raise ReplyError("ERR", "Invalid GeoFilter lat/lon")
+        if metres is None or self._number(radius) <= 0:
+            raise ReplyError("ERR", "Invalid GeoFilter radius or unit. The units are m, km, mi and ft")
+        return joined(
+            Or, [Circle(at, centre, self._number(radius) * metres) for at in self.positions([name], GEO)]
+        )
+
+    def near(self, name: bytes, vector: bytes) -> Near:
+        """Return a node for a field and a vector, which has to fit it."""
+        fields = self.positions([name], VECTOR)
+        return Near(fields[0], self._fitting(fields[0], vector))
 
     # Logic.
 
-    def _expression(self) -> _Operand:
+    def _expression(self, end: re.Pattern[bytes] = _END) -> _Operand:
         if self._dialect == 1:
-            return self._intersection(lambda: self._union(self._operand))
+            return self._intersection(lambda: self._union(self._operand), end)
         return self._union(lambda: self._intersection(self._operand))
 
     def _union(self, operand: Callable[[], _Operand]) -> _Operand:
         operands = [operand()]
-        while self._takes(b"|"):
+        while (not self._is_whole or self._skip(self._noise)) and self._takes(b"|"):
             operands.append(operand())
         return _without_stops(Or, operands)
 
-    def _intersection(self, operand: Callable[[], _Operand]) -> _Operand:
+    def _intersection(self, operand: Callable[[], _Operand], end: re.Pattern[bytes] = _END) -> _Operand:
         operands = [operand()]
-        while self._skip(self._noise) and not _END.match(self._text, self._at):
+        while self._skip(self._noise) and not end.match(self._text, self._at):
             operands.append(operand())
         return _without_stops(And, operands)
 
@@ -211,9 +215,12 @@ class QueryParser:
             raise ReplyError("ERR", f"a query may be nested {NESTING_MAX} levels deep")
         self._skip(self._noise)
         found: _Operand
-        if self._takes(b"-"):
-            found = self._operand()
-            found = _Stop(Not(found.node)) if isinstance(found, _Stop) else Not(found)
+        if not (self._is_whole and _NUMBER.match(self._text, self._at)) and self._takes(b"-"):
+            found = _around(Not, self._expression(_END_OF_MINUS) if self._groups_widely else self._operand())
+        elif self._is_whole and self._takes(b"~"):
+            found = _around(
+                Maybe, self._expression(_END_OF_TILDE) if self._groups_widely else self._operand()
+            )
         elif self._takes(b"("):
             found = self._expression()
             self._expect(b")")
@@ -224,12 +231,26 @@ class QueryParser:
         else:
             found = self._words()
         if self._match(_ATTRIBUTES):
-            self._takes(b"$")
-            raise unknown(b"$" + self._name())
+            found = self._weighted(found)
         self._depth -= 1
         return found
 
-    def _of_fields(self) -> Node:
+    def _weighted(self, found: _Operand) -> _Operand:
+        """Parse `$weight: number}`."""
+        weight = 1.0
+        while not (self._is_whole and self._takes(b"}")):
+            self._takes(b"$")
+            name = b"$" + self._name()
+            if not self._is_whole or name.lower() != b"$weight":
+                raise unknown(name, is_whole=self._is_whole)
+            self._expect(b":")
+            weight = self._number(self._value())
+            if not 0 <= weight < inf:
+                raise self._error("a weight that is not negative")
+            self._takes(b";")
+        return _around(lambda node: Weighted(node, weight), found)
+
+    def _of_fields(self) -> _Operand:
         names = [self._name()]
         while self._takes(b"|"):
             self._takes(b"@")
@@ -237,12 +258,15 @@ class QueryParser:
         if self._skip(_SPACE) and (operator := self._match(_OPERATOR)):
             return self._comparison(self.positions(names, NUMERIC), operator[0])
         self._expect(b":")
-        if self._takes(b"{"):
-            return self._tags(self.positions(names, TAG))
-        if self._takes(b"["):
-            return self._bracket(names)
+        if (has_tags := self._takes(b"{")) or self._takes(b"["):
+            node = self._tags(self.positions(names, TAG)) if has_tags else self._bracket(names)
+            is_left_out = self._groups_widely and self._positions.keys().isdisjoint(names)
+            return _Stop(node) if is_left_out else node
         outer, self.scope = self.scope, self.positions(names, TEXT)
-        found = self._operand()
+        if self._is_whole:
+            self._spend(len(outer) // 8)
+            self.scope = sorted(set(self.scope).intersection(outer))
+        found = self._union(self._operand) if self._groups_widely else self._operand()
         self.scope = outer
         return found.node if isinstance(found, _Stop) else found
 
@@ -257,10 +281,24 @@ class QueryParser:
     # Words and tags.
 
     def _words(self) -> _Operand:
+        is_list = self._dialect == 1 and (not self._is_whole or self._continues_list(0))
         operands = [self._word()]
-        while self._dialect == 1 and self._skip(self._noise) and _TERM.match(self._text, self._at):
+        while is_list and self._skip(self._noise) and self._continues_list(len(operands)):
             operands.append(self._word())
         return _without_stops(And, operands)
+
+    def _continues_list(self, count: int) -> bool:
+        """Tell whether the next token joins a list of so many words, which is one operand in dialect 1."""
+        found = self._peek_term()
+        if found is None or not self._is_whole:
+            return found is not None
+        is_late_number = count > 1 and _NUMBER.fullmatch(found[0])
+        return found[0] == found[2] and found[0].lower() not in self.stops and not is_late_number
+
+    def _peek_term(self) -> re.Match[bytes] | None:
+        term = _TERM.match(self._text, self._at)
+        number = _NUMBER.match(self._text, self._at) if self._is_whole else None
+        return number if number and (term is None or number.end() > term.end()) else term
 
     def _word(self) -> _Operand:
         self._refuse_lacking()
@@ -268,34 +306,64 @@ class QueryParser:
         self._spend(QUERY_TOKEN_ELEMENTS * (1 + len(self.scope)))
         if quoted := self._match(_QUOTED):
             return self._phrase(fields, quoted[0][1:-1])
-        found = self._match(_TERM)
+        if self._is_whole and (fuzzy := self._match(_FUZZY)):
+            word = as_term(self._term(fuzzy[2]), keeps_case=False)
+            if len(word) > FUZZY_BYTES_MAX:
+                raise ReplyError("ERR", f"a fuzzy word may have {FUZZY_BYTES_MAX} bytes at most")
+            return self._as_text(joined(Or, [Fuzzy(field, word, len(fuzzy[1])) for field in fields]))
+        found = self._peek_term()
         if found is None:
             self._expect(b"*", "a word, a field, ( or -")
             return EVERYTHING
-        word = as_term(self._resolved(found[2]), keeps_case=False)
-        node = _joined(Or, [self._leaf(field, word, found[1], found[3]) for field in fields])
+        self._match(found.re)
+        word = as_term(self._term(found[2]), keeps_case=False)
+        leaves = [self._leaf(field, word, found[1], found[3]) for field in fields]
+        if self._is_ranked and leaves and isinstance(pattern := leaves[0], Part):
+            self._spend(len(self.stops) // 4)
+            skipped = frozenset([each for each in self.stops - {word} if pattern.part in b"\0%b\0" % each])
+            leaves = [Part(field, pattern.part, skipped) for field in fields]
+        if self.stems and word not in self.stops:
+            leaves = [self._with_stem(leaf, word) for leaf in leaves]
+        node = self._as_text(joined(Or, leaves))
         return _Stop(node) if word in self.stops and found[0] == found[2] else node
+
+    def _with_stem(self, leaf: Node, word: bytes) -> Node:
+        if (
+            not isinstance(leaf, Terms)
+            or not self._fields[leaf.field].stems
+            or not 0 < len(word) <= stems.WORD_BYTES_MAX
+        ):
+            return leaf
+        self._spend(STEM_ELEMENTS)
+        stem = stems.stem_of(word)
+        return Terms(leaf.field, frozenset([word, stems.MARK + stem, word if stem in self.stops else stem]))
+
+    def _as_text(self, node: Node, *, is_phrase: bool = False) -> Node:
+        return Text(node, is_phrase) if self._is_ranked else node
 
     def _phrase(self, fields: list[int], text: bytes) -> Node:
         words = words_in(text) if text else [b""]
         self._spend(QUERY_TOKEN_ELEMENTS * len(words) * len(fields))
+        skipped = self.stops if self._is_ranked and not self.stops.issuperset(words) else frozenset()
+        words = [word for word in words if word not in skipped]
         alternatives = []
         for field in fields if words else ():
-            order: list[Node] = [Part(field, b"\0".join([b"", *words, b""]))] * (len(words) > 1)
-            alternatives.append(_joined(And, [*[self._leaf(field, word) for word in words], *order]))
-        return _joined(Or, alternatives)
+            order: list[Node] = [Part(field, b"\0".join([b"", *words, b""]), skipped)] * (len(words) > 1)
+            alternatives.append(joined(And, [*[self._leaf(field, word) for word in words], *order]))
+        return self._as_text(joined(Or, alternatives), is_phrase=True)
 
     def _tags(self, fields: list[int]) -> Node:
         leaves: list[Node] = []
+        unescape = with_plain_punctuation if self._is_whole else unescaped
         exact: dict[int, set[bytes]] = {field: set() for field in fields}
         while True:
             self._skip(_SPACE)
             self._refuse_lacking(b"w'")
             self._spend(QUERY_TOKEN_ELEMENTS * len(fields))
             if quoted := self._match(_QUOTED):
-                tag, before, after = unescaped(quoted[0][1:-1]), b"", b"*" * self._takes(b"*")
+                tag, before, after = unescape(quoted[0][1:-1]), b"", b"*" * self._takes(b"*")
             elif found := self._match(_TAG):
-                tag, before, after = self._resolved(found[2]), found[1], found[3]
+                tag, before, after = self._term(found[2], unescape), found[1], found[3]
             else:
                 raise self._error("a tag")
             for field in fields:
@@ -307,9 +375,7 @@ class QueryParser:
                     leaves.append(leaf)
             if not self._takes(b"|"):
                 self._expect(b"}")
-                return _joined(
-                    Or, [Terms(at, frozenset(tags)) for at, tags in exact.items() if tags] + leaves
-                )
+                return joined(Or, [Terms(at, frozenset(tags)) for at, tags in exact.items() if tags] + leaves)
 
     def _leaf(self, field: int, term: bytes, star_before: bytes = b"", star_after: bytes = b"") -> Node:
         self._spend(len(term) // TEXT_BYTES_PER_ELEMENT)
@@ -336,7 +402,12 @@ class QueryParser:
         if self._takes(b"]"):
             return self.range(self.positions(names, NUMERIC), low, low)
         high = self._bound()
-        self._expect(b"]", "]. respraft has no geographic search")
+        if self._is_whole and not self._takes(b"]"):
+            circle = self.circle(names[0], low, high, self._value(), self._value())
+            self._expect(b"]")
+            return circle
+        if not self._is_whole:
+            self._expect(b"]", "]. respraft has no geographic search")
         return self.range(self.positions(names, NUMERIC), low, high)
 
     def _comparison(self, fields: list[int], operator: bytes) -> Node:
@@ -376,10 +447,13 @@ class QueryParser:
         return self._named(self._attributes(near) if self._match(_ATTRIBUTES) else near)
 
     def _vector(self, position: int) -> bytes:
-        field, name = self._fields[position], self._value()
+        name = self._value()
         if not name.startswith(b"$"):
             raise self._error("a parameter with the vector")
-        vector, size = self._resolved(name), vectors.size_of(field.number_type, field.dimensions)
+        return self._fitting(position, self._resolved(name))
+
+    def _fitting(self, position: int, vector: bytes) -> bytes:
+        size = vectors.size_of(self._fields[position].number_type, self._fields[position].dimensions)
         if len(vector) != size:
             text = f"query vector blob size ({len(vector)}) does not match index's expected size ({size})"
             raise ReplyError("ERR", f"Error parsing vector similarity query: {text}")
@@ -400,7 +474,7 @@ class QueryParser:
         if name.upper() in (b"AS", b"YIELD_DISTANCE_AS"):
             return replace(near, name=value)
         if name.upper() not in _TUNING:
-            raise unknown(name)
+            raise unknown(name, is_whole=self._is_whole)
         return near
 
     def _named(self, near: Near) -> Near:
@@ -412,6 +486,16 @@ class QueryParser:
         return near
 
     # Tokens.
+
+    def _term(self, text: bytes, unescape: Callable[[bytes], bytes] = unescaped) -> bytes:
+        """Return a word or a tag. Its parameter has escapes, too."""
+        if not text.startswith(b"$"):
+            return unescape(text)
+        value = self._resolved(text)
+        if not self._is_whole:
+            return value
+        self._spend(value.count(b"\\") // 4)
+        return with_plain_punctuation(value)
 
     def _resolved(self, text: bytes) -> bytes:
         """Return the value of a parameter, or else a text without its backslashes."""
@@ -438,8 +522,9 @@ class QueryParser:
 
     def _refuse_lacking(self, start: bytes = b"") -> None:
         found = _LACKING.match(self._text, self._at)
+        start = b"w'" if self._is_whole else start
         if found and found[0].startswith(start) and (self._dialect > 1 or found[0] != b"w'"):
-            raise unknown(found[0])
+            raise unknown(found[0], is_whole=self._is_whole)
 
     def _match(self, pattern: re.Pattern[bytes]) -> re.Match[bytes] | None:
         found = pattern.match(self._text, self._at)
@@ -469,14 +554,13 @@ class QueryParser:
         return ReplyError("ERR", f"Syntax error at offset {self._at} near `{near}`: expected {expected}")
 
 
-def _joined(kind: type[And] | type[Or], nodes: list[Node]) -> Node:
-    flat = [each for node in nodes for each in (node.operands if isinstance(node, kind) else [node])]
-    return flat[0] if len(flat) == 1 else kind(tuple(flat))
+def _around(wrap: Callable[[Node], Node], found: _Operand) -> _Operand:
+    return _Stop(wrap(found.node)) if isinstance(found, _Stop) else wrap(found)
 
 
 def _without_stops(kind: type[And] | type[Or], operands: list[_Operand]) -> _Operand:
     if len(operands) == 1:
         return operands[0]
     if others := [each for each in operands if not isinstance(each, _Stop)]:
-        return _joined(kind, others)
-    return _Stop(_joined(kind, [each.node for each in operands if isinstance(each, _Stop)]))
+        return joined(kind, others)
+    return _Stop(joined(kind, [each.node for each in operands if isinstance(each, _Stop)]))

@@ -17,24 +17,28 @@ SCHEMA_BYTES_MAX: Final = 64 << 10
 FIELDS_MAX: Final = 1024
 PREFIXES_MAX: Final = 64
 DIMENSIONS_MAX: Final = 32_768
+WEIGHT_MAX: Final = 1_000_000
 
 TAG: Final = b"TAG"
 NUMERIC: Final = b"NUMERIC"
 TEXT: Final = b"TEXT"
 VECTOR: Final = b"VECTOR"
+GEO: Final = b"GEO"
 
 CASE_SENSITIVE: Final = b"CASESENSITIVE"
 SORTABLE: Final = b"SORTABLE"
 UNNORMALIZED: Final = b"UNF"
 NO_INDEX: Final = b"NOINDEX"
+NO_STEM: Final = b"NOSTEM"
 INDEX_EMPTY: Final = b"INDEXEMPTY"
 INDEX_MISSING: Final = b"INDEXMISSING"
 
 _SORTING: Final = (SORTABLE, UNNORMALIZED, NO_INDEX, INDEX_MISSING)
 _FIELD_OPTIONS: Final = {
     TAG: (*_SORTING, INDEX_EMPTY, b"WITHSUFFIXTRIE", CASE_SENSITIVE, b"SEPARATOR"),
-    TEXT: (*_SORTING, INDEX_EMPTY, b"WITHSUFFIXTRIE", b"NOSTEM", b"WEIGHT", b"PHONETIC"),
+    TEXT: (*_SORTING, INDEX_EMPTY, b"WITHSUFFIXTRIE", NO_STEM, b"WEIGHT", b"PHONETIC"),
     NUMERIC: _SORTING,
+    GEO: _SORTING,
     VECTOR: (INDEX_MISSING,),
 }
 
@@ -59,7 +63,17 @@ class Field(msgspec.Struct, omit_defaults=True):
     number_type: bytes = b""
     metric: bytes = b""
     unused: dict[bytes, bytes] = {}
-    """Options that only FT.INFO shows."""
+    """WEIGHT, and the options that only FT.INFO shows."""
+
+    @property
+    def weight(self) -> int:
+        """For how many occurrences a word counts."""
+        return int(max(1.0, min(float(self.unused.get(b"WEIGHT", 1)), WEIGHT_MAX)))
+
+    @property
+    def stems(self) -> bool:
+        """Whether a ranked index has the stems of its words."""
+        return self.kind == TEXT and NO_STEM not in self.flags
 
 
 class Schema(msgspec.Struct, omit_defaults=True):
@@ -70,6 +84,10 @@ class Schema(msgspec.Struct, omit_defaults=True):
     """None: the default."""
     options: list[bytes] = []
     skips_existing: bool = False
+    is_ranked: bool = False
+    """It was created at feature level 5 or later. It stems, and has what scores need."""
+    score: float = 1.0
+    """A factor of all scores."""
 
     def stops(self) -> frozenset[bytes]:
         """Return the stop words."""
@@ -80,18 +98,18 @@ class Schema(msgspec.Struct, omit_defaults=True):
         return next((at for at, field in enumerate(self.fields) if field.name == name), None)
 
 
-def parse_schema(args: list[bytes], spend: Spend) -> Schema:
+def parse_schema(args: list[bytes], spend: Spend, *, is_ranked: bool = True) -> Schema:
     """Parse what follows the name in FT.CREATE. Raises ReplyError."""
     if sum(map(len, args)) > SCHEMA_BYTES_MAX:
         raise ReplyError("ERR", f"the definition of an index may have {SCHEMA_BYTES_MAX} bytes at most")
     spend(4 * len(args))
-    schema, rest = Schema(), Arguments(args)
+    schema, rest = Schema(is_ranked=is_ranked), Arguments(args)
     while not rest.one_of(b"SCHEMA"):
         _parse_option(schema, rest)
     schema.prefixes = list(dict.fromkeys(schema.prefixes)) or [b""]
     names: set[bytes] = set()
     while rest or not names:
-        field = _parse_field(rest, is_json=schema.is_json)
+        field = _parse_field(rest, schema)
         if field.name in names:
             raise ReplyError("ERR", f"Duplicate field in schema - {shown(field.name)}")
         if schema.is_json:
@@ -116,25 +134,30 @@ def _parse_option(schema: Schema, rest: Arguments) -> None:
     elif option == b"STOPWORDS":
         schema.stop_words = [folded(each) for each in rest.counted("STOPWORDS")]
     elif option == b"SCORE":
-        rest.number("SCORE")
+        score = rest.number("SCORE")
+        if schema.is_ranked and not 0 <= score <= 1:
+            raise ReplyError("ERR", "Bad arguments for SCORE: it must be between 0 and 1")
+        schema.score = score if schema.is_ranked else 1.0
+    elif option == b"LANGUAGE" and schema.is_ranked:
+        rest.language()
     elif option == b"SKIPINITIALSCAN":
         schema.skips_existing = True
     elif option in _SAVE_MEMORY:
         schema.options.append(option)
     else:
-        raise unknown(word)
+        raise unknown(word, is_whole=schema.is_ranked)
 
 
-def _parse_field(rest: Arguments, *, is_json: bool) -> Field:
+def _parse_field(rest: Arguments, schema: Schema) -> Field:
     source = rest.take("SCHEMA")
     name = rest.take("AS") if rest.one_of(b"AS") else source
     kind = rest.take(f"the type of field `{shown(name)}`").upper()
-    if kind not in _FIELD_OPTIONS:
-        reason = unknown(kind).text
+    if kind not in _FIELD_OPTIONS or (kind == GEO and not schema.is_ranked):
+        reason = unknown(kind, is_whole=schema.is_ranked).text
         raise ReplyError("ERR", f"Invalid field type for field `{shown(name)}`: {reason}")
-    field = Field(source, name, kind, separator=b"," if kind == TAG and not is_json else b"")
+    field = Field(source, name, kind, separator=b"," if kind == TAG and not schema.is_json else b"")
     if kind == VECTOR:
-        _parse_vector(field, rest)
+        _parse_vector(field, rest, schema)
     while option := rest.one_of(*_FIELD_OPTIONS[kind]):
         if option == b"SEPARATOR":
             field.separator = rest.take("SEPARATOR")
@@ -143,13 +166,13 @@ def _parse_field(rest: Arguments, *, is_json: bool) -> Field:
         elif option == b"WEIGHT":
             field.unused[option] = b"%.12g" % rest.number("WEIGHT")
         elif option == b"PHONETIC":
-            raise unknown(option)
+            raise unknown(option, is_whole=schema.is_ranked)
         elif option not in field.flags:
             field.flags.append(option)
     return field
 
 
-def _parse_vector(field: Field, rest: Arguments) -> None:
+def _parse_vector(field: Field, rest: Arguments, schema: Schema) -> None:
     algorithm = rest.one_of(*_ALGORITHMS)
     if not algorithm:
         raise ReplyError("ERR", "Bad arguments for VECTOR: it takes FLAT or HNSW. Both are exact in respraft")
@@ -165,7 +188,7 @@ def _parse_vector(field: Field, rest: Arguments) -> None:
         elif name == b"DISTANCE_METRIC":
             field.metric = value
         elif name not in _TUNING:
-            raise unknown(name)
+            raise unknown(name, is_whole=schema.is_ranked)
         elif as_number(value) is None:
             raise ReplyError("ERR", f"Bad arguments for {shown(name)}: `{shown(value)}` is no number")
         else:

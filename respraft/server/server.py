@@ -11,11 +11,14 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from respraft.compat import CURRENT, Compat
+from respraft.commands.search.indexes import schema_of
+from respraft.compat import Compat, at_level
 from respraft.config import OFF, Config, parse_address
+from respraft.config.outside import OutsidePath
 from respraft.config.schema import socket_mode
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.ready_keys import ReadyKeys
+from respraft.engine.slot_check import MOVED
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.slots import Slots
 from respraft.net.limited_log import LimitedLog
@@ -24,18 +27,22 @@ from respraft.net.tls import Incoming
 from respraft.node.node import ConsensusNode
 from respraft.node.replies import give
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.answer import Answer, Refusal
+from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
+from respraft.resp.replies import Encoded
+from respraft.search.schema import Schema
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.cache_guard import CacheGuard
+from respraft.server.clients.draining import Draining
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
+from respraft.server.clients.parked import ParkedCommands
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
@@ -45,10 +52,12 @@ from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
-from respraft.server.cluster.groups import REPLACED, WITHOUT_MAP, Groups
+from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.sentinel_ports import SentinelPorts
+from respraft.server.cluster.skipping import Skipping
+from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.sentinel import SwitchMasterEvents
@@ -61,11 +70,14 @@ from respraft.server.runtime.bus import Bus, Topic
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.persistence import Persistence
-from respraft.server.runtime.refusals import NO_CLUSTER, refusal_error
+from respraft.server.runtime.refusals import NO_CLUSTER, refusal_error, with_suspect
 from respraft.server.runtime.scheduler import LongWork, Scheduler
+from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
+from respraft.sharding.ownership import Ownership
+from respraft.sharding.standing import Standing
 
 TICK_S: Final = 1.0
 """How often to update the rates, close idle clients and repeat what peers are told."""
@@ -97,10 +109,11 @@ class Server:
         self.replica = node.replica
         self.replica.readiness.active = True
         self.config = node.config
-        # MOVED may still name a node that has lost its data, or has a backup from before the sharding.
-        self._needs_map = node.config.node.sharded or node.config.node.group > 0
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
+        self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
         self.stop = stop
+        self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
+        self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
         self._keyspace = keyspace
         self._driver = node.driver
@@ -113,7 +126,7 @@ class Server:
         self.effects = node.effects = EffectQueue(
             want=node.machine.want_effects,
             call_soon=loop.call_soon,
-            inherited_index=lambda: self._revision_index(self.replica.inherited_index + 1) - 1,
+            first_new_revision=lambda: self._first_revision(self.replica.inherited_index + 1),
         )
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
@@ -129,6 +142,7 @@ class Server:
             clients_full=lambda: len(self.clients.by_id) >= self.config.client.max_clients,
             pause_s=self.pause.remaining_s,
             data_differs=self._data_differs,
+            standing=self.standing,
             events=events or EventLog(),
             call_soon=loop.call_soon,
         )
@@ -158,7 +172,7 @@ class Server:
         )
         self.change_feed = ChangeFeed(
             self.effects,
-            applied_index=self._applied_in_revisions,
+            newest_revision=self._newest_revision,
             revisions_max=lambda: self.settings().get(SETTING, 0),
             call_later=self._loop.call_later,
         )
@@ -171,6 +185,7 @@ class Server:
             requirepass=self.config.client.requirepass,
             raw_password=self.config.raw_password,
             clients=self.clients,
+            audit=Audit(self._applied_index),
             dismiss=self.clients.dismiss,
             expel=self.clients.expel,
             describe=partial(describe, self),
@@ -183,17 +198,19 @@ class Server:
         )
         self.gate = LoginCheck(self.config.client, self.table, self.accounts)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
+        self.draining = Draining(lambda: self.slots, self._other_leader, self.table.check)
         self.stats.meter.running_function = self.busy.running_function
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
         self.held = HeldClients(self._loop, self.effects)
+        self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
         self.waiting = WaitingClients(
             cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
-            is_stalled=lambda: self.replica.health.refuses_reads,
+            is_stalled=lambda: self.replica.health.refuses_reads or self._has_lost_slots(),
         )
         self.watches = WatchedKeys(
             self.effects,
             holders_of=lambda key: self.ready_keys().holders_of(key),
-            applied_index=self._applied_in_revisions,
+            newest_revision=self._newest_revision,
             log_checks_absence=lambda: self.replica.compat.exact_revisions,
         )
         self.tracking = TrackingTable(
@@ -202,7 +219,7 @@ class Server:
             self.clients.by_id.get,
             subscribes=self.subscriptions.has,
             long_readers=self._long_readers,
-            revision_index=self._revision_index,
+            first_revision=self._first_revision,
         )
         self.tracking.limit(self.config.client.tracking_keys_max)
         self._cache_guard = CacheGuard(self.tracking, self._driver.submit)
@@ -231,11 +248,19 @@ class Server:
             node,
             self.effects,
             self.replica_waits,
+            ownership=Ownership(
+                needs_map=self.config.node.sharded or self.config.node.group > 0,
+                wait_s=self.config.cluster.group_wait_ms / 1000,
+            ),
             slots=lambda: self.slots,
             status=self.stats.raft_status,
             when_changed=self._slots_changed,
         )
+        self._has_stored_map = self.slots is not None
         self.kills = Kills(self._loop, self.fanout, OfNode(node))
+        self.skipping = Skipping(node)
+        self.upgrade = Upgrade(node, bus.sender(Topic.UPGRADE))
+        bus.receive(Topic.UPGRADE, self.upgrade)
         self._commit_hints = CommitHints(
             self.effects,
             send=bus.sender(Topic.COMMIT_HINTS),
@@ -256,7 +281,7 @@ class Server:
 
     def _connect_keyspace(self, keyspace: KeyspaceMachine) -> None:
         node, bus = self.node, self.bus
-        self.replica.level_wait.active = self.replica.applied_index == 0
+        self.replica.level_wait.active = self.replica.applied_index == 0 or self._upgrades_alone()
         node.flushes_in_time, node.age_caches = True, keyspace.age_cache
         self.replica.snapshots.machine_wants_flush = keyspace.wants_flush
         self.consistency_check = digests = ConsistencyCheck(
@@ -291,6 +316,16 @@ class Server:
         path, mode = self.config.client.unixsocket, socket_mode(self.config.client.unixsocketperm)
         self._listeners.append(await Listener.open_unix(self.clients.accept, path, mode))
 
+    def redirect_clients(self) -> None:
+        """Begin to send the clients of a sharded cluster to the leader, because this node will stop."""
+        if self.slots is not None:
+            self.draining.active = True
+            self.clients.renew_checks()
+            self.blocked.redirect(self.draining.redirection)
+
+    def _other_leader(self) -> NodeId:
+        return NOBODY if self.replica.leader == self.node.node_id else self.replica.leader
+
     def close_blocked(self) -> None:
         """Close the blocked clients, and take no new ones. So no consumer gets another job from this node."""
         self.waiting.takes_blocked = False
@@ -305,6 +340,7 @@ class Server:
         self.replica_waits.close()
         self.backups.close()
         await self.clients.drain(seconds)
+        self.accounts.audit.tick(is_last=True)
 
     def abort(self) -> None:
         """Accept no more clients, and close all connections at once."""
@@ -315,19 +351,50 @@ class Server:
     @property
     def compat(self) -> Compat:
         """The switches of the cluster's feature level, or of the one that a new cluster is about to have."""
-        return CURRENT if self.replica.level_wait.active else self.replica.compat
+        wait = self.replica.level_wait
+        return at_level(wait.level) if wait.active else self.replica.compat
 
     @property
     def slots(self) -> Slots | None:
         """The slots of this group, as this node knows them. None: the cluster is not sharded."""
         return None if self._keyspace is None else self._keyspace.slots
 
+    def standing(self) -> Standing:
+        """Return whether this node may serve keys."""
+        return self.groups.standing()
+
+    def check_serving(self) -> tuple[bool, str]:
+        """Return whether this node is ready and serves keys, and the reason in one line."""
+        (is_ready, reason), obstacle = self.replica.readiness.check(), self.standing().value
+        return (False, obstacle) if is_ready and obstacle else (is_ready, reason)
+
+    def revisions_for_repair(self) -> tuple[int, int] | None:
+        """Return `Description.revisions`."""
+        keyspace = self._keyspace
+        return None if keyspace is None else keyspace.revisions.for_repair(self.replica.log_time_ms)
+
     def has_indexes(self) -> bool:
         """Tell whether a database has a search index."""
         return self._keyspace is not None and self._keyspace.has_indexes()
 
+    def schema_of(self, database: int, args: Command) -> Schema | None:
+        """Return the schema of the index that an FT.* command names."""
+        return None if self._keyspace is None else schema_of(self._keyspace.indexes_of(database), args)
+
+    def _upgrades_alone(self) -> bool:
+        """Tell whether this node is about to raise the feature level, as after the restore of an old backup.
+
+        Until then its revisions may be below those of the lost cluster.
+        """
+        replica = self.replica
+        configuration = replica.status().applied_configuration
+        is_alone = configuration is not None and len(configuration.members) == 1
+        is_older = replica.compat.level < replica.identity.level
+        return is_alone and is_older and replica.inherited_index == replica.applied_index
+
     def _allows(self, level: int) -> bool:
-        return self.replica.allows(level) or self.replica.level_wait.active
+        wait = self.replica.level_wait
+        return self.replica.allows(level) or (wait.active and level <= wait.level)
 
     def settings(self) -> Mapping[str, int]:
         """Return the replicated settings. Empty without a keyspace."""
@@ -349,25 +416,47 @@ class Server:
         """See `Driver.now_ms`."""
         return self._driver.now_ms
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        """Give a client's group to the node."""
+    def submit(self, commands: CommandGroup, /) -> Refusal | None:
+        """Give a client's commands to the node."""
+        standing = self.groups.standing()
+        if standing is not Standing.SERVING and commands.count and not self.replica.membership.closed:
+            if standing is Standing.ASKING:
+                self._parked.add(commands, self.config.client.park_ms / 1000)
+                return None
+            if not (standing is Standing.EMPTIED and _only_flushes(commands)):
+                return Refusal.NO_SLOTS
         # Cluster clients send READONLY to every node, and take the leader's replies for the newest data. No
         # MOVED tells them when their node stops leading.
-        if group.stale and not (
-            self.config.client.max_stale_ms and self.replica.follows_since(group.client.created_ms)
+        if commands.stale and not (
+            self.config.client.max_stale_ms and self.replica.follows_since(commands.client.created_ms)
         ):
-            group.stale = False
-        if group.count and (self._needs_map if self.slots is None else self.groups.is_replaced()):
-            return Refusal.NO_CLUSTER
-        refusal = self._driver.submit(group)
+            commands.stale = False
+        refusal = self._driver.submit(commands)
         if refusal is None:
-            self.blocked.queues.submitted(group)
+            self.blocked.queues.submitted(commands)
         return refusal
 
+    def reserve_barrier(self) -> int:
+        """See `Replica.reserve_barrier`."""
+        return self._driver.reserve_barrier()
+
+    def _release(self, commands: CommandGroup) -> None:
+        """Submit or refuse parked commands. Their connection may have been closed for an outdated login."""
+        client = commands.client
+        refusal: Refusal | None
+        if self._is_asking() or (
+            isinstance(client, ClientConnection) and client.id not in self.clients.by_id
+        ):
+            refusal = Refusal.NO_LEADER if self.groups.ownership.asked_s is None else Refusal.NO_SLOTS
+        else:
+            refusal = self.submit(commands)
+        if refusal is not None:
+            self._give(refuse([commands], refusal))
+
     def withdraw(self, client: Client) -> bool:
-        """Drop the group of a client, unless it may have been executed. Tell whether writes were dropped."""
+        """Drop a client's commands, unless they may have been executed. Tell whether writes were dropped."""
         self.replica.client_gone(client)
-        return self.replica.withdraw(client)
+        return self._parked.withdraw(client) or self.replica.withdraw(client)
 
     def holds_writes(self) -> bool:
         """Tell whether new writes wait for a long write."""
@@ -375,14 +464,13 @@ class Server:
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         """Return the error reply for refused commands, and note the refusal for the status."""
-        if self.slots is not None:
-            if refusal is Refusal.NO_CLUSTER and self.groups.is_replaced():
-                return ReplyError("CLUSTERDOWN", REPLACED)
-            if refusal is Refusal.REPLY_LOST:  # That reply may have been MOVED.
-                refusal = Refusal.OUTCOME_UNKNOWN
-        elif refusal is Refusal.NO_CLUSTER and self._needs_map:
-            return ReplyError("CLUSTERDOWN", WITHOUT_MAP)
+        if refusal is Refusal.NO_SLOTS and (obstacle := self.standing().value):
+            return ReplyError("CLUSTERDOWN", obstacle)
+        if refusal is Refusal.REPLY_LOST and self.slots is not None:  # That reply may have been MOVED.
+            refusal = Refusal.OUTCOME_UNKNOWN
         self.stats.refusal.note(refusal)
+        if (suspect := self.replica.suspects.entry) is not None:
+            return with_suspect(refusal, suspect.index)
         if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
             return diverged()
         refused = self.replica.status().refused if refusal is Refusal.NO_CLUSTER else None
@@ -403,7 +491,7 @@ class Server:
         clients = self.clients
         self.scheduler.limit_in_flight(is_limited=not self.replica.gate.is_closed)
         self.accounts.renew_if_changed()  # The ACL may forbid some answers by now.
-        if self.slots is not None and self.groups.is_replaced():
+        if self.groups.standing() is not Standing.SERVING and self.slots is not None:
             answers = [_revoked(answer) for answer in answers]
         answers = self.blocked.take_answers(answers)
         clients.answer_late()  # Consumers come first, so that they block again before the next pushes.
@@ -418,6 +506,7 @@ class Server:
     def _tick(self) -> None:
         self._loop.call_later(TICK_S, self._tick)
         self.stats.rates.tick()
+        self.accounts.audit.tick()
         self.accounts.report_unreadable()
         self.clients.close_idle()
         self._commit_hints.tick()
@@ -425,6 +514,13 @@ class Server:
         self.sentinel_ports.tick()
         if self.waiting.must_leave:
             self.clients.close_waiting()
+
+    def _is_asking(self) -> bool:
+        return self.standing() is Standing.ASKING
+
+    def _has_lost_slots(self) -> bool:
+        standing = self.standing()
+        return not standing.has_slots and standing is not Standing.WITHOUT_MAP
 
     def _data_differs(self) -> bool:
         digests, fingerprints = self.consistency_check, self.fingerprint_check
@@ -435,17 +531,21 @@ class Server:
     def _applied_index(self) -> int:
         return self.replica.applied_index
 
-    def _revision_index(self, index: int) -> int:
-        slots = self.slots
-        return index if slots is None else slots.revision_index(index)
+    def _first_revision(self, index: int) -> int:
+        return 0 if self._keyspace is None else self._keyspace.revisions.first_of(index)
 
-    def _applied_in_revisions(self) -> int:
-        return self._revision_index(self.replica.applied_index)
+    def _newest_revision(self) -> int:
+        return 0 if self._keyspace is None else self._keyspace.revisions.newest(self.replica.applied_index)
 
     def _slots_changed(self) -> None:
         """Send away the clients that wait for keys or shard channels of other groups."""
         slots = self.slots
-        assert slots is not None, "only a sharded cluster has slots"
+        if slots is None or self._has_lost_slots():
+            self.clients.close_waiting()
+            return
+        if not self._has_stored_map:  # So that `submit` has it from the next start on.
+            self._has_stored_map = True
+            self.persistence.flush_soon()
         self.blocked.redirect()
         for client in self.subscriptions.end_shard_channels(slots.serves):
             client.renew_check()
@@ -485,10 +585,17 @@ class Server:
 
 
 def _revoked(answer: Answer) -> Answer:
-    """Withhold the replies of a restored or recovered group. `submit` cannot tell before it has the map."""
+    """Withhold the replies of a group that may not serve. `submit` cannot tell before it has the map."""
     if not (answer.replies and isinstance(answer.client, ClientConnection | Request)):
         return answer
+    if all(isinstance(reply, ReplyError) and reply.code == MOVED for reply in answer.replies):
+        return answer  # Nothing has run.
     return Answer(answer.client, answer.count + len(answer.unrun), (), Refusal.OUTCOME_UNKNOWN)
+
+
+def _only_flushes(commands: CommandGroup) -> bool:
+    """Tell whether this is FLUSHALL. `shard repair` takes an emptied group only without keys."""
+    return not commands.reads and all(write[0].upper() == b"FLUSHALL" for write in commands.writes)
 
 
 def _never(_args: Command) -> bool:

@@ -29,6 +29,10 @@ ROW_BYTES: Final = 8
 LARGE_BYTES: Final = 4 << 10
 """A dead row of this size counts for its space alone."""
 
+BULKY_BYTES: Final = 512 << 10
+"""A value of this size in a table file is in the way: each seek near it loads its block. A worker's file can
+have such values. A compaction moves them to a blob file."""
+
 PROBES: Final = 64
 """Deleted rows of a change whose neighbours are looked at."""
 
@@ -41,7 +45,8 @@ class Span(NamedTuple):
     size: float
     """Their bytes before compression."""
     in_the_way: float = 0
-    """How many of them are deleted rows that lie next to each other."""
+    """How many of them are deleted rows that lie next to each other. Each byte of a bulky value counts as
+    such a row."""
 
 
 @dataclass(slots=True)
@@ -55,6 +60,8 @@ class Sample:
     """0: there was no such row."""
     deleted: bool
     count: int = 0
+    bulky_bytes: int = 0
+    """Not 0: it stands for no dead row, but for a new value of this size in a table file."""
 
 
 @dataclass(slots=True)
@@ -118,20 +125,23 @@ class Survey:
             at += taken
 
 
-def spans_of(samples: Sequence[Sample], begins_run: Callable[[bytes], bool]) -> list[Span]:
+def spans_of(samples: Sequence[Sample], begins_run: Callable[[Sample], bool | None]) -> list[Span]:
     """Return the dead rows of a change that is written.
 
     Args:
         samples: From `Survey`.
-        begins_run: Tells whether several deleted rows follow each other from a key on.
+        begins_run: Tells whether several deleted rows follow each other from a sample on. None: it has met
+            a large row, and further probes would cost too much.
     """
-    spans = [Span(each.low, each.high, each.size * each.count) for each in samples]
+    spans = [Span(each.low, each.high, each.size * each.count, each.bulky_bytes) for each in samples]
     small = [each for each in samples if each.deleted and each.size <= LARGE_BYTES]
     distance, passed = max(1, sum(each.count for each in small) // PROBES), 0
     for each in small:
         passed += each.count
         if passed >= distance:
-            if begins_run(each.key):
+            if (is_run := begins_run(each)) is None:
+                break
+            if is_run:
                 spans.append(Span(each.low, each.high, 0, passed))
             passed = 0
     return spans

@@ -8,10 +8,13 @@
         checkpoint/N/ copies of the state that are being sent to other nodes
         worker/N/     copies of the state on which long commands run (`worker/processes.py`)
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
-        skipped-N.txt the commands of a log entry that `respraft skip` has dropped
+        suspects.json the entries that it runs only in a worker (`node/marks.py`)
+        skipped-N.txt the commands of a log entry that RAFT.SKIP or `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
         torn-write-T/ the incomplete last write that was cut off the log at that time (`log_tail.py`)
         log-check/    copies of the write-ahead logs, while a start checks such a cut
+        reset-user.*  a request of `respraft reset-user` (`server/cluster/user_reset.py`)
+        restoring/    the states that `respraft restore` is replaying (`backup/point_in_time.py`)
         set-aside-T/  data that `respraft repair` moved aside at that time
 
 Code that creates a directory also syncs its parent: RocksDB syncs the content of its directory, but not the
@@ -31,6 +34,7 @@ from typing import Any, BinaryIO, Final
 from respraft.storage.interface import DirectoryInUse, StorageFailed
 
 ACTIVITY: Final = "activity"
+SUSPECTS: Final = "suspects.json"
 
 PARTIAL: Final = ".partial"
 """End of a file's name while it is being written."""

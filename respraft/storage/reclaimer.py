@@ -32,7 +32,7 @@ from zlib import crc32
 import msgspec
 from rocksdict import Rdict, WriteOptions
 
-from respraft.storage.dead_rows import ROW_BYTES, Sample, Span, spans_of
+from respraft.storage.dead_rows import BULKY_BYTES, ROW_BYTES, Sample, Span, spans_of
 from respraft.storage.reclaim_plan import (
     DEAD_BYTES_MIN,
     Plan,
@@ -177,6 +177,8 @@ class Reclaimer:
             if weight(spans) > weight(self._waiting) / 10:
                 self._grown_s = time.monotonic()
             self._waiting = list(regions.gather(self._waiting + spans).values())
+        if any(sample.bulky_bytes for sample in samples):
+            self._rested_s = -math.inf
         self._save()
 
     @contextlib.contextmanager
@@ -329,10 +331,12 @@ class Reclaimer:
                 wait([compaction], 0.001)
         return compaction
 
-    def _begins_run(self, key: bytes) -> bool:
-        place = self._database.iter(uncached(hasty()))
-        place.seek(key)
-        return has_given_up(place)
+    def _begins_run(self, sample: Sample) -> bool | None:
+        options, high = uncached(hasty()), sample.high + b"\0"
+        options.set_iterate_upper_bound(high)
+        place = self._database.iter(options)
+        place.seek(sample.key)
+        return None if place.valid() and len(place.value()) >= BULKY_BYTES else has_given_up(place)
 
     def _files(self) -> list[TableFile]:
         return [

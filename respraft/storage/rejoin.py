@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import ACTIVITY, DataDirectory, dated_directory, sync_directory
+from respraft.storage.directory import ACTIVITY, SUSPECTS, DataDirectory, dated_directory, sync_directory
 from respraft.storage.interface import NodeIdentity, StartRefused
 from respraft.storage.state_directory import CHECKPOINTS, STATES, WORKERS, WRONG_STATE
 
@@ -42,6 +42,7 @@ _DATA: Final = (
     _OLDER_COPY,
     ROLLED_BACK,
     "raft",
+    SUSPECTS,
     "log.mark",
     "log.mark.new",
 )

@@ -1,12 +1,13 @@
-"""What the databases of the log and of the state have in common: opening, a damage check, and compaction."""
+"""What the databases of the log and of the state have in common: opening, bounds, damage, and compaction."""
 
+import ctypes
 import mmap
 import struct
 from pathlib import Path
 from typing import Final
 
 import anycrc
-from rocksdict import AccessType, BottommostLevelCompaction, CompactOptions, Options, Rdict
+from rocksdict import AccessType, BottommostLevelCompaction, CompactOptions, Options, Rdict, ReadOptions
 
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_blobs import blob_bytes
@@ -52,6 +53,39 @@ def open_database(path: Path, options: Options, access: AccessType | None = None
         Exception: rocksdict could not open the database.
     """
     return Rdict(str(path), options, {COLUMN_FAMILY: options}, access or AccessType.read_write())
+
+
+_Words: Final = ctypes.c_size_t * (ReadOptions.__basicsize__ // ctypes.sizeof(ctypes.c_size_t))
+
+
+def _confused_fields() -> tuple[int, int] | None:
+    """Return the words of a ReadOptions that refer to its lower and upper bound. None: its setters work."""
+    options, low, high = ReadOptions(), b"low", b"high"
+    words = _Words.from_address(id(options))
+    unset = {at for at, word in enumerate(words) if word == id(None)}
+    options.set_iterate_upper_bound(high)
+    upper = next(at for at in unset if words[at] == id(high))
+    options.set_iterate_lower_bound(low)
+    if words[upper] == id(high):
+        return None
+    assert upper + 1 in unset, "this build of rocksdict has another layout of ReadOptions"
+    return upper + 1, upper
+
+
+_CONFUSED_FIELDS: Final = _confused_fields()
+
+
+def set_bounds(options: ReadOptions, low: bytes, high: bytes) -> None:
+    """Limit the iterators of new options to low <= key < high. The caller keeps both keys alive.
+
+    rocksdict 0.3.29 passes both bounds to RocksDB, but both of its setters write the field of the upper one.
+    So the two fields are exchanged between the calls. Each owns one reference, before and after.
+    """
+    options.set_iterate_lower_bound(low)
+    if _CONFUSED_FIELDS is not None:
+        words, (lower, upper) = _Words.from_address(id(options)), _CONFUSED_FIELDS
+        words[lower], words[upper] = words[upper], words[lower]
+    options.set_iterate_upper_bound(high)
 
 
 def limit_open_files(options: Options, count: int) -> None:

@@ -208,10 +208,10 @@ class RocksStateStore(StateStore):
         return cast(list[bytes | None], values)
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        return (self._walker.backwards if reverse else self._walker.forwards)(low, high, values=True)
+        return self._walker.walk(low, high, reverse=reverse, values=True)
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        return (self._walker.backwards if reverse else self._walker.forwards)(low, high, values=False)
+        return self._walker.walk(low, high, reverse=reverse, values=False)
 
     def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
         begun: Future[Iterator[tuple[bytes, bytes]]] = Future()
@@ -304,6 +304,10 @@ class RocksStateStore(StateStore):
         of the file's rows.
         """
         ranges = self.reclaimer.weigh_ranges(cleared)
+        if not self._allows_blobs:
+            samples = [sample for sample in samples if not sample.bulky_bytes]
+        elif not self._writes_blobs and any(sample.bulky_bytes for sample in samples):
+            self._begin_blobs()
         with self.reclaimer.flushing:
             self._clear_and_ingest(path, cleared)
             self._walker = Walker(self._database)

@@ -10,7 +10,7 @@ from typing import Final
 
 from rocksdict import SstFileWriter
 
-from respraft.storage.dead_rows import Sample
+from respraft.storage.dead_rows import BULKY_BYTES, Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.key_ranges import KeyRanges, Row, overlaid
 from respraft.storage.state import INGESTING, RocksStateStore, state_options
@@ -132,14 +132,18 @@ class CopyStateStore(StateStore):
         return True
 
     def samples(self) -> list[Sample]:
-        """Return samples of the rows of the checkpoint that the changed rows replace."""
+        """Return samples of the rows of the checkpoint that the changed rows replace, and the bulky rows."""
         survey, keys, start = self._base.survey(), self._keys, 0
         while start < len(keys):  # The keys of a block have the same first byte.
             most = min(start + PUTS_AT_ONCE, len(keys))
             end = bisect_right(keys, keys[start][:1], start, most, key=itemgetter(slice(1)))
             survey.look_at(keys[start:end], self._values[start:end])
             start = end
-        return survey.samples
+        return survey.samples + [
+            Sample(key, key, key, 0, deleted=False, bulky_bytes=len(value))
+            for key, value in zip(keys, self._values, strict=True)
+            if value is not None and len(value) >= BULKY_BYTES
+        ]
 
     def _merged(self, low: bytes, high: bytes, *, reverse: bool, values: bool) -> Iterator[Row]:
         def below(start: bytes, end: bytes | None) -> Iterator[Row]:

@@ -93,14 +93,18 @@ class ArrivingState:
 
 
 def read_stopped(data_dir: Path, number: int, key: bytes) -> bytes | None:
-    """Return one row of state `number` in the data directory of a stopped node.
+    """Return one row of state `number` in the data directory of a stopped node. See `read_row`."""
+    return read_row(StateDirectories(data_dir).path(number), key)
+
+
+def read_row(path: Path, key: bytes) -> bytes | None:
+    """Return one row of a state or a checkpoint that nobody has opened.
 
     It changes nothing. When RocksDB opens a database for writing, it deletes the files that it does not know.
 
     Raises:
         StartRefused, StorageFailed: The state is damaged, or cannot be read.
     """
-    path = StateDirectories(data_dir).path(number)
     refuse_damage(path)
     try:
         if not (path / "CURRENT").exists():

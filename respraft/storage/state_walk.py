@@ -4,23 +4,29 @@ Until a compaction, a step of an iterator passes all deleted rows between two ot
 up after a few. A second one then finds the next row, and the range up to it is a *blank*, over which later
 iterations jump. A change of the store makes all blanks unknown again.
 
+An iterator loads the value of each row that it stops at, also from a blob file. Nobody is charged for rows
+outside the range, so RocksDB gets the bound at which an iteration ends. It still looks at one key beyond the
+bound in each file, and backwards it passes the deleted ranges up to that key. A key may be a member of many
+megabytes. So the result of a slow step is kept until the next change, too.
+
 Three properties of rocksdict 0.3.29 shape this code:
 
 * The iterators that look like Python's (`items`, `keys`) treat a damaged block as the end of the data. So
   this module uses the lower-level iterator, and checks its status.
-* An iterator has no lower bound: that option sets the upper one. So a step backwards without a limit is made
-  only where a row is known to end it.
-* The upper bound is not copied. So a variable keeps it alive as long as its iterator is used.
+* Its option for the lower bound sets the upper one. `rocksdb.set_bounds` corrects that.
+* A bound is not copied. So a variable keeps it alive as long as its iterator is used.
 """
 
 import threading
 from collections.abc import Iterator
+from time import perf_counter
 from typing import Any, Final, cast
 
 from rocksdict import Rdict, RdictIter, ReadOptions
 
 from respraft.storage.interface import StorageFailed
 from respraft.storage.key_ranges import KeyRanges, Row
+from respraft.storage.rocksdb import set_bounds
 from respraft.storage.state_interface import END
 
 RUN_VERSIONS: Final = 16
@@ -32,19 +38,60 @@ BLANK_BYTES_MAX: Final = 16 << 20
 _BLANK_BYTES: Final = 100
 """Memory of a blank besides its keys."""
 
+SLOW_S: Final = 0.001
+KEPT_STEPS: Final = 256
+"""A step that takes so long is kept, and so many after it: they would need a seek, which may be as slow."""
+
+STEP_BYTES_MAX: Final = 128 << 10
+STEPS_BYTES_MAX: Final = 4 << 20
+"""Memory for one kept step, and for all."""
+
+_STEP_BYTES: Final = 600
+"""Memory of a step besides its keys and its value, if it is the only one of its iteration."""
+
 
 class Walker:
     """Any thread may use it. Make a new one after each change of the database."""
 
-    def __init__(self, database: Rdict) -> None:
+    def __init__(self, database: Rdict, slow_s: float = SLOW_S) -> None:
         self._database = database
-        self._lock = threading.Lock()  # For the blanks.
+        self._lock = threading.Lock()  # For the blanks and the steps.
         self._blanks = KeyRanges()
         self._blank_bytes = 0
+        self._slow_s = slow_s
+        # By the arguments of `walk`, and the key before the step: what it yields. None: the start, the end.
+        self._steps: dict[tuple[bytes, bytes, bool, bool], dict[bytes | None, Any]] = {}
+        self._step_bytes = 0
+
+    def walk(self, low: bytes, high: bytes, *, reverse: bool, values: bool) -> Iterator[Any]:
+        """Do what `forwards` or `backwards` does, without the slow steps of an equal, earlier call."""
+        call, slow_s, to_keep = (low, high, reverse, values), self._slow_s, 0
+        kept = self._steps.get(call)
+        rows: Iterator[Any] | None = None
+        key: bytes | None = None
+        while True:
+            if kept is not None and key in kept:
+                row, rows = kept[key], None
+            else:
+                if rows is None and reverse:
+                    rows = self.backwards(low, high if key is None else key, values=values)
+                elif rows is None:
+                    rows = self.forwards(low if key is None else key + b"\0", high, values=values)
+                start_s = perf_counter()
+                row = next(rows, None)
+                if perf_counter() - start_s >= slow_s:
+                    to_keep = KEPT_STEPS
+                if to_keep:
+                    to_keep -= 1
+                    self._keep(call, key, row)
+            if row is None:
+                return
+            yield row
+            key = row[0] if values else row
 
     def forwards(self, low: bytes, high: bytes, *, values: bool) -> Iterator[Any]:
         """Yield the rows of a range, or without `values` their keys."""
-        place = self._open(high, hasty())
+        place = self._open(None, high, hasty())
         while (gap := self._gap(low, high, reverse=False)) is not None:
             key = None
             place.seek(low := gap[0])
@@ -64,21 +111,18 @@ class Walker:
 
     def backwards(self, low: bytes, high: bytes, *, values: bool) -> Iterator[Any]:
         """Do what `forwards` does, with the largest key first."""
-        bound = high
-        place = self._open(bound, hasty())
         while (gap := self._gap(low, high, reverse=True)) is not None:
-            high = cast(bytes, gap[1])
-            place.seek_for_prev(high)
-            if place.valid() and place.key() == high:
-                place.prev()
+            key, high = None, cast(bytes, gap[1])
+            place = self._open(low, high, hasty())
+            place.seek_to_last()
             while place.valid():
-                high = place.key()
-                if high < low:
-                    return
-                yield (high, place.value()) if values else high
+                key = place.key()
+                yield (key, place.value()) if values else key
                 place.prev()
             if not has_given_up(place):
                 return
+            if key is not None:
+                high = key
             if (gap := self._gap(low, high, reverse=True)) is not None and gap[1] == high:
                 if (row := self._search(low, high, reverse=True, values=values)) is None:
                     return
@@ -87,7 +131,7 @@ class Walker:
 
     def scan(self) -> Iterator[Row]:
         """Yield all rows as they are during this call. They take the place of none in the cache."""
-        place = self._open(END, uncached(ReadOptions()))
+        place = self._open(None, END, uncached(ReadOptions()))
         place.seek(b"")
         return _rows(place)
 
@@ -95,13 +139,14 @@ class Walker:
         """Return the first row of a range, or the last one, and note the blank up to it."""
         while (gap := self._gap(low, high, reverse=reverse)) is not None:
             start, end = gap[0], cast(bytes, gap[1])
-            place = self._open(end, ReadOptions())
-            place.seek(start)
-            self._note(start, place.key() if _is_at_row(place) else end)
+            place = self._open(start, end, ReadOptions())
+            if reverse:
+                place.seek_to_last()
+                self._note(place.key() + b"\0" if _is_at_row(place) else start, end)
+            else:
+                place.seek(start)
+                self._note(start, place.key() if _is_at_row(place) else end)
             if place.valid():
-                if reverse:
-                    place.seek_to_last()
-                    self._note(place.key() + b"\0" if _is_at_row(place) else start, end)
                 return place.key(), place.value() if values else b""
             low, high = (low, start) if reverse else (end, high)
         return None
@@ -119,8 +164,22 @@ class Walker:
             self._blanks.add(low, high)
             self._blank_bytes += _BLANK_BYTES + len(low) + len(high)
 
-    def _open(self, high: bytes, options: ReadOptions) -> RdictIter:
-        options.set_iterate_upper_bound(high)
+    def _keep(self, call: tuple[bytes, bytes, bool, bool], key: bytes | None, row: Any) -> None:
+        size = _STEP_BYTES + len(call[0]) + len(call[1]) + len(key or b"")
+        if row is not None:
+            size += len(row[0]) + len(row[1]) if call[3] else len(row)
+        if size <= STEP_BYTES_MAX:
+            with self._lock:
+                if self._step_bytes > STEPS_BYTES_MAX:
+                    self._steps, self._step_bytes = {}, 0
+                self._steps.setdefault(call, {})[key] = row
+                self._step_bytes += size
+
+    def _open(self, low: bytes | None, high: bytes, options: ReadOptions) -> RdictIter:
+        if low is None:
+            options.set_iterate_upper_bound(high)
+        else:
+            set_bounds(options, low, high)
         try:
             return self._database.iter(options)
         except Exception as error:

@@ -1,7 +1,7 @@
 """What the event loop of a node executes at this moment: which log entry, and which command.
 
 The server keeps this record in a mapped file. So the watchdog can read it while the node hangs, and the next
-start can read it after a crash.
+start can read it after a crash. The shown index follows the record.
 """
 
 import struct
@@ -17,7 +17,11 @@ _CALLED_AT: Final = _RECORD.size - _NAME_BYTES
 
 RECORD_BYTES: Final = _RECORD.size
 
-_IDLE: Final = bytes(RECORD_BYTES)
+SHOWN: Final = struct.Struct("<Q")
+
+MAPPED_BYTES: Final = RECORD_BYTES + SHOWN.size
+
+_IDLE: Final = struct.Struct(f"{RECORD_BYTES}x")
 
 
 class Step(NamedTuple):
@@ -35,11 +39,6 @@ class Step(NamedTuple):
     progress: int = 0
     """Changes whenever a command begins, also inside a transaction or script."""
 
-    @property
-    def can_be_skipped(self) -> bool:
-        """Whether the node is in a command of a log entry."""
-        return bool(self.entry and self.command)
-
     def place(self) -> str:
         """Return where the node is, for a log line."""
         place = f"log entry {self.entry} of term {self.term}" if self.entry else "a read"
@@ -48,21 +47,15 @@ class Step(NamedTuple):
 
     def remedy(self) -> str:
         """Return what the operator does if this step ends the node."""
-        return f"Start the node again. {self.way_past()}" if self.can_be_skipped else "Start the node again"
-
-    def way_past(self) -> str:
-        """Return how the operator makes the cluster skip this entry."""
-        return (
-            "If this entry stops all nodes each time, stop them, and run `respraft skip --config FILE "
-            f"--index {self.entry} --term {self.term}` (or with the node's flags) on each member"
-        )
+        then = ": it runs this entry in a worker, and the cluster drops the entry if no node can execute it"
+        return f"Start the node again{then if self.entry else ''}"
 
 
 def step_in(record: bytes) -> Step | None:
     """Return the step that a record shows. None: the node is between steps."""
-    if len(record) != RECORD_BYTES:
+    if len(record) < RECORD_BYTES:
         return None
-    number, entry, term, progress, command, called = _RECORD.unpack(record)
+    number, entry, term, progress, command, called = _RECORD.unpack_from(record)
     return Step(number, entry, term, _text(command), _text(called), progress) if number else None
 
 
@@ -80,8 +73,10 @@ class Activity:
 
     def __init__(self) -> None:
         """Begin with a record that only this process sees."""
-        self.record: Any = bytearray(RECORD_BYTES)
+        self.record: Any = bytearray(MAPPED_BYTES)
         """Any writable buffer of this size."""
+        self.shown = 0
+        """No process of this node has finished a later entry, so none has shown the result of one."""
         self._steps = 0
         self._progress = 0
         self._command = b""
@@ -114,7 +109,13 @@ class Activity:
 
     def end(self) -> None:
         """End the step."""
-        self.record[:] = _IDLE
+        _IDLE.pack_into(self.record, 0)
+
+    def show(self, entry: int) -> None:
+        """Note that the results up to a log entry may reach clients and peers from now on."""
+        if entry > self.shown:
+            self.shown = entry
+            SHOWN.pack_into(self.record, RECORD_BYTES, entry)
 
     def _advance(self) -> None:
         self._progress = (self._progress + 1) & 0xFF

@@ -39,10 +39,9 @@ class Stall(NamedTuple):
     def advice(self) -> str:
         """Return what the operator does."""
         ends = f", or its watchdog ends it (node.watchdog_s is {self.limit_s})" if self.limit_s else ""
-        past = f" {self.step.way_past()}." if self.step.can_be_skipped else ""
         return (
             f"A stuck node answers nobody until the command ends{ends}. Stop the client that sends the "
-            f"command. If you cannot wait, end the node with SIGKILL, and start it again.{past}"
+            f"command. If you cannot wait, end the node with SIGKILL. {self.step.remedy()}."
         )
 
 

@@ -1,4 +1,4 @@
-"""Workers without a process, for tests and the simulator: a job runs at once, on a copy in memory."""
+"""Workers without a process, for tests, the simulator and the replay of an archive: a job runs at once."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic
@@ -10,6 +10,8 @@ from respraft.worker.interface import Result, Task, TaskState, Workers
 
 
 class InlineWorkers(Workers):
+    """A job runs on a copy in memory."""
+
     def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
         copy = _Copy(store)
         return _Done(job(copy), store, copy)
@@ -20,6 +22,13 @@ class InlineWorkers(Workers):
         copy = _Copy(store)
         copy.write_down(buffered())
         return _Done(job(copy), store, copy)
+
+
+class InPlaceWorkers(InlineWorkers):
+    """A write runs on the store itself. So its verdict must be known to be KEEP."""
+
+    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+        return _Done(job(store), store, None)
 
 
 class _Copy(MemoryStateStore):
@@ -37,7 +46,7 @@ class _Copy(MemoryStateStore):
 class _Done(Generic[Result]):
     state = TaskState.DONE
 
-    def __init__(self, result: Result, store: StateStore, copy: _Copy) -> None:
+    def __init__(self, result: Result, store: StateStore, copy: _Copy | None) -> None:
         self._result = result
         self._store = store
         self._copy = copy
@@ -46,6 +55,8 @@ class _Done(Generic[Result]):
         return self._result
 
     def install(self) -> None:
+        if self._copy is None:
+            return
         keys, values = list(self._copy.puts), list(self._copy.puts.values())
         size = sum(map(len, keys)) + sum(map(len, filter(None, values)))
         self._store.write_down(Step(iter([(keys, values)]), self._copy.cleared, len(keys), size))

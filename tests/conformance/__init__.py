@@ -15,7 +15,8 @@ is what the dissertation adds. `recorder.py` explains each step of a core by act
   all earlier ones.
 * A follower does not compare entries up to its commit index. Every leader has them (§5.4.3).
 * A heartbeat is a message of its own. It commits only what its receiver has confirmed, so it needs no
-  consistency check.
+  consistency check. A node without an entry of the leader's term may doubt that (`raft/rollback.py`).
+* A follower commits an entry for which its leader has vouched (`vouching.py`).
 * A refusal leaves before a new term is on disk. Only votes, requests for votes, and confirmed entries are
   promises that a crash could break.
 * A node may refuse a vote that it could give, because it hears a leader (§D4.2.3) or has promised a leader

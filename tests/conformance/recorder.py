@@ -14,7 +14,7 @@ from respraft.raft import message as wire
 from respraft.raft.message import Message, NodeId
 from respraft.raft.ready import LogWrite, Ready
 from respraft.raft.state import RaftState
-from tests.conformance import extensions, model
+from tests.conformance import extensions, model, vouching
 from tests.conformance.extensions import Campaign
 from tests.conformance.log import Log
 from tests.conformance.model import NotAllowed, Role, Server, Summary, require
@@ -63,6 +63,8 @@ class Recorded:
         self.campaign = Campaign(0)
         self.write: LogWrite | None = None  # The write in flight.
         self.agreed = (0, 0)  # A term, and up to where this log matches the log of its leader.
+        self.vouched = vouching.Vouch(0, 0)  # The highest notice of the newest term.
+        self.vouched_to: dict[NodeId, vouching.Vouch] = {}
         self.configuration: object = None  # The core's newest configuration after the last step.
 
 
@@ -86,6 +88,7 @@ class Recorder:
         before = node.server.summary()
         with_write = node.write
         node.write, node.agreed, node.campaign = None, (0, 0), Campaign(0)
+        node.vouched = vouching.Vouch(0, 0)
         if with_write is not None and not _is_on_disk(core, node.server):
             self._store(node.server, with_write)  # The write had ended, but nobody was told.
         for read in [each for each in self._reads if each[0] == name]:
@@ -190,6 +193,8 @@ class Recorder:
                 model.client_request(server, self._entries.translate(entry))
         if after.commit_index > server.commit_index and server.role is Role.LEADER:
             model.advance_commit_index(server, after.commit_index)
+        elif after.commit_index > server.commit_index and node.vouched.term == server.current_term:
+            vouching.commit(server, node.vouched, after.commit_index)
         if server.log.base_index < after.base_index <= server.log.last_index:
             model.take_snapshot(server, after.base_index)
 
@@ -216,10 +221,14 @@ class Recorder:
                 entries = self._entries.all(message.entries)
                 base = message.base_index, message.base_term
                 self._follow(node, model.AppendEntries(term, sender, *base, entries, message.commit_index))
+                if message.vouched_index:
+                    node.vouched = max(node.vouched, vouching.Vouch(term, message.vouched_index))
             case wire.HeartbeatRequest():
                 # The leader names only entries that this server has confirmed. So a heartbeat is an
                 # AppendEntries without entries, after the last committed one.
                 index = message.commit_index
+                if core.log.last_term != term:  # It may doubt its log, and commit nothing.
+                    index = min(index, core.commit_index)
                 base = index, self.properties.committed_term(index)
                 model.handle_append_entries(server, model.AppendEntries(term, sender, *base, (), index))
             case wire.AppendResponse():
@@ -270,6 +279,9 @@ class Recorder:
                     message.term, message.sender, base, base_term, entries, commit
                 )
                 require(said == made, "§5.3", f"the leader sends {describe(message)}")
+                vouched = vouching.Vouch(message.term, message.vouched_index)
+                if vouched.index and vouched != node.vouched_to.get(to):  # It may repeat itself.
+                    node.vouched_to[to] = vouching.vouch(server, to, vouched.index)
             case wire.HeartbeatRequest():
                 require(server.role is Role.LEADER, "§5.2", f"a {server.role.value} sends heartbeats")
                 known = min(server.match_index.get(to, 0), server.commit_index)

@@ -126,12 +126,12 @@ def test_a_late_pre_vote_of_an_earlier_term_does_not_end_the_present_round() -> 
     extensions.pre_vote_succeeds(server, campaign)
 
 
-class Five:
-    """Five servers whose messages arrive at once, or never."""
+class Servers:
+    """Servers whose messages arrive at once, or never."""
 
-    def __init__(self) -> None:
-        members = Configuration(frozenset(range(1, 6)))
-        self.servers = {name: model.new_server(name, members) for name in range(1, 6)}
+    def __init__(self, count: int) -> None:
+        members = Configuration(frozenset(range(1, count + 1)))
+        self.servers = {name: model.new_server(name, members) for name in sorted(members.voters)}
 
     def elect(self, name: int, voters: list[int]) -> Server:
         """Let a server win the votes of others."""
@@ -158,7 +158,7 @@ class Five:
 
 def test_an_entry_of_an_older_term_on_a_majority_can_still_be_replaced() -> None:
     """Figure 8 of the paper. Its terms 2, 3 and 4 are 1, 2 and 3 here."""
-    cluster = Five()
+    cluster = Servers(5)
     s1 = cluster.elect(1, [2, 3])  # (a)
     model.client_request(s1, Entry(1, "from S1"))
     cluster.replicate(s1, [2])

@@ -4,9 +4,10 @@ import argparse
 import gc
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 
-from tests.costly import scripts
+from tests.costly import data, pauses, scripts
 from tests.costly.search import TIMES_MEDIAN_MAX, UNITS_MAX, ProcessorTime, Search, median
 
 TYPICAL = ("get", "set", "hget", "hset", "lpush", "sadd", "zadd", "zscore", "del", "expire", "xadd")
@@ -16,7 +17,7 @@ TYPICAL = ("get", "set", "hget", "hset", "lpush", "sadd", "zadd", "zscore", "del
 def search(options: argparse.Namespace) -> bool:
     """Print what costs too much, and the longest pauses. Return whether all is well."""
     with tempfile.TemporaryDirectory() as directory:
-        found = Search(Path(directory), ProcessorTime(), options.elements)
+        found = Search(Path(directory), ProcessorTime(), options.elements, data.ALL_SHAPES)
         gc.freeze()  # As a node does.
         only = options.only.lower().split(",")
         results = list(
@@ -32,7 +33,7 @@ def search(options: argparse.Namespace) -> bool:
     print(f"Above {options.times} times the median, and the seconds of a first try with such calls:")
     for each in costly:
         if worst[each.name] is each:
-            print(f"{each.cost / middle:6.1f} {each.cost * UNITS_MAX / 1e6:5.2f} s  {each.shape:8} {each}")
+            print(f"{each.cost / middle:6.1f} {each.cost * UNITS_MAX / 1e6:5.2f} s  {each.shape:10} {each}")
     first = max(results, key=lambda result: result.first)
     print(f"The longest single call has taken {first.first / 1e6:.2f} s on {first.shape} keys: {first}")
     if found.untried:
@@ -46,7 +47,7 @@ def main() -> int:
     parser.add_argument(
         "--only", default="", help="commands and lines with this text, or several with commas"
     )
-    parser.add_argument("--part", choices=["search", "scripts"], help="run only this part")
+    parser.add_argument("--part", choices=["search", "scripts", *pauses.PARTS], help="run only this part")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--share", type=float, default=2, help="calls for each option, key and shape")
     parser.add_argument("--elements", type=int, default=10_000, help="of a large collection")
@@ -54,8 +55,10 @@ def main() -> int:
         "--times", type=float, default=TIMES_MEDIAN_MAX, help="list what costs so many medians"
     )
     options = parser.parse_args()
-    is_well = options.part == "scripts" or search(options)
-    return int(not ((options.part == "search" or scripts.measure_all(options.only)) and is_well))
+    parts = {"search": partial(search, options), "scripts": partial(scripts.measure_all, options.only)}
+    parts |= {name: partial(pauses.measure_all, name, options.only) for name in pauses.PARTS}
+    failed = [name for name, run in parts.items() if options.part in (None, name) and not run()]
+    return int(bool(failed))
 
 
 sys.exit(main())

@@ -35,6 +35,19 @@ _QUERIES: Final = (
         "(" * 60 + "m1" + ")" * 60,
     ),
     *("*=>[KNN 10 @m3 $v]", "@m0:{m0}=>[KNN 1000 @m3 $v]", "@m3:[VECTOR_RANGE 1 $v] " * 100),
+    *("%m1%", "%%%m111%%%", "m1 ~m2 " * 100),
+)
+_WITH_STEPS: Final = (b"FT.AGGREGATE", b"FT.HYBRID")
+_WITH_QUERIES: Final = (b"FT.SEARCH", *_WITH_STEPS)
+_STEPS: Final = (
+    *("", "LOAD *", "LOAD 2 m0 m2 SORTBY 3 @m2 DESC @m1 MAX 1000", "FILTER @m1>3 " * 90),
+    *[f"APPLY {each * 200}1 AS x" for each in ("@m1+", "log(@m1)+", "@m1^0.3+", "geodistance(1,2,3,@m1)+")],
+    *[f"APPLY {each} AS x " * 50 for each in ("upper(@m2)", "timefmt(@m1)", "format('%s%s',@m2,@m1)")],
+    "APPLY split(@m2,'m') AS x APPLY @x AS y GROUPBY 2 @x @y REDUCE COUNT 0",
+    *[
+        "GROUPBY 1 @m0" + "".join(f" REDUCE {each} AS r{n}" for n in range(50))
+        for each in ("STDDEV 1 m1", "TOLIST 1 m2", "QUANTILE 2 m1 0.5", "RANDOM_SAMPLE 2 m2 5")
+    ],
 )
 
 BY_TYPE: Final = {
@@ -111,21 +124,27 @@ class Caller:
         self._draw = draw
         self._many = many
         self._payloads = payloads
-        self.keys: Final = (*KEYS.get(group(definition), _ALL_KEYS), "absent")
+        self.keys = (*KEYS.get(group(definition), _ALL_KEYS), "absent")
         """The keys that have the command's type."""
+        if self._name[0] in _WITH_STEPS:  # `call` draws them, and they name no key.
+            self._arguments, self.keys = self._arguments[:1], self.keys[:4]
 
     def options(self) -> dict[Option, str]:
         """Return the options with their names. The first one is the call without any."""
         return {(): "", **dict(_options(self._arguments, (), are_choices=False))}
 
-    def call(self, option: Option, key: str, *, alone: bool = False) -> Args:
+    def call(self, option: Option, key: str, *, alone: bool = False, repeats: int = 0) -> Args:
         """Return a call with an option, and perhaps others unless `alone`. Its first key is this one."""
         self._option, self._key, self._has_key, self._has_pairs = option, key, False, False
-        self._repeats = self._draw.choice((1, 1, 3, self._many))
+        self._repeats = repeats or self._draw.choice((1, 1, 3, self._many))
         self._share = 0 if alone else self._draw.choice((0, 0, 0.3, 0.8))
         self._drawn: dict[Option, Any] = {}
         args = [*self._name, *self._sequence(self._arguments, (), 1)]
-        return [*args, b"PARAMS", b"2", b"v", b"x" * 64] if args[0] == b"FT.SEARCH" else args
+        if args[0] in _WITH_STEPS:  # Their steps have a grammar of their own.
+            text = self._draw.choice(_QUERIES).encode()
+            query = [text] if args[0] == b"FT.AGGREGATE" else [b"SEARCH", text, b"VSIM", b"@m3", b"$v"]
+            args = [*args[:2], *query, *self._draw.choice(_STEPS).encode().split()]
+        return [*args, b"PARAMS", b"2", b"v", b"x" * 64] if args[0] in _WITH_QUERIES else args
 
     def _sequence(self, arguments: Sequence[Mapping[str, Any]], path: Option, number: int) -> Iterator[bytes]:
         for position, argument in enumerate(arguments):

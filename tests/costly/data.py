@@ -37,6 +37,14 @@ churned    large, and then mostly deleted and written again. The deletions are i
 expired    the keys and fields with a TTL have expired, and are still there
 """
 
+ALL_SHAPES: Final = (*SHAPES, "neighbours", "indexed")
+"""With those that only a clock can judge, or that take too long for a test.
+
+neighbours    very few long elements. In RocksDB, each collection lies between two values in blob files
+indexed       the keys m0, m1 and so on are articles. They and all other documents are in several indexes
+"""
+
+NEIGHBOUR_BYTES: Final = 16 << 20
 SMALL: Final = 120
 KEPT: Final = 40
 WIDE_BYTES: Final = 5000
@@ -51,7 +59,7 @@ _AT_ONCE: Final = 1000
 
 def fill(shape: str, large: int) -> Iterator[Args]:
     """Yield the commands that make the keys of a shape, before anything is deleted."""
-    count = {"small": SMALL, "wide": 3 * SMALL}.get(shape, large)
+    count = {"small": SMALL, "wide": 3 * SMALL, "neighbours": 5, "indexed": 3 * SMALL}.get(shape, large)
     yield from _add(range(count), shape)
     yield _words("SET", "string", "\x7f" * (count * 40))
     yield _words("SET", "number", 1)
@@ -99,6 +107,22 @@ def thin(shape: str, large: int) -> Iterator[Args]:
         yield _words("XGROUP", "DELCONSUMER", "consumers", "m0", f"m{number}")
     if shape == "churned":
         yield from _add(range(large, large + 10 * KEPT), shape)
+
+
+def indexed(count: int) -> Iterator[Args]:
+    """Yield the commands that turn the keys of `fill` into the shape `indexed`, with so many articles."""
+    for kind in ("TEXT", "TAG"):
+        yield _words(*f"FT.CREATE {kind} SKIPINITIALSCAN SCHEMA m0 {kind} m1 {kind} m2 {kind}".split())
+        yield _words(*f"FT.CREATE json{kind} ON JSON SKIPINITIALSCAN SCHEMA $..m1[0] {kind}".split())
+    yield _words("DEL", *[f"m{number}" for number in range(count)])
+    for key in [*KEYS["hash"], *[f"m{number}" for number in range(count)]]:
+        yield _words("HSET", key, "m2", ",".join(f"ж{number}" for number in range(200)))
+
+
+def brief(args: Args) -> str:
+    """Return the beginning of a call."""
+    words = [repr(word[:16])[2:-1] + "..." * (len(word) > 16) for word in args[:8]]
+    return " ".join(words) + (f" ... ({len(args)} words)" if len(args) > 8 else "")
 
 
 def libraries(large: int) -> Iterator[Args]:
@@ -153,7 +177,7 @@ def _documents(count: int, shape: str) -> Iterator[Args]:
 
 
 def _name(number: int, shape: str) -> str:
-    return f"m{number}" + ("x" * WIDE_BYTES if shape == "wide" and number > 1 else "")
+    return f"m{number}" + ("x" * WIDE_BYTES if shape in ("wide", "neighbours") and number > 1 else "")
 
 
 def _words(*words: object) -> Args:

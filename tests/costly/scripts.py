@@ -4,7 +4,7 @@ A first try ends when the charges of what it has done reach a limit, and is undo
 line of `scripts.txt` until its limit, on small and on large keys. Then a transaction runs some of the
 commands that the script has called. Its time and charge show how long it would take until the limit.
 
-Seconds are those of one core that has nothing else to do (`_pace`). The modules must be compiled.
+Seconds are those of one core that has nothing else to do (`pace`). The modules must be compiled.
 """
 
 import itertools
@@ -34,7 +34,7 @@ SECONDS_MAX: Final = {"script": 0.25, "transaction": 0.3}
 """How long a first try may take."""
 
 LOOP_S: Final = 0.001
-"""What the loop of `_pace` takes on the idle host on which the weights were measured."""
+"""What the loop of `pace` takes on the idle host on which the weights were measured."""
 
 TRIES: Final = 5
 PAUSE_S: Final = 2
@@ -143,9 +143,9 @@ class Machine:
     def _weigh(self, args: Args) -> _Weight:
         """Run a command. Return its seconds, and its part of each limit."""
         budget = self.machine._executor.budget
-        pace, began_s = _pace(), time.thread_time()
+        before, began_s = pace(), time.thread_time()
         reply = self.run(args)
-        took_s = (time.thread_time() - began_s) * 2 / (pace + _pace())
+        took_s = (time.thread_time() - began_s) * 2 / (before + pace())
         if isinstance(reply, ReplyError | TooLong):
             assert isinstance(reply, TooLong) or "too much" in reply.text, reply.text
             return took_s, (1.0,)
@@ -156,7 +156,7 @@ class Machine:
         )
 
 
-def _pace() -> float:
+def pace() -> float:
     """Return how many times as long as usual everything takes now, because of other programs."""
     times = []
     for _ in range(2):

@@ -46,6 +46,9 @@ NEED_AN_IMPORT: Final = ("raft.import|renew", "raft.import|run", "raft.import|en
 DRAWS_MAX: Final = 500
 """So often a call with an option is drawn, until one succeeds."""
 
+REDRAWS_MAX: Final = 10
+"""The same for each call on neighbours and indexes, which a call that fails does not reach."""
+
 ROUNDS: Final = 5
 TRIES: Final = 4
 """A call that costs much is measured again, because other programs may have disturbed it. The lowest cost
@@ -106,16 +109,16 @@ class Result:
     has_failed: bool
 
     def __str__(self) -> str:
-        words = [repr(word[:16])[2:-1] + "..." * (len(word) > 16) for word in self.args[:8]]
-        return " ".join(words) + (f" ... ({len(self.args)} words)" if len(self.args) > 8 else "")
+        return data.brief(self.args)
 
 
 class Search:
     """A keyspace with all shapes of data."""
 
-    def __init__(self, path: Path, gauge: Gauge, large: int) -> None:
+    def __init__(self, path: Path, gauge: Gauge, large: int, shapes: tuple[str, ...] = data.SHAPES) -> None:
         """`large` is the number of elements of a large collection."""
         self._gauge = gauge
+        self._shapes = shapes
         self._many = large // 30
         self._marks: list[tuple[float, float, float, float]] = []  # Cost, and three charges.
         self._has_failed = False
@@ -124,6 +127,7 @@ class Search:
             for name, function in ((b"MARK", self._mark), (b"UNDO", self._undo))
         }
         self._store = RocksStateStore(path, write_buffer_bytes=1 << 30, block_cache_bytes=256 << 20)
+        self._store.allow_blob_files()
         self._machine = KeyspaceMachine(
             self._store,
             lookup=lambda name: probes.get(name) or lookup(name),
@@ -152,7 +156,7 @@ class Search:
                 continue
             draw = random.Random(f"{seed} {name}")
             caller = Caller(definition, draw, self._payloads, self._many)
-            places = [(shape, key) for shape in data.SHAPES for key in caller.keys]
+            places = [(shape, key) for shape in self._shapes for key in caller.keys]
             for option, word in caller.options().items():
                 count = math.ceil(len(places) * (share if option else max(share, 1)))
                 draw.shuffle(places)
@@ -162,6 +166,9 @@ class Search:
                         break
                     args = caller.call(option, key, alone=not option and number < len(places))
                     result = self.measure(name, shape, args)
+                    for _ in range(0 if shape in data.SHAPES else REDRAWS_MAX):
+                        if result.has_failed:
+                            result = self.measure(name, shape, caller.call(option, key, alone=True))
                     has_succeeded |= not result.has_failed
                     yield result
                 if not has_succeeded and name not in NEED_AN_IMPORT:
@@ -191,7 +198,7 @@ class Search:
         self._marks.clear()
         transaction = [[b"MARK"], *calls, [b"MARK"], [b"UNDO"]]
         self._has_failed = False
-        self._run(encode_transaction(transaction, [data.SHAPES.index(shape)] * len(transaction)))
+        self._run(encode_transaction(transaction, [self._shapes.index(shape)] * len(transaction)))
         ended = self._gauge.read(), UNITS_MAX, 0, 0  # If the calls have reached a limit.
         self._gauge.switch(on=False)
         before, after = [*self._marks, ended, ended][:2]
@@ -223,15 +230,27 @@ class Search:
         self._run(REFUSE_LONG_COMMANDS)  # No command needs a worker then.
         no_functions = self._run([b"FUNCTION", b"DUMP"])
         self._prepare(0, data.libraries(large))
-        for database, shape in enumerate(data.SHAPES):
-            self._prepare(database, data.fill(shape, large))
+        for database, shape in enumerate(self._shapes):
+            calls = data.fill(shape, large)
+            self._prepare(database, self._with_neighbours(calls) if shape == "neighbours" else calls)
+            if shape == "indexed":
+                self._prepare(database, data.indexed(self._many))
         for shape in ("churned", "shrunk"):
             self._machine.flush()
-            self._prepare(data.SHAPES.index(shape), data.thin(shape, large))
+            self._prepare(self._shapes.index(shape), data.thin(shape, large))
         keys = [key.encode() for keys in data.KEYS.values() for key in keys]
         dumps = [self._run([b"DUMP", key], database) for key in keys for database in range(3)]
         self._payloads = [*dumps, *[self._run([b"FUNCTION", b"DUMP"]), no_functions] * 5]
         self._run([*REFUSE_LONG_COMMANDS[:-1], b"30000"])
+
+    def _with_neighbours(self, calls: Iterable[Args]) -> Iterator[Args]:
+        """Collections are stored in the order of their creation. So each new one is followed by another."""
+        keyspace, value, seen = self._machine._keyspace, random.Random(0).randbytes(data.NEIGHBOUR_BYTES), -1
+        for args in calls:
+            if keyspace.number != seen:
+                yield [b"XADD", b"neighbour%d" % keyspace.number, b"*", b"value", value]
+                seen = keyspace.number
+            yield args
 
     def _prepare(self, database: int, calls: Iterable[Args]) -> None:
         for args in calls:

@@ -22,6 +22,7 @@ WATCHED: Final = {
     "json": ["respraft.json"],
     "paths": ["respraft.json"],
     "queries": ["respraft.search"],
+    "steps": ["respraft.search", "respraft.commands.search"],
 }
 """The code in which atheris looks for new ways, by target. Each module costs time at the start."""
 

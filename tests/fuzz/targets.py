@@ -8,6 +8,7 @@ files      `respraft import` reads the bytes: as an RDB file, an AOF, a manifest
 json       a client sends the bytes as a JSON value
 paths      a client sends them as a JSON path
 queries    a client sends them as a query of FT.SEARCH, or as the words of FT.CREATE
+steps      a client sends them as an expression, or as the words of FT.AGGREGATE and FT.HYBRID
 """
 
 import asyncio
@@ -225,21 +226,34 @@ def paths(data: bytes) -> None:
 
 def queries(data: bytes) -> None:
     """A query is refused, or has the same matches by the rows of the index as by its cells."""
-    keyspace = _with_documents()
-    for dialect in (b"1", b"2"):
-        args = b"FT.SEARCH", b"i", data, b"DIALECT", dialect, b"PARAMS", b"4", b"v", b"ab", b"n", b"1"
-        assert _answer(keyspace, *args) == _answer(keyspace, *args, b"INKEYS", b"2", b"j", b"k")
-    _answer(keyspace, b"FT.CREATE", b"new", *data.split())
-    _answer(keyspace, b"FT.INFO", b"new")
+    for keyspace in map(_with_documents, (4, 5)):
+        for dialect in (b"1", b"2"):
+            args = b"FT.SEARCH", b"i", data, b"DIALECT", dialect, b"PARAMS", b"4", b"v", b"ab", b"n", b"1"
+            assert _answer(keyspace, *args) == _answer(keyspace, *args, b"INKEYS", b"2", b"j", b"k")
+        _answer(keyspace, b"FT.CREATE", b"new", *data.split())
+        _answer(keyspace, b"FT.INFO", b"new")
 
 
-def _with_documents() -> Keyspace:
+def steps(data: bytes) -> None:
+    """Steps are refused, or give a reply."""
+    keyspace, parameters = _with_documents(), (b"PARAMS", b"4", b"v", b"ab", b"n", b"1")
+    _answer(
+        keyspace, b"FT.AGGREGATE", b"i", b"one", b"APPLY", data, b"AS", b"x", b"FILTER", data, *parameters
+    )
+    _answer(keyspace, b"FT.AGGREGATE", b"i", b"*", *data.split(), *parameters)
+    _answer(keyspace, *b"FT.HYBRID i SEARCH two VSIM @v $v".split(), *data.split(), *parameters)
+
+
+def _with_documents(level: int = 5) -> Keyspace:
     keyspace = Keyspace()
-    keyspace.machine.use_level(4)
+    keyspace.machine.use_level(level)
     vector = "VECTOR FLAT 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2"
-    keyspace(f"FT.CREATE i ON JSON SCHEMA $.t AS t TAG $..n AS n NUMERIC $.w AS w TEXT $.v AS v {vector}")
+    point = "$.g AS g GEO" if level > 4 else ""
+    keyspace(
+        f"FT.CREATE i ON JSON SCHEMA $.t AS t TAG $..n AS n NUMERIC $.w AS w TEXT $.v AS v {vector} {point}"
+    )
     keyspace("""JSON.SET j $ '{"t":["a","b c"],"n":1,"w":"one two","v":[1,2],"o":[{"n":2.5},null,[true]]}'""")
-    keyspace("""JSON.SET k $ '{"t":"a","w":"two"}'""")
+    keyspace("""JSON.SET k $ '{"t":"a","w":"two","g":"1,2"}'""")
     return keyspace
 
 
@@ -259,6 +273,7 @@ TARGETS: Final[Mapping[str, Callable[[bytes], None]]] = {
     "json": json,
     "paths": paths,
     "queries": queries,
+    "steps": steps,
 }
 
 

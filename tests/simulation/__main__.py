@@ -2,6 +2,7 @@
 
 import argparse
 import logging
+import multiprocessing
 import subprocess
 import sys
 import time
@@ -13,14 +14,19 @@ from pathlib import Path
 from typing import Final
 
 from tests.conformance.simulation import RecordedSimulation
+from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.move_faults import CRASHES
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
+from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
+from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_sharded import MOVE_MUTATIONS, SHARDED_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
+from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
+from tests.simulation.procedures import ProcedureSimulation
 from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
 
@@ -36,11 +42,14 @@ ALL_MUTATIONS: Final = (
     *COMMAND_MUTATIONS,
     *LOCAL_MUTATIONS,
     *LONG_MUTATIONS,
+    *SUSPECT_MUTATIONS,
+    *DISTANCE_MUTATIONS,
     *SHARDED_MUTATIONS,
     *MOVE_MUTATIONS,
+    *PROCEDURE_MUTATIONS,
 )
 SHARDED_EVERY: Final = 10
-"""Without an option, one in so many seeds also runs as a sharded cluster."""
+"""Without an option, one in so many seeds also runs as a sharded cluster, and with bad entries."""
 
 
 def main() -> int:
@@ -56,6 +65,8 @@ def main() -> int:
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
     kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
+    kinds.add_argument("--procedures", action="store_true", help="run `respraft shard` among lost groups")
+    kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
     )
@@ -65,6 +76,10 @@ def main() -> int:
         kind = ShardedSimulation
     if arguments.moves:
         kind = MovingSimulation
+    if arguments.procedures:
+        kind = ProcedureSimulation
+    if arguments.bad_entries:
+        kind = BadEntrySimulation
     if arguments.mutations:
         return _table(arguments.seeds, arguments.ticks, arguments.jobs)
     if arguments.seed is not None:
@@ -72,15 +87,16 @@ def main() -> int:
     seeds = range(arguments.first, arguments.first + arguments.seeds)
     verdicts = [_all(seeds, arguments.ticks, arguments.jobs, kind)]
     if kind is Simulation:
-        print("sharded:")
-        verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, ShardedSimulation))
+        for title, other in (("sharded:", ShardedSimulation), ("with bad entries:", BadEntrySimulation)):
+            print(title)
+            verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, other))
     return max(verdicts)
 
 
 def _all(seeds: range, ticks: int, jobs: int, kind: type[Run]) -> int:
     if jobs == 1:
         return _many(map(_run, seeds, repeat(ticks), repeat(kind)), len(seeds), ticks)
-    with ProcessPoolExecutor(jobs) as pool:
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as pool:
         return _many(pool.map(_run, seeds, repeat(ticks), repeat(kind), chunksize=4), len(seeds), ticks)
 
 
@@ -106,6 +122,8 @@ def _one(seed: int, ticks: int, events: int | None, kind: type[Run]) -> int:
 def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     worst = commands = entries = lives = installs = changes = long_writes = failed = undecided = 0
     moves: Counter[str] = Counter()
+    procedures: Counter[str] = Counter()
+    suspects: Counter[str] = Counter()
     crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
     for done, result in enumerate(results, start=1):
@@ -122,6 +140,8 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         installs += result.installs
         changes += result.changes
         long_writes += len(result.verdicts)
+        suspects += result.suspects
+        procedures += result.procedures
         moves += result.moves
         crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
@@ -134,6 +154,10 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         f"{commands} commands, {entries} entries, {lives} lives, {installs} installs, "
         f"{changes} configurations, {long_writes} long writes"
     )
+    if suspects:
+        print("suspect entries:", ", ".join(f"{count} {name}" for name, count in sorted(suspects.items())))
+    if procedures:
+        print("procedures:", ", ".join(f"{count} {name}" for name, count in sorted(procedures.items())))
     if moves:
         print(
             f"{moves['given']} moves of slots, {moves['cancelled']} cancelled; {crashes.total()} crashes at "
@@ -150,7 +174,7 @@ def _table(seeds: int, ticks: int, jobs: int) -> int:
     """Print a table of all mutations. Return 1 if no seed finds one of them."""
     missed = 0
     print(f"| what is broken | found in, of {seeds} seeds | first by seed |\n|---|---|---|")
-    with ProcessPoolExecutor(jobs) as pool:
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as pool:
         found = pool.map(_found, range(len(ALL_MUTATIONS)), repeat(seeds), repeat(ticks))
         for mutation, failed in zip(ALL_MUTATIONS, found, strict=True):
             missed += not failed

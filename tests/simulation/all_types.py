@@ -186,6 +186,11 @@ FT.SEARCH {search} {query}
 RAFT.IF absent 0 FT.SEARCH {search} {query} SORTBY m2
 RAFT.IF absent 0 FT.SEARCH {search} {near} PARAMS 2 v 1
 RAFT.IF absent 0 FT.INFO {search}
+RAFT.IF absent 0 FT.SEARCH {search} x|%xx%|1* WITHSCORES
+RAFT.IF absent 0 FT.AGGREGATE {search} {query} GROUPBY 1 @m1 REDUCE AVG 1 m2 AS a APPLY log(@a) AS b
+RAFT.IF absent 0 FT.HYBRID {search} SEARCH x VSIM @v $v PARAMS 2 v 1
+FT.AGGREGATE {search} {query} LOAD 1 m3 SORTBY 1 @m2
+FT.HYBRID {search} SEARCH {query} VSIM @v $v PARAMS 2 v 1
 
 DEL {any}
 UNLINK {any} {any}

@@ -389,15 +389,14 @@ class StateNeverGoesBack:
 
 
 class CommitByOwnTerm:
-    """A leader commits by counting only entries of its own term (Raft paper, figure 8)."""
+    """A node commits by counting only entries of its own term (Raft paper, figure 8)."""
 
     @staticmethod
     def committed(node: SimulatedNode, index: Index) -> None:
         """A node is the first to report that everything up to `index` is committed."""
         core = node.core
-        if core.role is Role.LEADER:
-            term = core.log.term(index)
-            assert term == core.term, f"n{node.id} commits entry {index} of term {term} in term {core.term}"
+        term = core.log.term(index)
+        assert term == core.term, f"n{node.id} commits entry {index} of term {term} in term {core.term}"
 
 
 class PromisesKept:

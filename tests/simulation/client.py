@@ -9,8 +9,10 @@ so have transactions and scripts (`tests/support/accounts.py`), and large collec
 """
 
 import random
+from collections import deque
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
+from functools import partial
 from typing import Any, Final, Protocol
 
 from msgspec import structs
@@ -22,6 +24,7 @@ from respraft.engine.multi import Watched, decode_transaction, encode_transactio
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
+from respraft.replica.reservations import Reservations
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types, churn, queues, workers
 from tests.simulation.linearizability import Operation
@@ -80,7 +83,7 @@ class Group:
 
     def __init__(
         self,
-        client: "Client",
+        client: "Client | ReadsBehind",
         node: SimulatedNode,
         database: int,
         commands: list[Command],
@@ -98,6 +101,7 @@ class Group:
         self.earlier: Sequence[Any] = ()  # Replies to its first commands, if the others were submitted again.
         self.reply_lost = False  # The client was told that the only write was executed.
         self.submitted: CommandGroup | None = None
+        self.behind: ReadsBehind | None = None
         self.unexecuted: Sequence[int] = ()  # The places of the commands that are known not to have run.
         self.on_accounts = on_accounts
         self.operations: list[Operation] = []
@@ -158,6 +162,56 @@ class History(Protocol):
 
     def ended(self, group: Group) -> None:
         """A group has ended. `group.outcome` has the result."""
+
+
+class ReadsBehind:
+    """Reads that arrive while their connection has a group in flight. They reserve barriers."""
+
+    def __init__(self, first: Group, node: SimulatedNode) -> None:
+        self.history = first.client.history
+        self._node, self._life, self._database = node, first.life, first.database
+        self._in_flight: Group | None = first
+        self._waiting: deque[Group] = deque()
+        self._arrived = 0
+        self._reservations = Reservations()
+        self._last = {operation.key: operation for operation in first.operations}
+
+    def arrive(self, key: bytes) -> None:
+        """Send GET, if something is still in flight."""
+        if self._in_flight is not None and self._is_connected():
+            group = Group(self, self._node, self._database, [(b"GET", key)])
+            [read] = group.operations
+            read.before, self._last[read.key] = self._last.get(read.key), read
+            self._node.give(lambda: self._reserve(group))
+
+    def ended(self, group: Group) -> None:
+        """Continue behind a group. After a refusal, the client closes the connection."""
+        self._in_flight = self._waiting[0] if self._waiting and group.outcome is Outcome.ANSWERED else None
+        if self._in_flight is not None and self._is_connected():
+            self._node.give(self._submit)
+
+    def answered(self, group: Group, answer: Answer) -> None:
+        if answer.refusal is None and not answer.unrun and not is_dropped(answer.replies[0]):
+            group.outcome = Outcome.ANSWERED
+            group.operations[0].reply = as_sent(answer.replies[0])
+            group.operations[0].returned = self.history.stamp()
+            self.history.ended(group)
+        self.ended(group)
+
+    def _is_connected(self) -> bool:
+        return self._node.up and self._node.lives == self._life
+
+    def _reserve(self, group: Group) -> None:
+        self._waiting.append(group)
+        self._arrived += 1
+        self._reservations.add(self._arrived, self._node.driver.reserve_barrier())
+
+    def _submit(self) -> None:
+        number, group = self._arrived - len(self._waiting) + 1, self._waiting.popleft()
+        group.submitted = CommandGroup(group, group.database, [], [(0, list(group.commands[0]))], 0)
+        group.submitted.barrier = self._reservations.for_group(number, self._node.replica.passed_barrier)[1]
+        if self._node.room.submit(group.submitted) is not None:
+            self.ended(group)
 
 
 class Client:
@@ -294,6 +348,8 @@ class Client:
         self.group = None
         self._tell_customer(group)
         self.history.ended(group)
+        if group.behind is not None:
+            group.behind.ended(group)
         if outcome is not Outcome.ANSWERED:
             self._node_id = self._choose()
         self._think()
@@ -344,9 +400,18 @@ class Client:
             commands = [self._command(only_reads) for _ in range(count)]
             stale = self._rng.random() < self._world.faults.stale
             group = self.ask(node, self._rng.choice((0, 0, 0, 1)), commands, stale=stale)
+            if self._world.faults.followed and not stale and self._rng.random() < self._world.faults.followed:
+                self._follow(group, node)
         if self._rng.random() < self._world.faults.impatient:
             patience_us = self._rng.randint(0, 100_000)
             self._world.schedule.after(patience_us, lambda: self._hang_up(group))
+
+    def _follow(self, group: Group, node: SimulatedNode) -> None:
+        group.behind = ReadsBehind(group, node)
+        for _ in range(self._rng.randint(1, 3)):
+            key = self._rng.choice((group.commands[-1][1], self._rng.choice(KEYS)))
+            delay_us = self._rng.randint(1, 4 * self._world.faults.delay_us)
+            self._world.schedule.after(delay_us, partial(group.behind.arrive, key))
 
     def _ask_of_all_types(self, node: SimulatedNode, count: int) -> Group:
         rng = self._rng

@@ -7,23 +7,22 @@ kinds of faults together find errors that ten kinds hide. This is called swarm t
 import random
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from math import inf
 from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import READ_MODES, TICK_MS, RaftConfig
 from respraft.node.driver import REST_TICKS_MAX
+from respraft.raft.state import DISTANCE_MS_MIN
 
 SIZES: Final = (1, 2, 3, 3, 3, 3, 4, 5, 5, 7)
 
 LEVELS: Final = (
-    *[(FEATURE_LEVEL, FEATURE_LEVEL)] * 12,
-    *[
-        (first, last)
-        for last in range(1, FEATURE_LEVEL + 1)
-        for first in range(1, min(last + 1, FEATURE_LEVEL))
-    ],
+    *[(FEATURE_LEVEL, FEATURE_LEVEL)] * 10,
+    *[(4, FEATURE_LEVEL), (4, 4), (1, 1), (1, 2), (2, 2), (1, 3), (2, 3), (3, 3)],
+    *[(first, FEATURE_LEVEL) for first in (1, 2, 3)],
 )
-"""Choices for `Faults.levels`. Most runs have only the newest release."""
+"""Choices for `Faults.levels`. Another number of them would move the seeds that find mutations."""
 
 WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "rejoins": 0.0,
@@ -50,6 +49,9 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "stalls": 0.0,
     "lease_ms": 10_000,
     "rest_ticks_max": 0,
+    "distance_ms_min": inf,
+    "uneven": 0.0,
+    "followed": 0.0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -80,6 +82,8 @@ class Faults:
     newer_batches: float  # Share of batches that the receiver gets in a form that it does not know.
     strays: bool  # Messages may arrive after their link has ended.
     delay_us: int  # Usual time of a message on the network.
+    uneven: float  # Each direction of a link has its own delay, up to so many usual ones more.
+    distance_ms_min: float  # From this round trip on, batches and read barriers overlap.
     delay_tail: float  # Share of messages that take up to fifty times as long.
     cuts: float  # One link, or all links to or from a node, lose all messages.
     slows: float  # Links of a node become slower by up to an election timeout.
@@ -156,6 +160,7 @@ class Faults:
     accounts: float  # Share of groups with transactions and scripts.
     churn: float  # Share of groups that create and delete large collections.
     workers: int  # Clients that block on job queues. The other clients then fill these.
+    followed: float  # Share of groups on strings behind which reads arrive, and reserve their barriers.
     readers: float  # Share of clients that only read.
     stale: float  # Share of groups of reads that accept an older state.
     max_stale_ms: int  # The greatest age of that state.
@@ -260,6 +265,9 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "stalls": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
         "lease_ms": later.choice((2, 20, 10_000)),
         "rest_ticks_max": later.choice((2, REST_TICKS_MAX)),
+        "distance_ms_min": later.choice((0.0, DISTANCE_MS_MIN)),
+        "uneven": later.choice((0.0, 0.0, 2.0)),
+        "followed": later.choice((0.0, 0.5)),
     }
 
 

@@ -145,7 +145,7 @@ class SimulatedWorkers:
     """The workers of one life."""
 
     def __init__(self, node: "SimulatedNode") -> None:
-        self.open: list[_Task] = []
+        self.open: list[SimulatedTask] = []
         self.read_us = -1
         """When the last long read began."""
         self._node = node
@@ -153,19 +153,29 @@ class SimulatedWorkers:
 
     def start_write(self, store: StateStore, job: Callable[[StateStore], Any]) -> Task[Any]:
         assert not any(task.writes for task in self.open), "one long write runs at a time"
-        return _Task(self._node, self.open, self._inline.start_write(store, job), writes=True)
+        return SimulatedTask(self._node, self.open, self._inline.start_write(store, job), writes=True)
 
     def start_read(
         self, store: StateStore, job: Callable[[StateStore], Any], buffered: Callable[[], StoreStep]
     ) -> Task[Any]:
         self.read_us = self._node.world.schedule.now_us
-        return _Task(self._node, self.open, self._inline.start_read(store, job, buffered), writes=False)
+        return SimulatedTask(
+            self._node, self.open, self._inline.start_read(store, job, buffered), writes=False
+        )
 
 
-class _Task:
+class SimulatedTask:
     """A job that has run, and that pretends to take time."""
 
-    def __init__(self, node: "SimulatedNode", open_tasks: "list[_Task]", done: Task[Any], *, writes: bool):
+    def __init__(
+        self,
+        node: "SimulatedNode",
+        open_tasks: "list[SimulatedTask]",
+        done: Task[Any],
+        *,
+        writes: bool,
+        end: TaskState | None = None,
+    ):
         self.state = TaskState.PREPARING
         self.writes = writes
         self._node = node
@@ -175,12 +185,14 @@ class _Task:
         open_tasks.append(self)
         faults, rng = node.world.faults, node.rng
         fails = rng.random() < faults.worker_failures
-        end = rng.choice((TaskState.DIED, TaskState.OUT_OF_MEMORY)) if fails else TaskState.DONE
+        self._end = end or (
+            rng.choice((TaskState.DIED, TaskState.OUT_OF_MEMORY)) if fails else TaskState.DONE
+        )
         copy_us = faults.worker_us * rng.random() ** 3
         self._become(TaskState.PREPARING, Step.COPYING)
         node.world.schedule.after(copy_us, partial(self._become, TaskState.RUNNING, Step.RUNNING))
         end_us = copy_us + 1 + faults.worker_us * rng.random() ** 2
-        node.world.schedule.after(end_us, partial(self._become, end, Step.ENDED))
+        node.world.schedule.after(end_us, lambda: self._become(self._end, Step.ENDED))
 
     def __getattr__(self, name: str) -> Any:
         assert self.state is TaskState.DONE and self in self._open, f"{name} needs a worker that is done"
@@ -188,6 +200,10 @@ class _Task:
 
     def close(self) -> None:
         self._open.remove(self)
+
+    def end_if_endless(self) -> None:
+        if self._end is TaskState.RUNNING:
+            self.state = self._end = TaskState.DIED
 
     def _become(self, state: TaskState, step: Step) -> None:
         node = self._node

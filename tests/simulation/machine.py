@@ -60,6 +60,8 @@ class WatchedMachine(KeyspaceMachine):
     timeout_ms: Callable[[], int] = staticmethod(lambda: 30_000)
     is_long_read: Callable[[], bool] = staticmethod(lambda: False)
     """Tells whether the next read counts as too long."""
+    avoided: Sequence[tuple[Any, ...]] = ()
+    """The calls of `avoid` that the reference has not seen."""
     level = 1
     wanted = 0
     _batch: Batch | None = None
@@ -140,6 +142,7 @@ class WatchedMachine(KeyspaceMachine):
         effects = list(self.commit({}))
         if isinstance(outcome, TooLong):
             self._keyspace.number = number  # The nodes have not made this try.
+            self.revisions.last = self.revisions.first - 1 if self.revisions.last else 0
             kept = super().begin_long(replace(write, meta=lambda _: {})).keep()
             outcome, effects = kept.reply, list(kept.effects)
         return replies_of([outcome])[0], effects

@@ -85,6 +85,7 @@ class Keys:
     """A key arrives as it has left, with as much of its TTL. Its revisions rise in whichever group."""
 
     def __init__(self) -> None:
+        self.leads_ms: dict[object, int] = {}  # By move: see `taken`.
         self._last: dict[bytes, State] = {}  # By tag: of the group that has served it last.
         self._shifts_ms: dict[bytes, int] = {}  # By tag: the time of TAKE, less that of GIVE.
         self._revisions: dict[bytes, int] = {}  # By key, and by tag that of its last GIVE.
@@ -93,10 +94,10 @@ class Keys:
         """The source has applied GIVE."""
         self._shifts_ms |= {tag: -time_ms for tag, slot in SLOT_OF.items() if move.first <= slot <= move.last}
 
-    def taken(self, move: Move, time_ms: int) -> None:
-        """The target has applied TAKE."""
+    def taken(self, move: Move, time_ms: int, lead_ms: float) -> None:
+        """The target has applied TAKE. `lead_ms` is the time of its first STAGE, less that of FREEZE."""
         for tag in [tag for tag in self._shifts_ms if move.first <= SLOT_OF[tag] <= move.last]:
-            self._shifts_ms[tag] += time_ms
+            self._shifts_ms[tag] = min(self._shifts_ms[tag] + time_ms, lead_ms)
             self._revisions[tag] = move.revision
 
     def observe(self, state: State, time_ms: int, writes: Sequence[Sequence[bytes]]) -> None:

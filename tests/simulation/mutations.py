@@ -392,7 +392,8 @@ def _stale_reads_of_any_age() -> Sequence[Replacement]:
 
 def _age_from_the_answer() -> Sequence[Replacement]:
     def confirmed(self: ReadBarrier, number: int, index: Index, now_ms: float) -> float | None:
-        self._asked_ms = now_ms
+        for request in self._asked:
+            request.asked_ms = now_ms
         return original(self, number, index, now_ms)
 
     original = ReadBarrier.confirmed
@@ -833,9 +834,9 @@ MUTATIONS: Final = (
     Mutation("promises are sent before they are on disk", 30, _promises_before_the_disk, first=3),
     Mutation("logs are compared by length, then term", 150, _length_before_term, _LONGER_LOSERS, first=38),
     Mutation("a node votes twice in a term", 30, _two_votes_per_term, _EVEN, first=4),
-    Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN, first=2),
+    Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN, first=7),
     Mutation("a wiped node votes", 150, _wiped_node_votes, _WIPES, first=3),
-    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=3),
+    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=5),
     Mutation("another cluster removes a node", 30, _removed_by_another_cluster, _FOREIGNERS),
     Mutation(
         "entries of older terms are committed by counting", 30, _commit_by_older_term, _SHORT_REIGNS, first=1
@@ -859,7 +860,7 @@ MUTATIONS: Final = (
         first=13,
         rare=True,
     ),
-    Mutation("a late append removes the entries after it", 30, _cut_without_conflict, _OWN_TIME, first=4),
+    Mutation("a late append removes the entries after it", 30, _cut_without_conflict, _OWN_TIME, first=7),
     Mutation("a follower does not compare the base of an append", 30, _log_not_compared, first=9),
     Mutation("replaced entries count as written", 30, _acknowledged_though_replaced, first=3),
     Mutation("entries are applied before they are on disk", 30, _applied_before_durable, first=1),
@@ -878,14 +879,14 @@ MUTATIONS: Final = (
         150,
         _time_of_voters_not_heard,
         _RESTARTS,
-        first=3,
+        first=15,
     ),
     Mutation(
         "reads run before an entry of the leader's term is committed",
         150,
         _reads_before_own_term,
         _SHORT_REIGNS,
-        first=7,
+        first=17,
     ),
     Mutation(
         "a read joins a round that was sent earlier",
@@ -895,7 +896,13 @@ MUTATIONS: Final = (
         first=3,
         rare=True,
     ),
-    Mutation("reads do not wait for a round", 150, _read_without_a_round, _TWO_LEADERS, first=62),
+    Mutation(
+        "reads do not wait for a round",
+        10,
+        _read_without_a_round,
+        _DEAF_WITH_ANOTHER,
+        shows="no order explains",
+    ),
     Mutation(
         "the leader and the asking node always count as a majority",
         10,
@@ -904,8 +911,8 @@ MUTATIONS: Final = (
         shows="no order explains",
     ),
     Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=4),
-    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=57),
-    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=15),
+    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=73),
+    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=38),
     Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=17),
     Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=54),
     Mutation(
@@ -915,9 +922,9 @@ MUTATIONS: Final = (
         _NEW_SETTINGS,
         first=135,
     ),
-    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=7),
+    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=64),
     Mutation("reads run before their index is applied", 30, _read_before_applied, first=3),
-    Mutation("reads expire keys with the node's clock", 150, _reads_expire_by_own_clock, _DRIFTING, first=14),
+    Mutation("reads expire keys with the node's clock", 150, _reads_expire_by_own_clock, _DRIFTING, first=20),
     Mutation("the sequence of batches is not checked", 30, _sequence_not_checked, first=3),
     Mutation("a gap in the sequence of batches is accepted", 30, _gap_accepted, _GAPS, first=3),
     Mutation("sessions are lost at a restart", 30, _sessions_lost_at_restart, first=1),
@@ -928,7 +935,7 @@ MUTATIONS: Final = (
     Mutation("a revision lacks the position in the entry", 30, _revision_without_the_place),
     Mutation("an installed snapshot rolls the state back", 150, _install_rolls_back, _SNAPSHOTS, first=5),
     Mutation(
-        "only the old voters decide in a joint configuration", 60, _quorum_of_the_old_alone, _CHANGES, first=5
+        "only the old voters decide in a joint configuration", 60, _quorum_of_the_old_alone, _CHANGES, first=8
     ),
     Mutation("voters change without a joint configuration", 30, _no_joint_phase, _CHANGES, first=1),
     Mutation("a learner gets a vote before it has caught up", 30, _promotion_too_early, _CHANGES, first=2),

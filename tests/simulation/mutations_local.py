@@ -248,7 +248,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _groups_are_overlooked_after_a_start,
         _RESTARTS,
-        first=7,
+        first=10,
         shows="in the row b.o",
     ),
     Mutation(
@@ -264,6 +264,7 @@ LOCAL_MUTATIONS: Final = (
         _an_overflowed_state_is_used_again,
         _CHURN,
         shows="stack overflow",
+        first=6,
     ),
     Mutation(
         "the order of pairs depends on addresses",
@@ -293,7 +294,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _nil_without_a_barrier,
         WORKERS,
-        first=21,
+        first=23,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(

@@ -59,7 +59,7 @@ def _no_wait_for_the_verdict() -> Sequence[Replacement]:
 def _deferred_batches_run() -> Sequence[Replacement]:
     def end_long(self: Applier, *arguments: Any) -> list[Answer]:
         answers = original(self, *arguments)
-        self._long_index = 0
+        self.long_index = 0
         return answers
 
     original = Applier._end_long
@@ -129,6 +129,7 @@ REPLY_MUTATIONS: Final = (
         _reads_forget_earlier_replies,
         LONG,
         shows="a group of",
+        first=1,
     ),
     Mutation(
         "a dropped RAFT.ONCE is not recorded",
@@ -136,6 +137,7 @@ REPLY_MUTATIONS: Final = (
         _dropped_requests_are_not_recorded,
         _REPEATED,
         shows="GAP|told otherwise",
+        first=1,
     ),
     Mutation(
         "a dropped copy of an executed RAFT.ONCE says that nothing was changed",
@@ -143,6 +145,7 @@ REPLY_MUTATIONS: Final = (
         _dropped_copies_ignore_the_stored_reply,
         _REPEATED,
         shows="told otherwise",
+        first=1,
     ),
 )
 

@@ -21,7 +21,7 @@ from respraft.keyspace.slots import Slots, slot_of
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.mover import Mover
+from respraft.sharding.mover import Mover
 from tests.simulation.move_checks import is_in
 from tests.simulation.mutations import Mutation, Replacement
 from tests.simulation.room import Room
@@ -137,7 +137,11 @@ def _cancel_after_give() -> Sequence[Replacement]:
 
 def _target_times_out() -> Sequence[Replacement]:
     async def advance(self: Mover, present: ShardMap) -> bool:
-        if present.move is None or present.move.phase is not Phase.STAGED or not self._host.leads():
+        if (
+            present.move is None
+            or present.move.phase is not Phase.STAGED
+            or not self._host.speaks_for_group()
+        ):
             return await original(self, present)
         await self._rest(0.02)
         await self._own("DROP", msgpack.encode(present.move))
@@ -163,8 +167,11 @@ def _target_decides() -> Sequence[Replacement]:
 
 def _keeps_revisions() -> Sequence[Replacement]:
     """Without the second edit, STEP would fill the log until the revisions are high enough."""
-    is_later = "ctx.revision >> PLACE_BITS > move.revision >> PLACE_BITS"
-    return [_edited(moves.take, "given.revision >> PLACE_BITS", "0"), _edited(moves.step, is_later, "True")]
+    is_later = "ctx.revision > given"
+    return [
+        _edited(moves.take, "present, given.revision", "present, 0"),
+        _edited(moves.step, is_later, "True"),
+    ]
 
 
 _moving: Final = partial(Mutation, kind=MovingSimulation, overrides={"nodes": 1})
@@ -185,10 +192,10 @@ MOVE_MUTATIONS: Final = (
         "the source answers reads until it has purged",
         200,
         _reads_after_give,
-        first=43,
+        first=97,
         shows="no order explains",
     ),
-    _moving("GIVE does not wait for the last piece", 200, _give_early, first=9, shows=_NO_OWNER),
+    _moving("GIVE does not wait for the last piece", 200, _give_early, first=15, shows=_NO_OWNER),
     _moving(
         "GIVE does not name its move",
         200,
@@ -200,7 +207,7 @@ MOVE_MUTATIONS: Final = (
         "a timeout thaws the source after GIVE",
         200,
         _cancel_after_give,
-        first=37,
+        first=82,
         shows=f"two groups|{_NO_OWNER}",
     ),
     _moving("the target drops its pieces by itself", 200, _target_times_out, first=5, shows=_NO_OWNER),
@@ -213,14 +220,14 @@ MOVE_MUTATIONS: Final = (
             "_staged(present, offered)",
             "_staged(present, present.move or offered)",
         ),
-        first=108,
+        first=146,
         shows=_NO_OWNER,
     ),
     _moving(
         "the target forgets which moves have ended",
         200,
         _edit(moves.stage, "position or _has_ended(present, offered)", "position"),
-        first=9,
+        first=45,
         shows="a move that has ended",
     ),
     _moving(
@@ -231,14 +238,14 @@ MOVE_MUTATIONS: Final = (
             "move is not None",
             "move is not None and present.move.phase is not Phase.PURGING",
         ),
-        first=48,
+        first=59,
         shows=f"{_WRONG_KEY}|does not serve",
     ),
     _moving(
         "the target serves before it has unpacked all",
         200,
         _edit(Slots.__init__, "(Phase.STAGED, Phase.UNPACKING)", "(Phase.STAGED,)"),
-        first=28,
+        first=29,
         shows=_WRONG_KEY,
     ),
     _moving("the target keeps its revisions", 200, _keeps_revisions, first=19, shows="revision of"),
@@ -246,7 +253,7 @@ MOVE_MUTATIONS: Final = (
         "the records of RAFT.ONCE do not move",
         200,
         lambda: [(pieces, "_once_rows", lambda *_: iter(()))],
-        first=32,
+        first=45,
         shows="has run twice",
     ),
     _moving(
@@ -260,7 +267,7 @@ MOVE_MUTATIONS: Final = (
         "a new leader does not cancel the move that it finds",
         200,
         _edit(Mover._advance, 'await self._own("CANCEL", move.number)', "return False"),
-        first=2,
+        first=18,
         shows="does not end",
     ),
     _moving("the verdict is sent only once", 200, _verdict_sent_once, shows="a move that has ended"),

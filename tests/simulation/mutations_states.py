@@ -254,7 +254,7 @@ def _deleted_collections_stay() -> Sequence[Replacement]:
 
 
 STATE_MUTATIONS: Final = (
-    Mutation("random choices are the node's own", 30, _random_choices_are_the_nodes_own, _ALL_TYPES),
+    Mutation("random choices are the node's own", 30, _random_choices_are_the_nodes_own, _ALL_TYPES, first=2),
     Mutation("rows of deleted collections stay", 30, _deleted_collections_stay, _ALL_TYPES),
     Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS, first=2),
     Mutation(
@@ -311,5 +311,6 @@ STATE_MUTATIONS: Final = (
         lambda: [(Resignation, "look", lambda _self, _now_ms: None)],
         {"stalls": 0.4, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)},
         shows="its disk hangs",
+        first=3,
     ),
 )

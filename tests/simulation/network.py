@@ -122,6 +122,7 @@ class Network:
         for _ in range(2 if rng.random() < faults.repeat else 1):
             slowness = rng.randint(1, 50) if rng.random() < faults.delay_tail else 1
             delay_us = link.slow_us + int(faults.delay_us * slowness * (0.5 + rng.random()))
+            delay_us += int(faults.delay_us * faults.uneven * ((world.seed + 2 * link.sender + to) % 5) / 4)
             arrival_us = world.schedule.now_us + delay_us
             if faults.in_order:
                 arrival_us = link.last_us = max(link.last_us, arrival_us)

@@ -203,6 +203,8 @@ class WatchedReplica(Replica):
 class SimulatedNode:
     """A simulated node."""
 
+    machine_type, workers_type = WatchedMachine, SimulatedWorkers
+
     log: DiskLog
     core: WatchedCore
     store: StateStore
@@ -332,8 +334,8 @@ class SimulatedNode:
             self.copy = DiskCopy(log_before, mark_before, self.state_number, self._state_on_disk())
         self._watched(self.state)
         self.store = self.opened(self.state)
-        self.workers = SimulatedWorkers(self)
-        self.machine = WatchedMachine(
+        self.workers = self.workers_type(self)
+        self.machine = self.machine_type(
             self.store,
             workers=self.workers,
             lookup=lookup,
@@ -350,6 +352,7 @@ class SimulatedNode:
         self.machine.timeout_ms = lambda: world.faults.long_timeout_ms
         hard_state = self.log.hard_state()
         self.core = self._core(hard_state, random.Random(seeds[1]))
+        self.core.distance_ms_min = world.faults.distance_ms_min
         self.core.watch = lambda ready: world.ready(self, ready)
         self.core.watch_append = lambda entry: world.appended(self, entry)
         self.core.watch_commit = lambda: world.committed(self)
@@ -362,6 +365,7 @@ class SimulatedNode:
             machine=self.machine,
         )
         self.replica.readiness.active = world.seed >= TRIALS_FROM_SEED and world.seed % 2 == 1
+        self.before_turns()
         self.up, self.paused, self.write = True, False, None
         self.replica.watch_turn = lambda applied, effects: world.turned(self, applied, effects)
         self.replica.watch_wrong_state = lambda: world.gave_up_state(self)
@@ -376,6 +380,9 @@ class SimulatedNode:
         if world.faults.stalls:
             self.hangs.start_probes()
         return True
+
+    def before_turns(self) -> None:
+        """The replica of a new life exists, and has had no input."""
 
     def die(self, why: str, *, killed: bool = False) -> None:
         """End this life.

@@ -6,16 +6,23 @@ the paths that run several commands at once.
 """
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from respraft.backup.points import Stamp
+from respraft.backup.replay import Replay
 from respraft.commands.registry import lookup
 from respraft.engine.effect_types import Effect, KeyEffect
-from respraft.engine.effects import PENDING_CHANGED, PLACE_BITS
+from respraft.engine.effects import PENDING_CHANGED
 from respraft.keyspace.record import META
-from respraft.raft.message import Index
+from respraft.keyspace.revision_clock import META_REVISIONS
+from respraft.keyspace.upkeep import META_EXPIRY_PAUSE
+from respraft.raft.message import Entry, Index
+from respraft.replica.payload import KIND_LONG, KIND_RULING, KIND_VERDICT, kind_of
 from respraft.replica.state_machine import LongWrite, Verdict
+from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
+from respraft.worker.inline import InPlaceWorkers
 from tests.simulation import churn, sizes
 from tests.simulation.habits import EVERY_EFFECT
 from tests.simulation.machine import Batch, WatchedMachine, encoded
@@ -69,6 +76,11 @@ class Reference:
         """The last entry that any node has applied."""
         return len(self._entries) - 1
 
+    @property
+    def level(self) -> int:
+        """The feature level after that entry."""
+        return self._machine.level
+
     def also_collect(self, kinds: int) -> None:
         """Collect further kinds of effects."""
         self._machine.want_effects(self._machine.wanted | kinds)
@@ -81,12 +93,21 @@ class Reference:
         """Return the state after an entry."""
         return self._entries[index].rows
 
-    def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
+    def applied(
+        self,
+        node: SimulatedNode,
+        index: Index,
+        time_ms: int,
+        batch: Batch | None,
+        *,
+        is_dropped: bool = False,
+    ) -> None:
         """A node has applied an entry. Its writes must have the same replies on all nodes."""
         if index > self.index:
             self._switch.enter(sizes.USUAL)
-            self._apply(index, time_ms, batch, node.machine.level, node.machine.wall_offset_ms)
+            self._apply(index, time_ms, batch, node.machine, is_dropped)
             self._switch.leave()
+        node.machine.avoided = ()
         known = self._entries[index].batch
         assert (known is None) == (batch is None), f"entry {index}: only some nodes run its commands"
         if known is not None and batch is not None and known.replies != batch.replies:
@@ -135,37 +156,73 @@ class Reference:
 
     def compare_rows(self, node: SimulatedNode, index: Index) -> None:
         """Compare all rows of a node that has just written its state. The replica's own rows are left out."""
-        own, right = dict(node.store.iterate(b"", b"\xff")), self._entries[index].rows
+        self._compare(node, node.store, index)
+
+    def compare_replays(self, entries: Sequence[Entry]) -> None:
+        """Restore some points of the log. The state at each one is the backup for the next one."""
+        decisions = [entry for entry in entries if kind_of(entry) == KIND_RULING]
+        store, size = MemoryStateStore(), self._rng.choice((1, 7, 1000))
+
+        def entries_after(stamp: Stamp) -> Iterator[list[Entry]]:
+            return (list(entries[at : at + size]) for at in range(stamp.entry, len(entries), size))
+
+        decided = [entry.index - 1 for entry in entries if kind_of(entry) in (KIND_VERDICT, KIND_RULING)]
+        undecided = [e.index - 1 for e in entries[max(decided, default=0) :] if kind_of(e) == KIND_LONG]
+        last = min([self.index, *undecided])
+        self._switch.enter(sizes.USUAL)
+        for end in sorted({*self._rng.choices(decided or [1], k=2), self._rng.randint(1, last), last}):
+            machine = WatchedMachine(store, lookup=lookup, rng=random.Random(0), workers=InPlaceWorkers())
+            machine.cut = self._machine.cut
+            machine.watch_long = lambda write, _verdict: self._long_replies[write.index]
+            replay = Replay(machine, entries_after, decisions)
+            while replay.step(lambda entry, end=end: entry.index <= end):
+                pass
+            machine.flush()
+            self._compare(None, store, end)
+        self._switch.leave()
+
+    def _compare(self, node: SimulatedNode | None, store: StateStore, index: Index) -> None:
+        own, right = dict(store.iterate(b"", b"\xff")), self._entries[index].rows
         own = {key: row for key, row in own.items() if key[:1] != META or key in right}
         if own != right:
             key = min(key for key in own | right if own.get(key) != right.get(key))
             raise AssertionError(_differs(node, f"row {key!r}", index, own.get(key), right.get(key)))
 
-    def _apply(self, index: Index, time_ms: int, batch: Batch | None, level: int, offset_ms: int) -> None:
+    def _apply(
+        self, index: Index, time_ms: int, batch: Batch | None, first: WatchedMachine, is_dropped: bool
+    ) -> None:
         assert index == self.index + 1, f"no node has applied the entry before {index}"
         machine, rows = self._machine, self._entries[-1].rows
-        machine.use_level(level)
+        newest = machine.revisions.newest(index - 1)
+        machine.use_level(first.level)
+        for arguments in first.avoided:
+            machine.avoid(*arguments)
+        offset_ms, self._batch = first.wall_offset_ms, None
         has_stepped = offset_ms != machine.wall_offset_ms
         if has_stepped:
             machine.set_wall_offset(offset_ms)
         if batch is not None:
             machine.apply(index, time_ms, batch.commands, batch.databases, ())
         imports = machine.imports()  # Expiry may pass their keys, or end them.
-        expired = machine.expire(index, time_ms)
+        expired = 0 if is_dropped else machine.expire(index, time_ms)
         effects = list(machine.commit({}))
-        own = index if machine.slots is None else machine.slots.revision_index(index)
-        assert all(each.revision >> PLACE_BITS == own for each in effects), f"entry {index}: {effects}"
-        if batch is not None or expired or imports or has_stepped or machine.has_indexes() or not rows:
+        own = range(machine.revisions.first_of(index), machine.revisions.newest(index) + 1)
+        assert newest < own.start and all(each.revision in own for each in effects), f"{index}: {effects}"
+        has_upkeep = machine.has_indexes() or first.avoided or META + META_EXPIRY_PAUSE in rows
+        if batch is not None or expired or imports or has_stepped or has_upkeep or not rows:
             machine.flush()
             rows = self._store.rows().copy()
+        elif revisions := machine.revisions.encode():
+            rows = {**rows, META + META_REVISIONS: revisions}
         probed = self._probes and self._rng.random() < PROBED
         reads = [churn.draw_read(self._rng) for _ in range(4)] if probed else []
         replies = machine.read_encoded(reads, time_ms) if reads else []
         self._entries.append(_Entry(self._batch, effects, rows, reads, replies))
 
 
-def _differs(node: SimulatedNode, what: str, index: Index, own: object, right: object) -> str:
+def _differs(node: SimulatedNode | None, what: str, index: Index, own: object, right: object) -> str:
+    who = "a replay" if node is None else f"n{node.id}"
     return (
-        f"n{node.id} differs from the reference at entry {index} in the {what:.400}:\n"
+        f"{who} differs from the reference at entry {index} in the {what:.400}:\n"
         f"  {own!r:.600}\n  {right!r:.600}"
     )

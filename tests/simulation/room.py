@@ -44,7 +44,7 @@ class Room:
         self.effects = EffectQueue(
             want=lambda kinds: node.machine.want_effects(kinds | node.habits.effects),
             call_soon=loop.call_soon,
-            inherited_index=lambda: node.replica.inherited_index,
+            first_new_revision=lambda: node.machine.revisions.first_of(node.replica.inherited_index + 1),
         )
         self.has_listeners = bool(node.world.faults.workers)
         rng = node.rng

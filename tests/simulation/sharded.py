@@ -15,6 +15,7 @@ To add an operator's action, add a coroutine to `ShardedSimulation._operate`. A 
 runs without a change here, if it awaits only its `Host`.
 """
 
+import math
 import random
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -26,7 +27,7 @@ from typing import Any, Final
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from respraft.compat import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import TICK_MS, MemberConfig
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED, MESSAGE
@@ -50,7 +51,7 @@ from respraft.replica.command_group import CommandGroup
 from respraft.replica.payload import UnknownPayload, has_commands, parse_commands
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.directory import SHARED, VERSIONS
+from respraft.sharding.directory import SHARED, VERSIONS
 from tests.simulation import checkers, move_checks, sizes
 from tests.simulation.client import Client, Command, Group, is_write
 from tests.simulation.clock import Schedule
@@ -100,8 +101,8 @@ OF_MOVES: Final[sizes.Table] = {
     "keyspace.pieces.PIECE_ROWS": (1, 1, 4, 1000),
     "commands.moves.STEP_ROWS": (2000, 10),
     "keyspace.shard_map.BASES_MAX": (16, 2),
-    "server.cluster.mover.RETRY_S": (0.01,),
-    "server.cluster.directory.RETRY_S": (0.05,),
+    "sharding.mover.RETRY_S": (0.01,),
+    "sharding.directory.RETRY_S": (0.05,),
 }
 """Further sizes of a `MovingSimulation`."""
 
@@ -281,12 +282,20 @@ class RaftGroup(Simulation):
 
     def _note_verdict(self, command: Sequence[bytes], reply: object) -> None:
         move, cluster = self.slots and self.slots.map.move, self.cluster
+        if reply == 1 and command[1] == b"STAGE":
+            frozen = msgpack.decode(command[2], type=Move)
+            counts = frozen.time_ms and at_level(self.reference.level).outlasts_hung_targets
+            lead_ms = self._time_ms - frozen.time_ms if counts else math.inf
+            cluster.keys.leads_ms.setdefault((frozen.origins, frozen.number), lead_ms)
         if reply != 1 or move is None:
             return
         if command[1] == b"GIVE":
             cluster.keys.given(move, self._time_ms)
         elif command[1] == b"TAKE":
-            cluster.keys.taken(msgpack.decode(command[2], type=Move), self._time_ms)
+            given = msgpack.decode(command[2], type=Move)
+            cluster.keys.taken(
+                given, self._time_ms, cluster.keys.leads_ms.get((given.origins, given.number), math.inf)
+            )
         elif command[1] == b"END":
             cluster.moves["given" if move.phase is Phase.GIVEN else "cancelled"] += 1
 

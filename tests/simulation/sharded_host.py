@@ -13,6 +13,8 @@ from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK
 from respraft.server.cluster.groups import NO_ANSWER, REPLY_S, Groups, _Request, _Route
 from respraft.server.runtime.refusals import refusal_error
+from respraft.sharding.directory import Task
+from respraft.sharding.ownership import Ownership
 from tests.simulation.chaos import SECOND_US
 from tests.simulation.node import SimulatedNode
 from tests.simulation.tasks import Resume, Until, spawn
@@ -25,6 +27,9 @@ LATE_US: Final = 2 * SECOND_US
 
 CUT_US: Final = 5 * SECOND_US
 """The longest cut between two groups. It suffices to make a group silent."""
+
+WAIT_S: Final = 30.0
+"""`cluster.group_wait_ms`."""
 
 
 class GroupNetwork:
@@ -83,6 +88,7 @@ class SimulatedHost(Groups):
             cast(Any, consensus),
             node.room.effects,
             unused,
+            ownership=Ownership(needs_map=False, wait_s=WAIT_S),
             slots=lambda: machine.slots,
             status=unused,
             when_changed=lambda: None,
@@ -92,26 +98,30 @@ class SimulatedHost(Groups):
         self._room = node.room
         self._room.has_listeners = True
         self._failures: Counter[int] = Counter()  # Of requests to each group, since its last reply.
-        self._paused: dict[int, list[Resume]] = {}
-        self._woken: set[int] = set()
+        self._paused: dict[Task | int, list[Resume]] = {}
+        self._woken: set[Task | int] = set()
 
     def own_card(self) -> Card | None:
-        return self._group.card_of(self._simulated) if self.leads() else None
+        return self._group.card_of(self._simulated) if self.speaks_for_group() else None
+
+    def peers(self) -> list[str]:
+        card = self._group.card_of(self._simulated)
+        return [node.peer for node in card.nodes if node.ready and node.id != card.leader] if card else []
 
     def now_s(self) -> float:
         return self._simulated.clock.monotonic_s()
 
-    async def pause(self, group: int, seconds: float) -> None:
+    async def pause(self, task: Task | int, seconds: float) -> None:
         def begin(resume: Resume) -> None:
-            self._paused.setdefault(group, []).append(resume)
-            self._room.call_later(0 if group in self._woken else max(seconds, 0.001), resume, None)
+            self._paused.setdefault(task, []).append(resume)
+            self._room.call_later(0 if task in self._woken else max(seconds, 0.001), resume, None)
 
         await Until(begin)
-        self._woken.discard(group)
+        self._woken.discard(task)
 
-    def wake(self, group: int) -> None:
-        self._woken.add(group)
-        for resume in self._paused.pop(group, ()):
+    def wake(self, task: Task | int) -> None:
+        self._woken.add(task)
+        for resume in self._paused.pop(task, ()):
             resume(None)
 
     async def run(self, command: Args) -> Any:

@@ -118,8 +118,10 @@ class Result:
     changes: int = 0  # Committed configurations.
     verdicts: list[Verdict] = field(default_factory=list)  # Of the long writes.
     long_faults: set[tuple[Step, str]] = field(default_factory=set)  # The faults during them.
+    suspects: Counter[str] = field(default_factory=Counter)  # Their rulings, and "in workers".
     moves: Counter[str] = field(default_factory=Counter)  # Of slots: "given" and "cancelled".
     move_crashes: Counter[Any] = field(default_factory=Counter)  # By `move_faults.Crash`.
+    procedures: Counter[str] = field(default_factory=Counter)  # Of `respraft shard`, and disasters.
 
     @property
     def passed(self) -> bool:
@@ -186,6 +188,7 @@ class Simulation:
     """The run of one seed. Implements `node.World` and `client.History`."""
 
     core_type: type[WatchedCore] = WatchedCore
+    node_type = SimulatedNode
 
     def __init__(
         self,
@@ -361,10 +364,11 @@ class Simulation:
         self.wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self.members()))
 
     def check_states(self) -> None:
-        """Check the state of each member at the end."""
+        """Check the state of each member at the end, and that a replay of the log gives the same."""
         for node in self.members():
             with node.own_sizes():
                 self._check_state(node)
+        self.reference.compare_replays(self.state_machine_safety.entries)
 
     def _hang_leader(self, most_ms: int) -> None:
         """Let the leader's disk hang. The others must take over and serve, and the node must come back."""
@@ -793,7 +797,7 @@ class Simulation:
             rate=1 + rng.uniform(-run.drift, run.drift),
             wall_offset_ms=rng.randint(-run.wall_spread_ms, run.wall_spread_ms),
         )
-        return SimulatedNode(self, node_id, config, clock, incarnation=100 + node_id)
+        return self.node_type(self, node_id, config, clock, incarnation=100 + node_id)
 
 
 def read(node: SimulatedNode, database: int, command: Command) -> Any:

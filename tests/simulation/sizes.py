@@ -95,11 +95,13 @@ OF_PIECES: Final[Table] = {
 """Like `BY_SEED`. Draw them last: a new line in front of others changes the run of each seed."""
 
 OF_INDEXES: Final[Table] = {
-    "keyspace.indexes.TERM_BYTES_MAX POSTINGS_MAX POSTING_BYTES_MAX": ((2, 50_000, 32 << 20), (200, 2, 20)),
+    "keyspace.indexes.TERM_BYTES_MAX POSTING_BYTES_MAX": ((2, 32 << 20), (200, 20)),
     "keyspace.indexes.BUILD_STEPS BUILD_KEYS_MAX EXPIRY_STEPS EXPIRY_KEYS_MAX": (
         (1, 5, 1, 1),
         (40, 200, 200, 1000),
     ),
+    "keyspace.upkeep.FIRST_TRY_STEPS EXPIRY_PAUSE_MS": ((120_000, 600_000), (12, 500), (40, 50)),
+    "keyspace.indexes.WORKER_STEPS": (500_000, 30),
 }
 """The same, for unsharded runs."""
 

@@ -14,10 +14,12 @@ import pytest
 
 from tests.simulation.mutations import MUTATIONS, Mutation
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
+from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS, WORKERS, with_dry_runs
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
+from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
 from tests.simulation.simulation import TICKS
 
 pytestmark = pytest.mark.slow
@@ -27,7 +29,16 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
 
 @pytest.mark.parametrize(
     "mutation",
-    [*MUTATIONS, *STATE_MUTATIONS, *REQUEST_MUTATIONS, *COMMAND_MUTATIONS, *LOCAL_MUTATIONS, *LONG_MUTATIONS],
+    [
+        *MUTATIONS,
+        *STATE_MUTATIONS,
+        *REQUEST_MUTATIONS,
+        *COMMAND_MUTATIONS,
+        *LOCAL_MUTATIONS,
+        *LONG_MUTATIONS,
+        *SUSPECT_MUTATIONS,
+        *DISTANCE_MUTATIONS,
+    ],
     ids=lambda mutation: mutation.breaks,
 )
 def test_the_simulator_finds_the_mutation(mutation: Mutation) -> None:

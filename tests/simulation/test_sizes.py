@@ -12,9 +12,11 @@ from tests.simulation import churn, sizes
 
 FORMAT: Final = {
     "list_chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
-    "shard_map.SLOTS FIRST_GROUP": "The protocol of Redis Cluster, and a stored number.",
+    "shard_map.SLOTS FIRST_GROUP NO_ORIGIN": "The protocol of Redis Cluster, and stored numbers.",
     "shard_map.VERSIONS_A_LIFE": "A step between stored versions.",
     "shard_map.BASES_MAX": "Only moves use it, and `sharded.OF_MOVES` varies it.",
+    "revision_clock.PLACE_BITS LAST_PLACE EXACT_MAX LEAD_US_MAX REVISION_MAX": "The format of revisions.",
+    "revision_clock.ENTRIES_KEPT": "Only the server reads these entries. test_revisions.py exceeds it.",
     "once_replies._BY_SLOT": "A stored number.",
     "record.PIECES": "A stored number.",
     "slots._MASK": "The protocol of Redis Cluster.",
@@ -54,6 +56,7 @@ FORMAT: Final = {
     "stream_groups.NOBODY NEVER_ACTIVE _HAS_ACTIVE": "Markers, not sizes.",
     "stream_producers.DEFAULT_DURATION_S DEFAULT_SIZE_MAX": "Defaults of Redis, which XCFGSET changes.",
     "stream_producers.SWEPT_MAX": "It decides only how soon rows go that no command sees.",
+    "stream_groups.NUMBER_MAX": "The most that a stored number holds.",
     "stream_groups._ID_BYTES": "The width of an entry's id.",
     "stream_nodes.ID_BYTES _SHARED_LONG _SHARED_SHORT _NAMES_AT": "Widths and offsets in a stream node.",
     "stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
@@ -169,6 +172,7 @@ def test_clients_change_each_setting_that_decides_an_encoding() -> None:
     assert left_out == {
         "list-compress-depth",
         "long-command-timeout",
+        "quarantine-time",
         "notify-keyspace-events",
         "set-max-listpack-entries",
         "set-max-listpack-value",

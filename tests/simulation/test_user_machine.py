@@ -126,6 +126,9 @@ class NoReference:
     def compare_rows(self, _node, _index):
         pass
 
+    def compare_replays(self, _entries):
+        pass
+
 
 def _placed(database: int, args: Command) -> Command:
     name, key, *rest = args
@@ -144,7 +147,7 @@ def test_clusters_with_a_users_state_machine_pass_all_checks(
     keys = REGISTERS + COUNTERS
     # It would log thousands of failures.
     monkeypatch.setattr(logging.getLogger("respraft.machine"), "disabled", True)
-    monkeypatch.setattr("tests.simulation.node.WatchedMachine", new_machine)
+    monkeypatch.setattr("tests.simulation.node.SimulatedNode.machine_type", staticmethod(new_machine))
     monkeypatch.setattr("tests.simulation.simulation.Reference", NoReference)
     monkeypatch.setattr("tests.simulation.client.KEYS", keys)
     monkeypatch.setattr("tests.simulation.simulation.KEYS", keys)

@@ -68,7 +68,7 @@ class Document:
     def select(self, path: Path) -> list[Place]:
         """Return the places that a path selects. Raises ReplyError if the key is missing."""
         if not self.box:
-            self.box.append(load(self.text(), self._ctx.budget.spend))
+            self.box.append(load(self.text(), self._ctx.budget.spend, self._ctx.compat))
         return select(path, self.box, self._ctx.budget.spend)
 
     def values(self, path: Path) -> list[Any]:
@@ -77,7 +77,7 @@ class Document:
 
     def save(self, event: str) -> None:
         """Store the root after a change."""
-        text = checked(self.box[0], self._ctx.budget.spend)
+        text = checked(self.box[0], self._ctx.budget.spend, self._ctx.compat)
         self._ctx.budget.touch(len(text))
         self.replace(text, event)
 

@@ -88,7 +88,7 @@ def merge(ctx: Context, args: Args) -> Reply:
     places = document.select(path) if document.exists else []
     if not places:
         return OK if _set(ctx, args[1], args[2], args[3], b"", "json.merge") else None
-    patch = parse(args[3], ctx.budget.spend)
+    patch = parse(args[3], ctx.budget.spend, ctx.compat)
     spend_on_copies(ctx, args[3:], len(places))
     for parent, name in reversed(places):  # Inner values first, because an outer one is replaced by a copy.
         parent[name] = _merged(parent[name], patch, ctx.budget.spend)
@@ -110,6 +110,9 @@ def get(ctx: Context, args: Args) -> bytes | None:
             if len(text) > STYLE_BYTES_MAX:
                 raise ReplyError("ERR", f"{word.decode()} may have {STYLE_BYTES_MAX} bytes at most")
             style[word] = text
+        elif word == b"FORMAT" and ctx.compat.json_of_redis_8_8 and (text := next(rest, None)) is not None:
+            if text.upper() != b"STRING":
+                raise ReplyError("ERR", "this FORMAT is refused: respraft has only STRING")
         elif word != b"NOESCAPE":  # Only what JSON requires is escaped.
             texts.append(arg)
     paths = {text: parse_path(text, ctx.budget.spend) for text in texts} or {b".": ROOT}
@@ -160,7 +163,10 @@ def del_(ctx: Context, args: Args) -> int:
             arrays.setdefault(id(parent), (parent, set()))[1].add(name)
     for array, gone in arrays.values():
         array[:] = [value for index, value in enumerate(array) if index not in gone]
-    if places:
+    if places and ctx.compat.json_of_redis_8_8 and not document.box[0]:
+        ctx.delete(args[1])
+        ctx.notify(MODULE_EVENT, "json.del", args[1])
+    elif places:
         document.save("json.del")
     return len(places)
 
@@ -235,12 +241,12 @@ def _set(ctx: Context, key: bytes, path_text: bytes, text: bytes, condition: byt
     spend = ctx.budget.spend
     document, path = Document(ctx, key), parse_path(path_text, spend)
     if not path.segments:
-        text = normalized(text, spend)
+        text = normalized(text, spend, ctx.compat)
         if condition == (b"NX" if document.exists else b"XX"):
             return False
         document.replace(text, event)
         return True
-    value = parse(text, spend)
+    value = parse(text, spend, ctx.compat)
     if not document.exists:
         if condition == b"XX":
             return False
@@ -323,7 +329,7 @@ def _styled(ctx: Context, text: bytes, style: Style) -> bytes:
         ctx.budget.touch(len(part))
         parts.append(part)
 
-    styled(load(text, ctx.budget.spend), style, write)
+    styled(load(text, ctx.budget.spend, ctx.compat), style, write)
     return b"".join(parts)
 
 

@@ -28,7 +28,7 @@ from respraft.engine.catalog.definition import DENY_OOM, READONLY, RETURNS_DATA,
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
 from respraft.engine.parsing.arguments import slice_of
-from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
 from respraft.json.select import Place, are_equal
 from respraft.json.text import INTEGER_MAX, INTEGER_MIN, compact, is_number, parse
 from respraft.resp.errors import ReplyError, syntax_error
@@ -74,7 +74,7 @@ def strappend(ctx: Context, args: Args) -> Reply:
     """Append to the strings at a path, and return their lengths in bytes."""
     if len(args) > 4:
         raise syntax_error()
-    more = parse(args[-1], ctx.budget.spend)
+    more = parse(args[-1], ctx.budget.spend, ctx.compat)
     if type(more) is not str:
         raise _wrong_type((str,), more)
 
@@ -119,7 +119,7 @@ def arrindex(ctx: Context, args: Args) -> Reply:
     """Return the first index of a value in the arrays at a path, or -1."""
     if len(args) > 6:
         raise syntax_error()
-    wanted = parse(args[3], ctx.budget.spend)
+    wanted = parse(args[3], ctx.budget.spend, ctx.compat)
     start, stop, *_ = *map(parse_int64, args[4:]), 0, 0
 
     def find(array: list[Any]) -> int:
@@ -171,7 +171,7 @@ def arrtrim(ctx: Context, args: Args) -> Reply:
 
 
 def _calculate(ctx: Context, args: Args, function: Callable[[Any, Any], Any]) -> Reply:
-    operand = parse(args[3], ctx.budget.spend)
+    operand = parse(args[3], ctx.budget.spend, ctx.compat)
     if not is_number(operand):
         raise ReplyError("ERR", "bad input number")
 
@@ -179,6 +179,9 @@ def _calculate(ctx: Context, args: Args, function: Callable[[Any, Any], Any]) ->
         result = function(value, operand)
         if not math.isfinite(result):
             raise ReplyError("ERR", "result is not a number")
+        is_signed = type(result) is int and max(value, operand) <= INT64_MAX
+        if is_signed and ctx.compat.json_of_redis_8_8 and not INTEGER_MIN <= result <= INT64_MAX:
+            raise ReplyError("ERR", "numeric overflow")
         result = result if INTEGER_MIN <= result <= INTEGER_MAX else float(result)
         return result, result
 
@@ -189,7 +192,7 @@ def _calculate(ctx: Context, args: Args, function: Callable[[Any, Any], Any]) ->
 
 def _insert(ctx: Context, args: Args, path: Args, index: int | None, texts: Args) -> Reply:
     ctx.budget.spend(2 * len(texts))
-    values = [parse(text, ctx.budget.spend) for text in texts]
+    values = [parse(text, ctx.budget.spend, ctx.compat) for text in texts]
 
     def insert(array: list[Any]) -> tuple[list[Any], int]:
         at = len(array) if index is None else index
@@ -258,7 +261,8 @@ def _change(
     for parent, name in _inner_first(places):
         if type(parent[name]) in kinds:
             parent[name], replies[id(parent), name] = change(parent[name])
-    if replies:
+    # Only JSON.ARRPOP of an empty array has no reply.
+    if any(reply is not None for reply in replies.values()) or (replies and not ctx.compat.json_of_redis_8_8):
         document.save(args[0].decode().lower())
     if not path.is_legacy:
         return [replies.get((id(parent), name)) for parent, name in places]

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from respraft.commands.search.matching import Matcher
 from respraft.costs import BUILT_KEY_ELEMENTS
+from respraft.engine.acl.rules import KEY, Denial
 from respraft.engine.catalog.definition import (
     BY_PREFIX,
     DENY_OOM,
@@ -17,14 +18,23 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.engine.catalog.documentation import argument, own_command
 from respraft.engine.context import Context
-from respraft.engine.effects import GENERIC_EVENT
+from respraft.engine.effects import DENIALS, GENERIC_EVENT
 from respraft.engine.executor import CallingContext
+from respraft.engine.quarantine import DOCUMENT
 from respraft.keyspace.budget import NO_STEPS_MAX
-from respraft.keyspace.indexes import BUILD_KEYS_MAX, BUILD_STEPS, Definition, Index, define, indexes_of
+from respraft.keyspace.indexes import (
+    BUILD_KEYS_MAX,
+    BUILD_STEPS,
+    Definition,
+    Index,
+    Indexes,
+    define,
+    indexes_of,
+)
 from respraft.keyspace.record import PLACES, place_of
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, ByProtocol, Reply, SetReply
-from respraft.search.arguments import unknown
+from respraft.search.arguments import shown, unknown
 from respraft.search.schema import TAG, TEXT, VECTOR, Field, Schema, parse_schema
 
 INDEXES_MAX: Final = 1000
@@ -40,8 +50,43 @@ INDEX: Final = argument("index")
 _ALIAS: Final = argument("alias")
 
 
+def _zeros(names: bytes, zero: float = 0.0) -> dict[bytes, Reply]:
+    return dict.fromkeys(names.split(), zero)
+
+
+_INFO: Final[dict[bytes, Reply]] = {
+    **_zeros(
+        b"index_name index_options index_definition attributes num_docs max_doc_id num_terms num_records", 0
+    ),
+    **_zeros(b"inverted_sz_mb vector_index_sz_mb"),
+    b"total_inverted_index_blocks": 0,
+    **_zeros(
+        b"""offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb
+        tag_overhead_sz_mb text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg
+        bytes_per_record_avg offsets_per_term_avg offset_bits_per_record_avg hash_indexing_failures
+        total_indexing_time indexing percent_indexed"""
+    ),
+    **_zeros(b"number_of_uses cleaning", 0),
+    b"gc_stats": _zeros(
+        b"""bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms
+        gc_numeric_trees_missed gc_blocks_denied"""
+    ),
+    b"cursor_stats": _zeros(b"global_idle global_total index_capacity index_total", 0),
+    b"dialect_stats": _zeros(b"dialect_1 dialect_2 dialect_3 dialect_4", 0),
+    b"Index Errors": {},
+    b"field statistics": [],
+}
+"""The fields of FT.INFO in the order of Redis, because some drivers read them by position. Those about its
+own structures are zero."""
+
+
 def search_command(
-    name: str, arity: int, flags: int, arguments: Sequence[Mapping[str, Any]], complexity: str = "O(1)"
+    name: str,
+    arity: int,
+    flags: int,
+    arguments: Sequence[Mapping[str, Any]],
+    complexity: str = "O(1)",
+    level: int = 4,
 ) -> Callable[[Function], Function]:
     """Define FT.name."""
     return own_command(
@@ -51,7 +96,7 @@ def search_command(
         group="search",
         arity=arity,
         flags=flags | BY_PREFIX,
-        level=4,
+        level=level,
         work=20,
     )
 
@@ -94,7 +139,7 @@ def create(ctx: Context, args: Args) -> Reply:
     name = _new_name(args[1])
     if _lookup(ctx, name) is not None:
         raise ReplyError("Index", "already exists")
-    schema = parse_schema(args[2:], ctx.budget.spend)
+    schema = parse_schema(args[2:], ctx.budget.spend, is_ranked=ctx.compat.whole_search)
     _check_access(ctx, args, schema)
     is_complete = schema.skips_existing or not ctx.data.count
     define(ctx.data, name, Definition(ctx.data.create(), schema, is_complete))
@@ -108,7 +153,11 @@ def create(ctx: Context, args: Args) -> Reply:
             text = f"a key may be in {OVERLAPPING_MAX} indexes at most. Give each index a PREFIX of its own"
             raise ReplyError("ERR", text)
     if not is_complete:  # So a transaction or a script can search a small database at once.
-        indexes.by_name[name].build(BUILD_STEPS * BUILD_KEYS_MAX)
+        quarantine = cast(CallingContext, ctx).executor.quarantine
+        has_bad_document = quarantine is not None and quarantine.has(DOCUMENT, ctx.now_ms)
+        indexes.by_name[name].catch_up(
+            BUILD_STEPS * BUILD_KEYS_MAX, tries=ctx.data.budget.index_steps_max > 0 or has_bad_document
+        )
     return OK
 
 
@@ -117,13 +166,14 @@ def dropindex(ctx: Context, args: Args) -> Reply:
     """Drop an index, and with DD delete its documents."""
     option = b" ".join(args[2:])  # redis-py 5 sends an empty one.
     if option.upper() not in (b"", b"DD"):
-        raise unknown(option)
+        raise unknown(option, is_whole=ctx.compat.whole_search)
     index = find_index(ctx, args, args[1], ReplyError("Unknown", "Index name"))
     keys: list[bytes] = []
     if option:
+        check_working(index)
         if not index.definition.is_complete:
             ctx.budget.spend(BUILT_KEY_ELEMENTS * ctx.data.count)
-            index.build(NO_STEPS_MAX)
+        index.catch_up(NO_STEPS_MAX, tries=False)
         ctx.budget.spend(2 * index.head().documents)
         keys = list(index.documents())
     define(ctx.data, index.name, None)
@@ -156,12 +206,12 @@ def info(ctx: Context, args: Args) -> Reply:
         b"index_definition": {
             b"key_type": b"JSON" if schema.is_json else b"HASH",
             b"prefixes": list(schema.prefixes),
-            b"default_score": 1.0,
+            b"default_score": schema.score,
         },
         b"attributes": [_describe(field) for field in schema.fields],
-        b"num_docs": Matcher(ctx, index).count_all(),
+        b"num_docs": Matcher(ctx, index, args).count_all() if index.failure is None else head.documents,
         b"hash_indexing_failures": head.failures,
-        b"indexing": int(not is_complete),
+        b"indexing": int(not is_complete and index.failure is None),
         b"percent_indexed": 1.0 if is_complete else place_of(head.built_to) / PLACES,
         b"Index Errors": {
             b"indexing failures": head.failures,
@@ -169,6 +219,11 @@ def info(ctx: Context, args: Args) -> Reply:
             b"last indexing error key": key,
         },
     }
+    if ctx.compat.whole_search:
+        ctx.budget.spend(len(_INFO) // 2)
+        reply = {name: reply.get(name, nothing) for name, nothing in _INFO.items()}
+    if index.failure is not None:
+        reply[b"failure"] = index.failure
     if schema.stop_words is not None:
         reply[b"stopwords_list"] = list(schema.stop_words)
     return reply
@@ -223,6 +278,16 @@ def find_index(ctx: Context, args: Args, name: bytes, missing: ReplyError | None
     return index
 
 
+def check_working(index: Index) -> None:
+    """Refuse a command that needs the documents of an index that has failed."""
+    if index.failure is not None:
+        raise ReplyError(
+            "ERR",
+            f"the index {shown(index.name)} has failed: {index.failure.decode()}. Drop it with FT.DROPINDEX, "
+            "without DD, and create it again. Its keys are intact",
+        )
+
+
 def _lookup(ctx: Context, name: bytes) -> Index | None:
     _check_unsharded(ctx)
     indexes = indexes_of(ctx.data)
@@ -236,7 +301,27 @@ def _check_unsharded(ctx: Context) -> None:
 
 def _check_access(ctx: Context, args: Args, schema: Schema) -> None:
     if not _may_use(ctx, args, schema):
+        if ctx.effects.wanted & DENIALS:
+            observations = cast(CallingContext, ctx).executor.scripting.observe()
+            observations.deny(denial_for(schema), in_script=ctx.in_script)
         raise ReplyError("NOPERM", "No permissions to access all keys with the prefixes of this index")
+
+
+def schema_of(indexes: Indexes | None, args: Args) -> Schema | None:
+    """Return the schema whose prefixes a user needs for an FT.* command, if it has one."""
+    name = args[0].upper()
+    if name == b"FT.CREATE":
+        return parse_schema(args[2:], lambda _elements: None)
+    if indexes is None or len(args) < 2:
+        return None
+    named = args[2] if name in (b"FT.ALIASADD", b"FT.ALIASUPDATE") else args[1]
+    index = indexes.by_name.get(named) or indexes.by_alias.get(named)
+    return None if index is None else index.schema
+
+
+def denial_for(schema: Schema) -> Denial:
+    """Return what ACL LOG and ACL DRYRUN say about a user who lacks a prefix of an index."""
+    return Denial(KEY, b" ".join([prefix + b"*" for prefix in schema.prefixes]))
 
 
 def _may_use(ctx: Context, args: Args, schema: Schema) -> bool:

@@ -5,32 +5,67 @@ operand that has the fewest. That is found by reading all operands in turns, so 
 the cells of each candidate decide. A query without candidates, such as a negation, looks at all documents.
 
 Expired keys and fields stay in the index until they are removed. Such *overdue* keys are judged by what is
-left of them.
+left of them. So are stale documents (`keyspace/indexes.py`).
+
+A client's own read excludes most vectors with a cached matrix (`search/matrix.py`). It first brings that up
+to date, a slice in each turn. Nothing in a log entry or a transaction uses the cache: their charges must not
+depend on it, and their changes may be undone. Nor does a read without long commands: the cache would decide
+whether it is refused.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from heapq import merge, nsmallest
-from itertools import chain, compress, islice
-from math import inf
+from itertools import chain, compress, filterfalse, islice
+from math import inf, pi
 from typing import Any, Final, TypeAlias
 
 from respraft.costs import (
+    CACHED_NUMBERS_PER_ELEMENT,
     DISTANCE_CALL_ELEMENTS,
     DISTANCE_NUMBERS_PER_ELEMENT,
     SEARCHED_BYTES_PER_STEP,
     SEEK_STEPS,
     STEPS_PER_ELEMENT,
 )
+from respraft.engine.budget import FIRST_TRY_READ_WORK_MAX
+from respraft.engine.catalog.definition import Args
 from respraft.engine.context import Context
+from respraft.engine.long.sliced_reads import may_pause, pause
 from respraft.keyspace import indexes
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import HASH, index_key, index_name
-from respraft.search import vectors
-from respraft.search.entries import Cell, Entry
-from respraft.search.query import EVERYTHING, And, Missing, Near, Node, Not, Or, Part, Range, Terms
+from respraft.search import stems, vectors
+from respraft.search.arithmetic import EARTH_RADIUS_M, distance_m
+from respraft.search.entries import Cell, Entry, Summary, length_of, terms_of
+from respraft.search.matrix import Matrix
+from respraft.search.nodes import (
+    EVERYTHING,
+    And,
+    Circle,
+    Fuzzy,
+    Missing,
+    Near,
+    Node,
+    Not,
+    Or,
+    Part,
+    Range,
+    Terms,
+)
+from respraft.search.schema import TEXT
+from respraft.search.words import is_within
 
 BLOCK_NUMBERS: Final = 1 << 15
 """Distances are computed for so many numbers at once, which stay in the processor's cache."""
+
+CACHED_MIN: Final = 200
+"""Fewer vectors are compared without the cache."""
+
+SLICE_NUMBERS: Final = 1 << 18
+SLICE_VECTORS: Final = 600
+"""What a turn adds to the cache: about 3 ms. Another client waits for several turns."""
+
+POINT_ELEMENTS: Final = 6
 
 TURN_KEYS: Final = 16
 """Of each operand of an intersection."""
@@ -42,7 +77,12 @@ _Candidates: TypeAlias = Iterator[bytes | None]
 class Matcher:
     """For one command."""
 
-    def __init__(self, ctx: Context, index: indexes.Index) -> None:
+    def __init__(self, ctx: Context, index: indexes.Index, args: Args) -> None:
+        self.scores = False
+        """Whether scores follow. They read all rows of a term anyway."""
+        self._args: Final = args
+        self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
+        self._expanded: Final[dict[Fuzzy | Part, list[bytes]]] = {}
         self._ctx: Final = ctx
         self._index: Final = index
         self._spend: Final = ctx.budget.spend
@@ -54,7 +94,7 @@ class Matcher:
 
     def count_all(self) -> int:
         """Return the number of documents."""
-        stale = sum([self._index.cells(key) is not None for key in self._overdue])
+        stale = sum(map(self._index.has, self._overdue))
         return self._index.head().documents - stale + len(self._revised)
 
     def first_keys(self, count: int) -> list[bytes]:
@@ -69,6 +109,8 @@ class Matcher:
             self._spend(2 * len(among))
             among = [key for key in dict.fromkeys(among) if key in self._revised or self._is_current(key)]
             return self._filter(node, among)
+        if isinstance(node, Near) and (near := self._not_excluded(node, None, None)) is not None:
+            return self._filter(node, near)
         candidates = self._candidates(node)
         if candidates is None:
             self._spend(self._index.head().documents)
@@ -80,7 +122,8 @@ class Matcher:
 
     def nearest(self, near: Near, keys: list[bytes] | None) -> list[bytes]:
         """Return the nearest of some keys, the nearest first. None: of all documents."""
-        found = self._distances(near, keys)
+        few = self._not_excluded(near, keys, near.count)
+        found = self._distances(near, keys if few is None else few)
         self._spend(len(found) * min(near.count, len(found)).bit_length() // 8)
         nearest = nsmallest(near.count, zip(found.values(), found, strict=True))
         self.distances[near.name] = {key: distance for distance, key in nearest}
@@ -88,11 +131,82 @@ class Matcher:
 
     def cell(self, key: bytes, field: int) -> Cell:
         """Return a cell of a document."""
+        return self._cells_of(key)[field]
+
+    def matching(self, node: Node, keys: list[bytes]) -> list[bytes]:
+        """Return those of some documents that match."""
+        return self._filter(node, keys)
+
+    def length(self, key: bytes) -> int:
+        """Return the length of a document of a ranked index."""
+        self._spend(1 + len(self._index.schema.fields) // 4)
+        return length_of(self._index.schema, self._cells_of(key))
+
+    def total_length(self) -> int:
+        """Return the sum of those of all documents."""
+        index = self._index
+        assert isinstance(index, indexes.RankedIndex), "only it has lengths"
+        overdue = sum([length_of(index.schema, index.cells(key) or ()) for key in self._overdue])
+        return index.total_length() - overdue + sum(map(self.length, self._revised))
+
+    def frequencies(self, field: int, term: bytes) -> dict[bytes, int]:
+        """Return how often each document of a ranked index has a term in a field."""
+        found = self._frequencies.get((field, term))
+        if found is None:
+            assert isinstance(self._index, indexes.RankedIndex), "only it has frequencies"
+            self._spend(SEEK_STEPS // 2 + len(self._revised))
+            found = self._frequencies[field, term] = {}
+            for key, count in self._index.frequencies(field, term):
+                self._spend(1)
+                if key not in self._overdue:
+                    found[key] = count
+            for key, entry in self._revised.items():
+                if count := entry.counts.get(field, {}).get(term, 0):
+                    found[key] = count
+        return found
+
+    def expanded(self, node: Fuzzy | Part) -> list[bytes]:
+        """Return the terms of the index that a fuzzy word or a pattern stands for."""
+        if node not in self._expanded:
+            prefix = node.part[1:] if isinstance(node, Part) and _is_prefix(node) else b""
+            revised = [
+                term
+                for key in self._revised
+                for piece in terms_of(self._terms(key, node.field) or b"")
+                for term in piece
+            ]
+            is_text, fitting = self._index.schema.fields[node.field].kind == TEXT, set()
+            self._spend(len(self._index.schema.stop_words or ()) // 16)
+            for term in chain(self._index.vocabulary(node.field, prefix), revised):
+                self._spend(SEEK_STEPS // 2)
+                if not (is_text and term.startswith(stems.MARK)) and self._fits(node, term):
+                    fitting.add(term)
+            self._expanded[node] = sorted(fitting - self._index.schema.stops() if is_text else fitting)
+        return self._expanded[node]
+
+    def _fits(self, node: Fuzzy | Part, term: bytes) -> bool:
+        if isinstance(node, Part):
+            return (b"\0%b\0" % term).find(node.part) >= 0
+        word, other = (each.decode("utf-8", "surrogateescape") for each in (node.word, term))
+        if abs(len(word) - len(other)) <= node.edits:
+            self._spend(len(word) * len(other) // 8)
+        return is_within(word, other, node.edits)
+
+    def _cells_of(self, key: bytes) -> Sequence[Cell]:
         cells = self._cells.get(key)
         if cells is None:
             self._spend(2)
             cells = self._cells[key] = self._index.cells(key) or []
-        return cells[field]
+        return cells
+
+    def _terms(self, key: bytes, field: int) -> bytes | None:
+        """Return the terms of a TAG or TEXT field."""
+        cell = self.cell(key, field)
+        if cell is None or not isinstance(self._index, indexes.RankedIndex):
+            return None if cell is None else bytes(cell[0])
+        if key in self._revised:
+            return self._revised[key].terms[field]
+        return self._index.terms(key, field, Summary(*cell[0]))
 
     def _is_current(self, key: bytes) -> bool:
         return key not in self._overdue and self._index.cells(key) is not None
@@ -100,15 +214,24 @@ class Matcher:
     def _find_overdue(self) -> dict[bytes, Entry | None]:
         ctx, data, schema = self._ctx, self._ctx.data, self._index.schema
         overdue: dict[bytes, Entry | None] = {}
+        for key in self._index.stale():
+            self._spend(2)
+            overdue[key] = self._entry_of(key)
         if not data.has_due(ctx.now_ms):
             return overdue
         for row in data.expiries.keys(data.first_entry, index_key(ctx.now_ms + 1, b"")):
             self._spend(2 + len(schema.prefixes) // 8)
             if (key := index_name(row)).startswith(tuple(schema.prefixes)):
-                record, overdue[key] = ctx.find(key), None
-                if record is not None and record.type == HASH == self._index.type:
-                    overdue[key] = self._index.entry_of(key, ctx.open(Hash, key))
+                overdue[key] = self._entry_of(key)
         return overdue
+
+    def _entry_of(self, key: bytes) -> Entry | None:
+        record = self._ctx.find(key)
+        if record is None or record.type != self._index.type:
+            return None
+        if record.type == HASH:
+            return self._index.entry_of(key, self._ctx.open(Hash, key))
+        return self._index.entry_of(key, None) if self._ctx.compat.bounds_upkeep else None
 
     # Candidates.
 
@@ -122,6 +245,11 @@ class Matcher:
             return self._one_by_one(iter([self._index.with_term(node.field, node.part[1:], is_prefix=True)]))
         if isinstance(node, Range):
             return self._one_by_one(iter([self._index.with_number(node.field, node.low, node.high)]))
+        if isinstance(node, Fuzzy):
+            return self._candidates(Terms(node.field, frozenset(self.expanded(node))))
+        if isinstance(node, Circle):  # The rows are ordered by latitude.
+            degrees = node.radius_m / EARTH_RADIUS_M * 180 / pi + 1e-6
+            return self._candidates(Range(node.field, node.centre[1] - degrees, node.centre[1] + degrees))
         if not isinstance(node, (And, Or)):
             return None
         operands = [each for each in map(self._candidates, node.operands) if each is not None]
@@ -153,14 +281,98 @@ class Matcher:
             excluded = set(self._filter(node.operand, keys))
             return [key for key in keys if key not in excluded]
         if isinstance(node, Near):
-            found = {key: each for key, each in self._distances(node, keys).items() if each <= node.radius}
+            few = self._not_excluded(node, keys, None)
+            distances = self._distances(node, keys if few is None else few)
+            found = {key: each for key, each in distances.items() if each <= node.radius}
             self.distances.setdefault(node.name, {}).update(found)
             return list(found)
+        if isinstance(node, Fuzzy):
+            terms = frozenset(self.expanded(node))
+            return self._filter(Terms(node.field, terms), keys) if terms else []
+        if isinstance(node, Circle):
+            return [key for key in keys if self._is_inside(node, self.cell(key, node.field))]
+        assert isinstance(node, (Terms, Part, Range, Missing)), "the node is `plain`"
+        if isinstance(node, (Terms, Part)) and isinstance(self._index, indexes.RankedIndex):
+            return self._with_terms(self._index, node, keys)
         cells = {key: cell[0] for key in keys if (cell := self.cell(key, node.field)) is not None}
         if isinstance(node, Missing):
             return [key for key in keys if key not in cells]
         self._spend(sum(map(len, cells.values())) // _bytes_per_element(node))
         return list(compress(cells, map(_test_of(node), cells.values())))
+
+    def _with_terms(self, index: indexes.RankedIndex, node: Terms | Part, keys: list[bytes]) -> list[bytes]:
+        """Words and stems are looked up in their rows. All else is sought in the terms of the field."""
+        field = node.field
+        if isinstance(node, Terms) and index.schema.fields[field].kind == TEXT and _is_exact(node):
+            self._spend(len(keys) * len(node.terms) // (4 if self.scores else 1))
+            having: set[bytes] = set()
+            for term in sorted(node.terms):
+                if self.scores:
+                    having |= self.frequencies(field, term).keys() & keys
+                else:
+                    having.update(
+                        [key for key in keys if key not in having and self._has_word(index, field, term, key)]
+                    )
+            return [key for key in keys if key in having]
+        test, bytes_per_element, found = _test_of(node), _bytes_per_element(node), []
+        for key in keys:
+            if (terms := self._terms(key, field)) is not None:
+                self._spend(1 + len(terms) // bytes_per_element)
+                found += [key] * test(terms)
+        return found
+
+    def _has_word(self, index: indexes.RankedIndex, field: int, term: bytes, key: bytes) -> bool:
+        self._spend(1)
+        entry = self._revised.get(key)
+        return index.has_term(field, term, key) if entry is None else term in entry.counts.get(field, ())
+
+    def _is_inside(self, circle: Circle, cell: Cell) -> bool:
+        points = [] if cell is None else list(zip(cell[1], cell[0], strict=True))
+        self._spend(POINT_ELEMENTS * len(points))
+        return any(distance_m(circle.centre, point) <= circle.radius_m for point in points)
+
+    # Vectors.
+
+    def _not_excluded(self, near: Near, keys: list[bytes] | None, count: int | None) -> list[bytes] | None:
+        """Return those of some keys, or of all, that the cache cannot exclude. None: it is not used."""
+        if not (may_pause(self._ctx) and self._ctx.budget.is_first_try):
+            return None
+        if (self._index.head().documents if keys is None else len(keys)) < CACHED_MIN:
+            return None
+        matrix = self._matrix(near.field)
+        if matrix is None:
+            return None
+        self._spend(
+            len(matrix)
+            * (64 + self._index.schema.fields[near.field].dimensions)
+            // CACHED_NUMBERS_PER_ELEMENT
+        )
+        revised = list(self._revised) if keys is None else [key for key in keys if key in self._revised]
+        found = matrix.survivors(near.vector, count, near.radius, keys, self._overdue)
+        return [key for key in found if key not in self._overdue] + revised
+
+    def _matrix(self, position: int) -> Matrix | None:
+        """Return the matrix of a field if it is up to date after this turn's slice, or raise Unfinished."""
+        index, field = self._index, self._index.schema.fields[position]
+        documents = index.head().documents
+        is_quick = documents * (64 + field.dimensions) < CACHED_NUMBERS_PER_ELEMENT * FIRST_TRY_READ_WORK_MAX
+        if not is_quick or vectors.chosen() is not vectors.with_numpy:
+            return None
+        matrix = self._ctx.data.matrices.get(index.definition.collection, position, field, documents)
+        if matrix is None:
+            return None
+        most = min(SLICE_VECTORS, 1 + SLICE_NUMBERS // field.dimensions)
+        if matrix.filled_to is not None:
+            rows = list(islice(index.vectors(position, None, matrix.filled_to), most))
+            matrix.put(rows)
+            matrix.filled_to = rows[-1][0] + b"\0" if len(rows) == most else None
+        if matrix.filled_to is None and (changed := list(islice(matrix.changed, most))):
+            present = dict(index.vectors(position, changed))
+            matrix.put([(key, present.get(key)) for key in changed])
+        if matrix.filled_to is None and not matrix.changed and not matrix.is_full:
+            return matrix
+        pause(self._args, 2 * documents // most + 4)  # It returns if writes keep the cache behind.
+        return None
 
     def _distances(self, near: Near, keys: list[bytes] | None) -> dict[bytes, float]:
         """Return the distance of each key that has a vector. With several, the nearest counts."""
@@ -207,7 +419,7 @@ def _is_exact(node: Node) -> bool:
     if isinstance(node, Terms):
         return max(map(len, node.terms)) < indexes.TERM_BYTES_MAX
     if isinstance(node, Part):
-        return _is_prefix(node) and len(node.part) <= indexes.TERM_BYTES_MAX
+        return _is_prefix(node) and len(node.part) <= indexes.TERM_BYTES_MAX and not node.skipped
     if isinstance(node, Or):
         return all(map(_is_exact, node.operands)) and EVERYTHING not in node.operands
     return isinstance(node, Range) or node == EVERYTHING
@@ -217,12 +429,21 @@ def _test_of(node: Terms | Part | Range) -> Callable[[Any], bool]:
     if isinstance(node, Range):
         return lambda numbers: any(node.low <= number <= node.high for number in numbers)
     if isinstance(node, Terms) and len(node.terms) > 1:
-        return lambda terms: not node.terms.isdisjoint(terms.split(b"\0")[1:-1])
+        return lambda terms: not all(map(node.terms.isdisjoint, terms_of(terms)))
+    if isinstance(node, Part) and node.skipped:
+        return lambda terms: _without(node.skipped, terms).find(node.part) >= 0
     part = node.part if isinstance(node, Part) else b"\0%b\0" % min(node.terms)
     return lambda terms: terms.find(part) >= 0
 
 
+def _without(skipped: frozenset[bytes], terms: bytes) -> bytes:
+    pieces = [b"\0".join(filterfalse(skipped.__contains__, piece)) for piece in terms_of(terms)]
+    return b"\0".join([b"", *filter(None, pieces), b""])
+
+
 def _bytes_per_element(node: Terms | Part | Range) -> int:
     """Return how much of a cell `_test_of` looks at in the time of one element."""
-    is_searched = isinstance(node, Part) or (isinstance(node, Terms) and len(node.terms) == 1)
+    is_searched = (
+        not node.skipped if isinstance(node, Part) else isinstance(node, Terms) and len(node.terms) == 1
+    )
     return STEPS_PER_ELEMENT * (SEARCHED_BYTES_PER_STEP if is_searched else 4)

@@ -28,10 +28,10 @@ class JsonType(DataType):
         if not (ctx.compat.json_and_search and is_json(data[1:10])):
             return super().decode(ctx, data, version)
         reader = Reader(data[1:], ctx.budget.spend, partial(touch_payload, ctx))
-        text = decode_json(reader)
+        text = decode_json(reader, takes_cbor=ctx.compat.json_of_redis_8_8)
         if reader.left:
             raise BadValue("bytes follow the value")
-        return normalized(text, ctx.budget.spend)
+        return normalized(text, ctx.budget.spend, ctx.compat)
 
     def restore(self, ctx: Context, key: bytes, value: bytes, form: int) -> None:
         ctx.set_string(key, value, kind=JSON)

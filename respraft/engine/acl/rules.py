@@ -13,6 +13,7 @@ holds for the whole user, until `+@long`, `+@all` or `reset`. No other rule forb
 `load_user` keeps the passwords of such a user, and those of its permissions that are certain.
 """
 
+import copy
 import hmac
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -97,6 +98,8 @@ _CHANNELS: Final = {
     b"SPUBLISH": False,
 }
 """Commands whose arguments are channels, and whether these are patterns."""
+
+_OF_PASSWORDS: Final = (b"nopass", b"resetpass", b"reset")
 
 _WRONG_FORM: Final = "Syntax error"
 _UNKNOWN: Final = "Unknown command or category name in ACL"
@@ -439,20 +442,32 @@ def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
         ReplyError: A rule is wrong.
     """
     try:
-        copy = _parsed(user.name, user.text(), user.compat)
+        new = _parsed(user.name, user.text(), user.compat)
     except ValueError:
         raise unreadable_error(user.name) from None
     for rule in _joined(rules):
         try:
             if known_only:
                 _check_names(rule, user.compat)
-            _change(copy, rule)
+            _change(new, rule)
         except ValueError as error:
             shown = quoted(rule) if rule[:1] not in (b">", b"<") else "(a password)"
             raise ReplyError("ERR", f"Error in ACL SETUSER modifier '{shown}': {error}") from None
-    if len(copy.text()) > USER_BYTES_MAX:
+    if len(new.text()) > USER_BYTES_MAX:
         raise ReplyError("ERR", f"the rules of a user may have {USER_BYTES_MAX} bytes at most")
-    return copy
+    return new
+
+
+def with_passwords_of(other: User, user: User) -> User:
+    """Return a copy of `user` that logs in like `other`."""
+    copied = copy.copy(user)
+    copied.passwords, copied.without_password = other.passwords, other.without_password
+    return copied
+
+
+def sets_passwords(rules: Sequence[bytes]) -> bool:
+    """Tell whether some rules add or remove a password."""
+    return any(rule.startswith((b">", b"<", b"#", b"!")) or rule.lower() in _OF_PASSWORDS for rule in rules)
 
 
 def stored_form(user: User) -> bytes:

@@ -25,6 +25,10 @@ batch."""
 DEFAULT: Final = b"default"
 """The user of connections that have not logged in as another one."""
 
+CONFIGURED_PASSWORD: Final = b"default has the configured password"
+"""A row of this name says that no rule has set the passwords of the stored user `default`. It is among the
+users so that ACL LOAD removes it, and all groups get it. No user has spaces in its name."""
+
 _AT_EXEC: Final = {
     COMMAND: "execute the command or subcommand",
     KEY: "touch the specified keys",
@@ -43,6 +47,7 @@ class Users:
         self._users: dict[bytes, User] = {}  # Only users that exist, because clients choose the names.
         self._names: frozenset[bytes] | None = None
         self._limited_default: User | None = None
+        self._is_configured: bool | None = None
         self._unreadable: list[bytes] = []
         self._examined = (-1, NEW_CLUSTER)  # `changes` and the switches when `_unreadable` was made.
 
@@ -60,7 +65,7 @@ class Users:
         """Tell whether a user is stored. No cache keeps the name."""
         self._renew()
         if self._names is None:
-            self._names = frozenset(self._texts.names())
+            self._names = frozenset(self.names())
         return name in self._names
 
     @property
@@ -84,6 +89,13 @@ class Users:
         self._renew()
         return self._limited_default
 
+    def has_configured_password(self) -> bool:
+        """Tell whether each node takes the passwords of the stored user `default` from its configuration."""
+        self._renew()
+        if self._is_configured is None:
+            self._is_configured = CONFIGURED_PASSWORD in self._texts
+        return self._is_configured
+
     @property
     def changes(self) -> int:
         """A number that grows with each change, also of what the rules mean."""
@@ -91,13 +103,14 @@ class Users:
 
     def names(self) -> list[bytes]:
         """Return the names of all users whose rules are stored, sorted."""
-        return sorted(self._texts.names())
+        return sorted([name for name in self._texts.names() if name != CONFIGURED_PASSWORD])
 
     def _renew(self) -> None:
         if self._changes != self.changes:
             self._changes = self.changes
             self._users, self._names = {}, None
             user = self[DEFAULT]
+            self._is_configured = None
             self._limited_default = None if user is None or _is_unchecked(user) else user
 
 

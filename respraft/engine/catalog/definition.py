@@ -39,6 +39,20 @@ than the calls have sent.
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
+DESTRUCTIVE: Final = {
+    b"FLUSHALL": 0,
+    b"FLUSHDB": 0,
+    b"SWAPDB": 2,
+    b"FT.DROPINDEX": 2,
+    b"SCRIPT|FLUSH": 0,
+    b"FUNCTION|DELETE": 1,
+    b"FUNCTION|FLUSH": 0,
+    b"FUNCTION|LOAD": 0,
+    b"FUNCTION|RESTORE": 0,
+    b"RAFT.IMPORT|BEGIN": 0,
+}
+"""The writes that the audit trail has, each with the number of arguments that it shows."""
+
 
 class Kind(Enum):
     """Where a command runs."""
@@ -214,11 +228,13 @@ class Definition:
     may_exceed: bool = field(init=False)
     """With more than `args_max` arguments it is a long command, and not a malformed one."""
     returns_data: bool = field(init=False)
+    is_destructive: bool = field(init=False)
 
     def __post_init__(self) -> None:
         has_data = self.flags & (WRITE | READONLY | CALLS) != 0 and self.kind is not Kind.LOCAL
         object.__setattr__(self, "may_exceed", self.arity < 0 and has_data)
         object.__setattr__(self, "returns_data", self.flags & RETURNS_DATA != 0)
+        object.__setattr__(self, "is_destructive", self.name in DESTRUCTIVE)
         object.__setattr__(self, "args_min", abs(self.arity))
         step = max(1, self.keys.step)
         most = -self.arity - step + (self.elements_max or ELEMENTS_MAX[self.kind]) * step

@@ -39,7 +39,7 @@ SHOWN_BYTES_MAX: Final = 1 << 20
 WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT")
 """The names of the commands with the flag WRAPS."""
 
-_DROPPED: Final = {
+DROPPED: Final = {
     Verdict.KILLED: "a client has ended it",
     Verdict.TIMED_OUT: "it has reached long-command-timeout",
     Verdict.OUT_OF_MEMORY: "it needs too much memory",
@@ -69,10 +69,12 @@ def name_of(command: Args) -> str:
 
 def code_in(command: Args) -> set[Code]:
     """Return what a command runs, also inside a transaction, RAFT.IF or RAFT.ONCE."""
-    return {_CODE[name] for name in _innermost_names(command) if name in _CODE}
+    names = {args[0].upper() for args in innermost(command)}
+    return {_CODE[name] for name in names if name in _CODE}
 
 
-def _innermost_names(command: Args) -> Iterator[bytes]:
+def innermost(command: Args) -> Iterator[Args]:
+    """Yield the commands inside a transaction, RAFT.IF or RAFT.ONCE, or else the command itself."""
     commands = [command]
     if command[0] == TRANSACTION and len(command) > 1:
         with suppress(msgspec.DecodeError):  # A faulty node has sent it.
@@ -81,7 +83,7 @@ def _innermost_names(command: Args) -> Iterator[bytes]:
         at = 0
         while args[at].upper() in WRAPPERS and at + WRAPPER_ARGUMENTS < len(args):
             at += WRAPPER_ARGUMENTS
-        yield args[at].upper()
+        yield args[at:] if at else args
 
 
 def busy_with(code: Code) -> ReplyError:
@@ -90,17 +92,16 @@ def busy_with(code: Code) -> ReplyError:
     return ReplyError("BUSY", f"Redis is busy running a script. {text}")
 
 
-def error_of(command: Args, verdict: Verdict, timeout_ms: int) -> ReplyError:
+def error_of(command: Args, verdict: Verdict, timeout_ms: int, in_quarantine: bool = False) -> ReplyError:
     """Return the reply to a long command that was dropped. RAFT.ONCE stores it: a new text needs a switch."""
     if verdict is Verdict.KILLED:
         if code_in(command):
             return ReplyError("ERR", "Script killed by user with SCRIPT KILL... Nothing was changed")
         return ReplyError("ERR", "the command was killed with RAFT.KILL. Nothing was changed")
     if verdict is Verdict.TIMED_OUT:
+        limit = "its quarantine allows" if in_quarantine else f"long-command-timeout ({timeout_ms} ms)"
         return ReplyError(
-            "ERR",
-            f"the command ran longer than long-command-timeout ({timeout_ms} ms). It was stopped, and "
-            "nothing was changed",
+            "ERR", f"the command ran longer than {limit}. It was stopped, and nothing was changed"
         )
     if verdict is Verdict.OUT_OF_MEMORY:
         return ReplyError(
@@ -220,4 +221,4 @@ def _count_end(meter: Meter, kind: str, command: Args, took_us: float, verdict: 
         _log.info("the long %s %s has run for %.2f s in a worker", kind, name, took_s, extra=about)
     else:
         text = "the long %s %s was stopped after %.2f s, because %s. Nothing was changed"
-        _log.warning(text, kind, name, took_s, _DROPPED[verdict], extra=about)
+        _log.warning(text, kind, name, took_s, DROPPED[verdict], extra=about)

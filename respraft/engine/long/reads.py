@@ -15,7 +15,7 @@ from respraft.engine.calls import Calls
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import ExpiryAhead
-from respraft.engine.effects import DENIALS, KEY_READS, PLACE_BITS
+from respraft.engine.effects import DENIALS, KEY_READS
 from respraft.engine.executor import READS_TOO_LONG, Executor
 from respraft.engine.long.commands import (
     READ,
@@ -29,6 +29,7 @@ from respraft.engine.long.commands import (
 from respraft.engine.long.entry_reads import EntryReads, StateCopy
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome, replies_of
+from respraft.engine.quarantine import Quarantine
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import InWorker, RunLater, Verdict
 from respraft.resp.errors import Held
@@ -63,6 +64,7 @@ class _Job:
     is_disk_full: bool
     written_bytes: int
     counting: WorkerMeter
+    quarantine: bytes | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,20 +101,18 @@ class LongReadStarter:
         copy = StateCopy(self._executor.context.keyspace, 0)
         return InWorker(self._start([_call_of(calls, 0, 0, {})], copy), 0)
 
-    def start_entry(
-        self, index: int, left: EntryReads, commands: Sequence[Args], outcomes: list[Outcome]
-    ) -> None:
+    def start_entry(self, left: EntryReads, commands: Sequence[Args], outcomes: list[Outcome]) -> None:
         """Start the reads that an entry has left, and put placeholders among its outcomes.
 
         `commands` are all its reads, as the replica has given them.
         """
         for place in left.postponed:
             outcomes[left.positions[place] + place] = RunLater(commands[place])
-        index = self._executor.context.keyspace.revision_index(index)
+        first = self._executor.context.keyspace.revisions.first
         for places in (left.of_long_client, left.of_others):
             if places:
                 assert left.copy is not None, "the first read for a worker makes the copy"
-                run = self._start(_replay_of(left, places, index, left.copy.writes_done, outcomes), left.copy)
+                run = self._start(_replay_of(left, places, first, left.copy.writes_done, outcomes), left.copy)
                 for number, place in enumerate(places):
                     outcomes[left.positions[place] + place] = InWorker(run, number)
 
@@ -130,6 +130,7 @@ class LongReadStarter:
             executor.resolver.is_disk_full,
             copy.written_bytes,
             WorkerMeter(self._meter),
+            None if executor.quarantine is None else executor.quarantine.encode(),
         )
         task = self._workers.start_read(self._store, partial(_run, job), copy.buffered)
         return LongReadRun(task, [call for call in calls if not call.revision], executor, self._meter)
@@ -174,7 +175,7 @@ class LongReadRun:
 
 
 def _replay_of(
-    left: EntryReads, places: list[int], index: int, position: int, outcomes: list[Outcome]
+    left: EntryReads, places: list[int], revision: int, position: int, outcomes: list[Outcome]
 ) -> list[_Call]:
     """Return some reads of an entry in order, with the writes from `position` on that precede them."""
     calls: list[_Call] = []
@@ -183,7 +184,7 @@ def _replay_of(
         for write in range(position, left.positions[place]):
             is_held = isinstance(outcomes[write + bisect_right(left.positions, write)], Held)
             if left.writes.definitions[write].name and not is_held:  # The others have not run.
-                calls.append(_call_of(left.writes, write, (index << PLACE_BITS) + write, users))
+                calls.append(_call_of(left.writes, write, revision + write, users))
         position = left.positions[place]
         calls.append(_call_of(left.reads, place, 0, users))
     return calls
@@ -205,6 +206,7 @@ def _run(job: _Job, store: StateStore) -> _Result | None:
     # The writes keep the limits that they had on the node, so they have the same results.
     meter = Meter()
     writer, reader = _executor(job, keyspace, Meter()), _executor(job, keyspace, meter)
+    writer.use_quarantine(Quarantine(keyspace.settings, job.quarantine))
     job.counting.attach(reader, meter)
     reader.budget.in_worker = True
     reader.context.want_effects(job.wanted_effects)

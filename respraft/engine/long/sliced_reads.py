@@ -35,7 +35,7 @@ _Array = TypeVar("_Array", bound=Array)
 class _Progress:
     """What a read has so far."""
 
-    __slots__ = ("elements", "encoder", "held", "position", "record", "restarts")
+    __slots__ = ("elements", "encoder", "held", "pauses", "position", "record", "restarts")
 
     def __init__(self, record: bytes | None = None, restarts: int = 0) -> None:
         self.record = record
@@ -46,6 +46,7 @@ class _Progress:
         """Has the slices of a collection."""
         self.elements: list[Any] = []
         """What was found among the keys."""
+        self.pauses = 0
         self.held = 0
         """Bytes that the elements count for in the budget of each turn."""
 
@@ -98,7 +99,7 @@ def read_all(
     Raises:
         Unfinished: There are more slices.
     """
-    if size <= SLICE_ELEMENTS or not _may_pause(ctx):
+    if size <= SLICE_ELEMENTS or not may_pause(ctx):
         spend_on_elements(ctx, found, size)
         return part(0, size)
     progress, record = _take_progress(args), ctx.data.get(args[1])
@@ -134,7 +135,7 @@ def read_keys(
     Raises:
         Unfinished: There are more slices.
     """
-    if not _may_pause(ctx):
+    if not may_pause(ctx):
         return part(list(all_keys(ctx)))[:most]
     # If the scan meets a key that needs a log entry, the progress stays. So the next attempt meets it, too.
     earlier = args.progress if isinstance(args, _Resumed) else None
@@ -152,7 +153,8 @@ def read_keys(
     return progress.elements[:most]
 
 
-def _may_pause(ctx: Context) -> bool:
+def may_pause(ctx: Context) -> bool:
+    """Tell whether this is a client's own read, outside of a log entry."""
     return ctx.may_pause and not ctx.budget.is_nested
 
 
@@ -162,3 +164,11 @@ def _take_progress(args: Args) -> _Progress | None:
         return None
     progress, args.progress = args.progress, None
     return progress
+
+
+def pause(args: Args, times_max: int) -> None:
+    """Let a read run again in the next turn, unless it has paused so often. Ask `may_pause` first."""
+    progress = (args.progress if isinstance(args, _Resumed) else None) or _Progress()
+    progress.pauses += 1
+    if progress.pauses <= times_max:
+        raise Unfinished(args, progress)

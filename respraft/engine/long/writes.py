@@ -16,22 +16,24 @@ from respraft.engine.effects import DENIALS, KEY_READS, MESSAGE, SHARD_MESSAGE, 
 from respraft.engine.executor import Executor
 from respraft.engine.long.commands import WRITE, Counted, Stopwatch, WorkerMeter, count_completed
 from respraft.engine.long.packed_effects import PackedEffects, of_kinds, pack
+from respraft.engine.long.upkeep import is_upkeep
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import Observed, Outcome, replies_of
 from respraft.engine.scripts.observations import Observations
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import Kept, LongWrite
+from respraft.resp.errors import ReplyError
 from respraft.resp.large_replies import encode_ahead, is_large
 from respraft.resp.local_count import LocalCount
 from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import StateStore
 from respraft.worker.interface import Task, TaskState, Workers
 
-_ALL_KINDS: Final = -1
+ALL_KINDS: Final = -1
 """A client may subscribe or block while the worker runs, so the worker collects all effects."""
 
-_NO_LIMIT: Final = 1 << 60
+NO_LIMIT: Final = 1 << 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,10 +121,16 @@ def _run(
         executor, meter = begin()
         effects.clear()
         gc.collect()
-        outcomes = executor.apply(*entry) if refusal is None else [refusal]
+        if refusal is None:
+            outcomes = executor.apply(*entry)
+        else:
+            outcomes = [refusal]
+            executor.context.keyspace.revisions.for_writes(write.index, write.time_ms, 1)
         meter.count_failure(executor.resolver.definition(original(write.command)), refusal)
     keyspace = executor.context.keyspace
     [reply] = replies_of(outcomes)
+    if isinstance(reply, ReplyError) and is_upkeep(write.command):  # If it were kept, it would come again.
+        raise RuntimeError(f"upkeep has failed: {reply}")
     effects += pack(executor.context.effects.take())
     written = executor.scripting.writes_checksum ^ keyspace.checksum_of_changes()
     fingerprint = checksum([reply], write.fingerprint ^ written)
@@ -144,12 +152,12 @@ def _begin(
     lookup: Callable[[bytes], Definition | None], level: int, counting: WorkerMeter, store: StateStore
 ) -> tuple[Executor, Meter]:
     """Open the keyspace of a worker."""
-    keyspace = Keyspace(store, changed_bytes_max=_NO_LIMIT)
+    keyspace = Keyspace(store, changed_bytes_max=NO_LIMIT)
     meter = Meter()
     executor = Executor(keyspace, lookup, random.Random(0), meter)
     executor.use_compat(at_level(level))
     executor.budget.in_worker = True
-    executor.context.want_effects(_ALL_KINDS)
+    executor.context.want_effects(ALL_KINDS)
     counting.attach(executor, meter)
     keyspace.begin()
     return executor, meter

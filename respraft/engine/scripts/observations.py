@@ -1,4 +1,4 @@
-"""What the client's node must know of nested commands: the keys that they have read, and ACL denials.
+"""What the client's node must know of nested commands: read keys, ACL denials and destructive commands.
 
 Observations never influence the state. A node collects them only if it wants them (`effects.py`).
 """
@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from respraft.engine.acl.rules import Denial
+from respraft.engine.catalog.definition import DESTRUCTIVE
 
 KEY_BYTES_MAX: Final = 4 << 20
 """Memory for the keys that the scripts of one command have read. Above it, they may have read any key."""
@@ -15,7 +16,7 @@ KEY_BYTES_MAX: Final = 4 << 20
 KEY_OVERHEAD_BYTES: Final = 100
 
 DENIALS_MAX: Final = 128
-"""Different denials that are noted for one command."""
+"""Different denials that are noted for one command, and different destructive commands."""
 
 LOGGED_BYTES_MAX: Final = 1024
 """ACL LOG has only the beginning of a longer key, channel or user name, because clients choose them."""
@@ -38,6 +39,14 @@ class Observations:
     denials: dict[Denied, int] = field(default_factory=dict)
     """With how often each has happened."""
     key_bytes: int = 0
+    destroyed: dict[tuple[bytes, tuple[bytes, ...], int, int], None] = field(default_factory=dict)
+    """Name, shown arguments, database and log entry of each destructive command."""
+
+    def destroy(self, name: bytes, args: list[bytes], database: int, index: int) -> None:
+        """Note that a command of `DESTRUCTIVE` has run."""
+        words = args[name.count(b"|") + 1 :][: DESTRUCTIVE[name]]
+        if len(self.destroyed) < DENIALS_MAX or all(each[0] != name for each in self.destroyed):
+            self.destroyed[name, tuple(words), database, index] = None
 
     def read(self, keys: Iterable[bytes]) -> None:
         """Note keys that a script reads."""

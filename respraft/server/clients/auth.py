@@ -1,7 +1,7 @@
 """The users as this node knows them: logging in, checking what clients send, and ACL LOG.
 
-The rules are a part of the replicated state (`engine/acl/users.py`). Until somebody changes the user
-`default`, its password is that of the configuration (`client.requirepass`).
+The rules are a part of the replicated state (`engine/acl/users.py`). Until a rule sets passwords
+for the user `default`, it has that of the configuration (`client.requirepass`).
 
 A node checks a command when it arrives. This gives quick answers, and entries in ACL LOG. But the node may
 not know the last change of the rules yet, so writes are checked again when they are applied.
@@ -21,7 +21,15 @@ from weakref import WeakKeyDictionary
 
 from respraft.compat import CURRENT, Compat
 from respraft.engine.access import admit, admits_everything
-from respraft.engine.acl.rules import Denial, User, changed, hash_of, unreadable_error
+from respraft.engine.acl.rules import (
+    COMMAND,
+    Denial,
+    User,
+    changed,
+    hash_of,
+    unreadable_error,
+    with_passwords_of,
+)
 from respraft.engine.acl.users import DEFAULT, Users, needs_check, original
 from respraft.engine.catalog.definition import CALLS, Args, Definition
 from respraft.engine.catalog.table import CommandTable
@@ -34,6 +42,7 @@ from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError, quoted, wrong_password
 from respraft.resp.replies import Reply
 from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.stats.audit import Actor, Audit
 
 MERGED_MS: Final = 60_000
 """The same denial within this time only increases the count of its entry."""
@@ -54,10 +63,8 @@ _ALL: Final = (b"on", b"nopass", b"~*", b"&*", b"+@all")
 _log: Final = logging.getLogger("respraft.acl")
 
 
-class Caller(Protocol):
+class Caller(Actor, Protocol):
     """A connection that has sent a command."""
-
-    user: User
 
     @property
     def transaction(self) -> Any: ...
@@ -109,6 +116,7 @@ class Accounts(EffectReceiver):
         requirepass: str,
         raw_password: str = "",
         clients: Iterable[Account],
+        audit: Audit,
         dismiss: Callable[[Any], None],
         expel: Callable[[Any], None],
         describe: Callable[[Any, str], bytes],
@@ -128,6 +136,7 @@ class Accounts(EffectReceiver):
             requirepass: Password of the user `default`, or "".
             raw_password: A second one: see `Config.raw_password`.
             clients: All connections. Some may be closed during an iteration.
+            audit: Is told of each denial.
             dismiss: Closes a connection, after the reply to its last command.
             expel: Closes a connection at once, and drops its commands.
             describe: Returns a connection's line in CLIENT LIST, with the name of a command.
@@ -138,6 +147,7 @@ class Accounts(EffectReceiver):
             wall_ms: Returns the Unix time.
             log_max: Returns how many entries ACL LOG may have.
         """
+        self.audit: Final = audit
         self._table = table
         self._users = users
         self._clients = clients
@@ -151,6 +161,7 @@ class Accounts(EffectReceiver):
         self._wall_ms = wall_ms
         self._log_max = log_max
         self.use_password(requirepass, raw_password)
+        self._provisional: dict[bytes, User | None] = {}
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
         self._reported: list[bytes] = []  # Unreadable users.
@@ -164,20 +175,51 @@ class Accounts(EffectReceiver):
             effects.listen(self, USERS_CHANGED | DENIALS)
 
     def use_password(self, requirepass: str, raw_password: str) -> None:
-        """Set the password that the user `default` has until ACL SETUSER changes this user."""
+        """Set the password that the user `default` has until a rule sets others."""
         password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
         self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
+        self._merged: tuple[User, User] | None = None  # A stored user, and the same with this password.
+
+    def use_provisional(self, users: dict[bytes, User | None]) -> None:
+        """Let these users count in place of the stored ones, on this node (`cluster/user_reset.py`).
+
+        None stands for the user `default` of the configuration.
+        """
+        self._provisional = users
+        self.renew()
 
     def __getitem__(self, name: bytes) -> User | None:
         """Return a user, or None. Anybody may have chosen the name: no cache keeps it."""
         users = self._users()
-        return self.present(name) if name == DEFAULT or (users is not None and users.has(name)) else None
+        is_known = name == DEFAULT or name in self._provisional or (users is not None and users.has(name))
+        return self.present(name) if is_known else None
 
     def present(self, name: bytes) -> User | None:
         """Return a user that is known or about to be stored, or None. This reads no other user's name."""
+        if name in self._provisional:
+            return self._provisional[name] or self._of_configuration
         users = self._users()
         user = None if users is None else users[name]
-        return self._of_configuration if user is None and name == DEFAULT else user
+        if name != DEFAULT or (
+            users is not None and user is not None and not users.has_configured_password()
+        ):
+            return user
+        if user is None:
+            return self._of_configuration
+        if self._merged is None or self._merged[0] is not user:
+            self._merged = user, with_passwords_of(self._of_configuration, user)
+        return self._merged[1]
+
+    @property
+    def has_configured_password(self) -> bool:
+        """Whether the user `default` needs a password, and takes no other than the configured one."""
+        passwords = self.default.passwords
+        return bool(passwords) and {*passwords} <= {*self._of_configuration.passwords}
+
+    @property
+    def changes(self) -> int:
+        """See `Users.changes`."""
+        return self._known
 
     @property
     def default(self) -> User:
@@ -342,6 +384,11 @@ class Accounts(EffectReceiver):
         self.denied[event.reason] += count
         reason, context, what, user = event
         what, user = what[:LOGGED_BYTES_MAX], user[:LOGGED_BYTES_MAX]
+        if reason == AUTH:  # A name that no user has may be a password.
+            self.audit.note_refused(client, what, [], "WRONGPASS", user if self[user] else b"(unknown user)")
+        else:
+            name, words = (what, []) if reason == COMMAND else ((command or context).encode(), [what])
+            self.audit.note_refused(client, name, words, "NOPERM", user)
         now_ms, wall_ms = self._now_ms(), self._wall_ms()
         for entry in itertools.islice(self.log, MERGED_ENTRIES):
             same = (entry.reason, entry.context, entry.object, entry.user) == (reason, context, what, user)

@@ -192,14 +192,18 @@ class BlockedClients:
             self._end(blocked)  # Nothing shows yet that its keys are empty.
         return True
 
-    def redirect(self) -> None:
-        """End the waits for keys that this group does not serve. A try under way gets its own reply."""
+    def redirect(self, further: Callable[[Definition, Args], ReplyError | None] | None = None) -> None:
+        """End the waits for keys that this group does not serve, and those for which `further` has an error.
+
+        A try under way gets its own reply."""
         for blocked in list(self._by_client.values()):
             if not blocked.is_idle:
                 continue
             if blocked.database:  # It has waited since before `shard enable`. The try gets the error.
                 self._try(blocked)
-            elif (error := self._misplaced(blocked)) is not None and not isinstance(error, Held):
+            elif ((error := self._misplaced(blocked)) is not None and not isinstance(error, Held)) or (
+                further is not None and (error := further(blocked.definition, blocked.args)) is not None
+            ):
                 self._finish(blocked, error)
 
     def _misplaced(self, blocked: BlockedClient) -> ReplyError | None:

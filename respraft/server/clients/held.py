@@ -2,13 +2,18 @@
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from respraft.engine.effects import MAP_CHANGED
 from respraft.node.interface import EffectReceiver
-from respraft.resp.replies import OK
+from respraft.replica.state_machine import Command
+from respraft.resp.errors import Held
+from respraft.resp.replies import OK, Reply
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
+
+HELD_MS: Final = 250.0
+"""A held command is tried again after so long, if the map has not changed before."""
 
 
 class HeldClients(EffectReceiver):
@@ -41,3 +46,33 @@ class HeldClients(EffectReceiver):
         if not self._waiting:
             self._effects.listen(self, 0)
         reply.resolve(OK)
+
+
+class Hold:
+    """For how long the next command of one client has been held."""
+
+    __slots__ = ("since_ms",)
+
+    def __init__(self) -> None:
+        self.since_ms: float | None = None
+
+    def wait(self, held: HeldClients, now_ms: float, park_ms: int) -> Deferred | None:
+        """Return what the command waits for. None: it has waited for `park_ms`, and must fail.
+
+        The rest of its pipeline then does not wait again.
+        """
+        if self.since_ms is None:
+            self.since_ms = now_ms
+            held.commands += 1
+        left_ms = self.since_ms + park_ms - now_ms
+        return held.wait(min(left_ms, HELD_MS) / 1000) if left_ms > 0 else None
+
+
+def first_held(replies: Sequence[Reply], reads: Sequence[tuple[int, Command]]) -> int:
+    """Return the position from which a group can be sent again, because a command is held; or -1."""
+    for first, reply in enumerate(replies):
+        if isinstance(reply, Held):
+            of_reads = {before + number for number, (before, _) in enumerate(reads)}
+            later = [isinstance(replies[at], Held) or at in of_reads for at in range(first, len(replies))]
+            return first if all(later) else -1
+    return -1

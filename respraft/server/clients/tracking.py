@@ -20,7 +20,7 @@ from respraft.engine.acl.users import original
 from respraft.engine.catalog.definition import CALLS, READONLY, Args, Definition, keys_of
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, KEY_READS, PLACE_BITS
+from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, KEY_READS
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import Observed
@@ -128,7 +128,7 @@ class TrackingTable(EffectReceiver):
         *,
         subscribes: Callable[[Any], bool],
         long_readers: Callable[[], Iterable[Client]] = tuple,
-        revision_index: Callable[[int], int] = int,
+        first_revision: Callable[[int], int] = int,
     ) -> None:
         """Begin without clients. Effects are only collected while there are some.
 
@@ -138,9 +138,9 @@ class TrackingTable(EffectReceiver):
             find_client: Returns a connection by its id.
             subscribes: Tells whether a connection has subscriptions.
             long_readers: Returns the connections that wait for a long read.
-            revision_index: See `Keyspace.revision_index`.
+            first_revision: See `RevisionClock.first_of`.
         """
-        self._revision_index = revision_index
+        self._first_revision = first_revision
         self._effects = effects
         self._table = table
         self._find_client = find_client
@@ -264,8 +264,9 @@ class TrackingTable(EffectReceiver):
         group, tracking.group = tracking.group, None
         if group is None:
             return
-        revision = (self._revision_index(answer.index) << PLACE_BITS) + answer.position
-        if answer.index and tracking.no_loop:
+        first = self._first_revision(answer.index) if answer.index else 0
+        revision = first + answer.position
+        if first and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(group.writes)))
         if group.replies or tracking.missed is None:
             self._replies_late(client, None)

@@ -17,7 +17,7 @@ from typing import Final
 from respraft.engine.acl.users import all_attributed, original
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import DATABASE_CHANGED, PLACE_BITS
+from respraft.engine.effects import DATABASE_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction, is_slow_to_decode
 from respraft.engine.ready_keys import ReadyKeys
@@ -97,7 +97,7 @@ class WaitQueues:
         # For each key and queue those who wait; the first one has waited longest.
         self._queues: dict[Name, dict[QueueName, dict[BlockedClient, None]]] = {}
         self._claimers: dict[tuple[Name, QueueName], Claimers] = {}
-        # For `_serve_changed`. Each queue has the log index of the effect that has changed it, or 0.
+        # For `_serve_changed`. Each queue has the revision of the effect that has changed it, or 0.
         self._changed: OrderedDict[tuple[Name, QueueName], int] = OrderedDict()
         self._serves = False  # `_serve_changed` is going to run.
         self._checks = False  # `_check` is going to run.
@@ -172,7 +172,7 @@ class WaitQueues:
         """Try clients for whose keys something has happened."""
         names: dict[Name, int] = {}
         for effect in effects:
-            names.setdefault((effect.database, effect.key), effect.revision >> PLACE_BITS)
+            names.setdefault((effect.database, effect.key), effect.revision)
         for database in dict.fromkeys([each.database for each in effects if each.kind == DATABASE_CHANGED]):
             names |= dict.fromkeys([name for name in self._queues if name[0] == database], 0)
         self._serve(names)
@@ -223,11 +223,11 @@ class WaitQueues:
     def _serve(self, names: Mapping[Name, int]) -> None:
         """Try as many of the clients blocked on these keys as would find something.
 
-        Each key comes with the log index of its first effect, or 0.
+        Each key comes with the revision of its first effect, or 0.
         """
-        for name, index in names.items():
+        for name, revision in names.items():
             for queue_name in self._queues.get(name, ()):
-                self._changed.setdefault((name, queue_name), index)
+                self._changed.setdefault((name, queue_name), revision)
         self._serve_changed()
 
     def serve_with(self, blocked: BlockedClient) -> None:
@@ -256,23 +256,23 @@ class WaitQueues:
         until_s = self._clock_s() + SERVE_S_MAX
         try:
             for _ in range(len(self._changed)):  # Queues that are added meanwhile wait for the next pass.
-                (name, queue_name), index = self._changed.popitem(last=False)
+                (name, queue_name), revision = self._changed.popitem(last=False)
                 queue = self._queues.get(name, {}).get(queue_name)
                 if queue is not None:
-                    self._serve_queue(name, queue, index)
+                    self._serve_queue(name, queue, revision)
                 if self._clock_s() > until_s:
                     break
         finally:
             self._schedule()
 
-    def _serve_queue(self, name: Name, queue: dict[BlockedClient, None], index: int = 0) -> None:
-        """Try the clients of a queue that would find something. `index`: of the entry that has changed it."""
+    def _serve_queue(self, name: Name, queue: dict[BlockedClient, None], revision: int = 0) -> None:
+        """Try the clients of a queue that would find something. `revision`: of its change."""
         ready = self._owner.ready_keys()
         first = next(iter(queue))
         if first.group is None and ready.type_of(*name) != first.waits.type:
             return
         due = self._due_readers(ready, name, queue) if first.reads else self._due(ready, name, queue)
-        if index and first.waits.type != STREAM and self._try_first_filled(ready, name, due, index):
+        if revision and first.waits.type != STREAM and self._try_first_filled(ready, name, due, revision):
             return
         for blocked in due:
             self._try(blocked, name, blocked.keys_to_try(ready))
@@ -369,7 +369,9 @@ class WaitQueues:
                     keys += blocked.key_count
         return due
 
-    def _try_first_filled(self, ready: ReadyKeys, name: Name, due: list[BlockedClient], index: int) -> bool:
+    def _try_first_filled(
+        self, ready: ReadyKeys, name: Name, due: list[BlockedClient], revision: int
+    ) -> bool:
         """Let a key serve blocked clients before the keys that the same entry has filled later, as in Redis.
 
         The tries are one transaction that watches these keys. If one of them changes meanwhile, the clients
@@ -388,7 +390,7 @@ class WaitQueues:
         if not filled or not all(blocked.confirmed for blocked in due):
             return False
         changes = {ready.revision_of(*each) for each in (name, *filled)}
-        if any(each >> PLACE_BITS != index for each in changes):
+        if not all(ready.share_entry(each, revision) for each in changes):
             return False
         if len(changes) == 1 and ready.compat.redis_7_4:  # One transaction or script has filled them all.
             return False

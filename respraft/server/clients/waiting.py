@@ -32,7 +32,8 @@ class WaitingClients:
 
         Args:
             cut_off_ms: Returns `Readiness.cut_off_ms`.
-            is_stalled: Tells whether the node applies nothing because its disk hangs, and others do better.
+            is_stalled: Tells whether the node applies nothing for its clients, and others do better: its
+                disk hangs, or its group may not serve.
         """
         self.takes_blocked = True
         """False in the last moments of a stopping node."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS, SLOTS_TAKEN
+from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, SLOTS_TAKEN
 from respraft.keyspace.slots import slot_of
 from respraft.node.interface import EffectReceiver
 from respraft.server.clients.multi import Watch
@@ -26,13 +26,13 @@ _REMOVALS: Final = frozenset(["del", "expired", "rename_from", "move_from"])
 class _Absence:
     """One connection watches an absent key."""
 
-    __slots__ = ("database", "holders", "index", "watch")
+    __slots__ = ("database", "holders", "revision", "watch")
 
-    def __init__(self, watch: Watch, database: int, index: int) -> None:
+    def __init__(self, watch: Watch, database: int, revision: int) -> None:
         self.watch = watch
         self.database = database
-        self.index = index
-        """The key was absent after this log entry."""
+        self.revision = revision
+        """The key was absent at this revision."""
         self.holders: set[int] = set()
         """The databases that have a key of this name. SWAPDB can bring it from there."""
 
@@ -53,20 +53,20 @@ class AbsentKeys(EffectReceiver):
         self._held: dict[_Absence, None] = {}  # Those that have holders, and may still succeed.
         self._swapping: KeyEffect | None = None  # The first of the two effects of SWAPDB.
 
-    def add(self, watch: Watch, database: int, key: bytes, index: int) -> None:
+    def add(self, watch: Watch, database: int, key: bytes, revision: int) -> None:
         """Note that a connection watches an absent key.
 
         Args:
             watch: The connection's. Its `changed` becomes true when something happens to the key.
             database: Of the key.
             key: WATCH has not found it.
-            index: The last applied log entry. Its effects and earlier ones do not count.
+            revision: The newest one of this node. Its effects and earlier ones do not count.
         """
         if not self._by_key:
             self._effects.listen(self, ALL_EFFECTS)
         absences = self._by_key.setdefault(key, {})
         if (watch, database) not in absences:
-            absences[watch, database] = absence = _Absence(watch, database, index)
+            absences[watch, database] = absence = _Absence(watch, database, revision)
             self._set_holders(absence, self._holders_of(key))
 
     def remove(self, watch: Watch) -> None:
@@ -111,7 +111,7 @@ class AbsentKeys(EffectReceiver):
     def _key_changed(self, effect: KeyEffect) -> None:
         change = set.difference if effect.event in _REMOVALS else set.union
         for absence in self._by_key[effect.key].values():
-            if effect.revision >> PLACE_BITS > absence.index:
+            if effect.revision > absence.revision:
                 self._set_holders(absence, change(absence.holders, {effect.database}))
 
     def _database_changed(self, effect: KeyEffect) -> None:
@@ -124,7 +124,7 @@ class AbsentKeys(EffectReceiver):
         else:
             moves = {first.database: effect.database, effect.database: first.database}
         for absence in list(self._held):
-            if effect.revision >> PLACE_BITS > absence.index:
+            if effect.revision > absence.revision:
                 moved = [moves.get(holder, holder) for holder in absence.holders]
                 self._set_holders(absence, {holder for holder in moved if holder is not None})
 
@@ -152,24 +152,24 @@ class WatchedKeys:
         effects: EffectQueue,
         *,
         holders_of: Callable[[bytes], set[int]],
-        applied_index: Callable[[], int],
+        newest_revision: Callable[[], int],
         log_checks_absence: Callable[[], bool],
     ) -> None:
         """`log_checks_absence` tells whether the log can check that a key has stayed absent."""
         self._effects = effects
         self._absent = AbsentKeys(effects, holders_of)
-        self._applied_index = applied_index
+        self._newest_revision = newest_revision
         self._log_checks_absence = log_checks_absence
 
     def add(self, client: Watcher, key: bytes, revision: int) -> None:
         """Watch a key whose revision was just read, unless the client watches it already."""
         if client.watch.revisions.setdefault((client.database, key), revision) == 0:
-            self._absent.add(client.watch, client.database, key, self._applied_index())
+            self._absent.add(client.watch, client.database, key, self._newest_revision())
 
     def settle(self, client: Watcher) -> Deferred:
         """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
         if self._log_checks_absence():
-            client.watch.unseen = self._applied_index() + 1 << PLACE_BITS
+            client.watch.unseen = self._newest_revision() + 1
         return self._effects.when_delivered()
 
     def forget(self, client: Watcher) -> None:

@@ -70,6 +70,7 @@ class Announcer(BusReceiver):
         self._cluster = cluster
         self._send = send
         self._path = config.node.data_dir / NOTE
+        self._listed = config.cluster.members
         self._now = _usable(config)
         try:
             self._noted: Addresses | None = msgspec.json.decode(self._path.read_bytes(), type=Addresses)
@@ -126,12 +127,24 @@ class Announcer(BusReceiver):
             self._report(move, reply)
             if reply is OK:
                 return True
+            if self._blocks_exchange():
+                await reply_of(self._cluster.vacate(move))
         else:
             await asyncio.sleep(RETRY_S / 4)
         for peer in node.replica.membership.linked.values():
             if changed.peer and at_level(peer.level).announces_addresses:
                 self._send(peer.node_id, msgspec.json.encode(changed))
         return False
+
+    def _blocks_exchange(self) -> bool:
+        """Tell whether this node wants the stored address of a member, and another member wants its own."""
+        stored, node_id = self._node.replica.status().raft.configuration, self._node.node_id
+        if stored is None or (own := stored.member(node_id)) is None:
+            return False
+        is_wanted = any(each.peer == own.peer and each.id != node_id for each in self._listed)
+        return is_wanted and any(
+            each.peer == self._changed.peer and each is not own for each in stored.members
+        )
 
     def _report(self, move: MoveMember, reply: Reply) -> None:
         """Log the outcome of a change, unless it is the same as before."""

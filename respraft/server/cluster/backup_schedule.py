@@ -1,157 +1,255 @@
-"""Makes backups of this node at regular times, and deletes the oldest ones (`[backup]` in the configuration).
+"""Makes the backups of this node (`[backup]` in the configuration), and knows how much can be restored.
 
-    CLUSTER-node-1-2026-05-01T03-00-00Z.backup
+A backup is due an interval after the last one in the directory, by the log's time. So neither a restart nor a
+wrong clock changes that. An *extra* one is due when the group has other slots than its newest backup, and
+after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay.
 
-The names of the files say when the next backup is due. So a restart does not change that. Only complete files
-with such a name are counted and deleted: backups of other nodes in the same directory stay.
-
-A backup that fails is logged and counted in the metrics, and tried again soon.
+A backup that fails is logged and counted in the metrics, and tried again soon. The directory is often a
+network mount, so only a thread touches it (`config/outside.py`).
 """
 
 import asyncio
 import logging
-import re
+import math
 import threading
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
-from pathlib import Path
+from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from respraft import version
 from respraft.backup.archive import FORMAT, Manifest, pack
+from respraft.backup.catalog import Saved
+from respraft.backup.log_archive import BEGINNING, NodeArchive
+from respraft.backup.places import Place, place_of
+from respraft.backup.points import Point, Share, history_of, point_of
+from respraft.backup.retention import OwnBackups
 from respraft.backup.throttle import Throttle
-from respraft.config.schema import BackupConfig
+from respraft.config.outside import OutsidePath
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
-from respraft.peer.snapshot_transfer import FileSize
-from respraft.server.cluster.backup_source import Snapshots
+from respraft.server.cluster.archiver import DEADLINE_S, Archiver, Confirmed
 from respraft.server.stats import metrics
-from respraft.storage.directory import make_directory, new_file
-from respraft.storage.interface import StorageFailed
-from respraft.storage.state_files import StateFiles
+from respraft.server.stats.node_view import BackupStatus
+from respraft.server.stats.status import DETAIL_CHARACTERS_MAX
+from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.state_files import StateFiles, read_row
 
-RETRY_S: Final = 60.0
-"""Pause after a failed backup."""
+TICK_S: Final = 0.5
+"""How often a node checks whether a backup is due."""
 
-READY_S: Final = 1.0
-"""How often a node that is not ready looks whether it is."""
+LOOK_S: Final = 60.0
+"""How often it looks whether its backups are still there."""
 
-_TIME: Final = "%Y-%m-%dT%H-%M-%SZ"
-_TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ"
+RETRY_S: Final = 5.0
+RETRY_S_MAX: Final = 60.0
+"""Pause after a failed backup. It doubles each time."""
+
+SETTLED_S: Final = 3.0
+UNSETTLED_S_MAX: Final = 900.0
+"""A rebalance makes thousands of moves. So a backup waits until they rest, but not for ever."""
+
+LATE_S: Final = 60
+"""The newest point may be so old with an archive. Without one, two intervals more."""
+
+STOP_S: Final = 1.0
+"""How long a node that stops waits for an unfinished backup to remove its file."""
 
 _log: Final = logging.getLogger("respraft.backup")
 
 
 class _Stopped(Exception):
-    """The node stops."""
+    """The node stops, or has given this backup up."""
 
 
 class BackupSchedule:
-    def __init__(
-        self,
-        config: BackupConfig,
-        *,
-        snapshots: Snapshots,
-        bytes_per_second: int,
-        name: Callable[[], tuple[str, int]],
-        is_ready: Callable[[], bool],
-    ) -> None:
-        """Prepare for `run`.
-
-        Args:
-            config: Has a directory.
-            snapshots: Of this node.
-            bytes_per_second: The highest speed.
-            name: Returns the names of the cluster and of this node.
-            is_ready: Whether this node has the present data.
-        """
-        self._config = config
-        self._directory = Path(config.directory)
-        self._snapshots = snapshots
-        self._bytes_per_second = bytes_per_second
-        self._name = name
-        self._is_ready = is_ready
+    def __init__(self, node: ConsensusNode[KeyspaceMachine]) -> None:
+        """Prepare for `run`, before the node starts. Its configuration has a directory."""
+        self._node = node
+        self._config = config = node.config.backup
+        self._directory = place_of(config.directory)
+        self._outside = OutsidePath(f"backup.directory ({config.directory})", deadline_s=DEADLINE_S)
+        self._confirmed = Confirmed(node)
+        self._archiver = Archiver(node, self._confirmed) if config.archive else None
+        self._backups: list[Saved] = []
+        self._has_looked = asyncio.Event()
+        self._failure = ""
+        self._archived_ms = 0  # The end of the last span that had a backup.
+        self._share: Share | None = None
+        self._looked_s = self._moved_s = self._rested_s = -math.inf
+        self._matched_s = time.monotonic()  # When the newest backup last had the slots of the group.
 
     async def run(self) -> None:
-        """Make backups until the task is cancelled."""
+        """Make backups and archive, until the task is cancelled."""
+        node = self._node
+        while not self._confirmed.time_ms:  # Behind a barrier, the state is of the present history.
+            await asyncio.sleep(TICK_S)
+            if node.replica.readiness.is_ready:
+                await self._confirmed.renew()
+        history = history_of(node.origin(), node.cluster_id)
+        own = OwnBackups(
+            self._directory, node.cluster_id, node.node_id, history, names_history=self._config.archive
+        )
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._back_up(own))
+            if self._archiver is not None:
+                await self._has_looked.wait()
+                await self._archiver.run(NodeArchive(self._directory, history, node.node_id))
+
+    async def finish(self) -> None:
+        """Archive the last entries, because the node stops."""
+        if self._archiver is not None:
+            await self._archiver.finish()
+
+    def status(self) -> BackupStatus:
+        archiver, now_ms = self._archiver, self._confirmed.now_ms()
+        has_gap = archiver is not None and archiver.needs_backup and archiver.newest is not None
+        if archiver is not None and archiver.span is not None and not archiver.needs_backup:
+            self._archived_ms = archiver.span.until_ms
+        newest_ms = self._newest_ms(now_ms, with_extra=True)
+        return BackupStatus(
+            age_ms=None if newest_ms is None else max(0, now_ms - max(newest_ms, self._archived_ms)),
+            age_ms_max=1000 * (LATE_S + (0 if archiver else 2 * self._config.interval_s)),
+            archives=archiver is not None,
+            has_gap=has_gap,
+            failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],
+        )
+
+    async def _back_up(self, own: OwnBackups) -> None:
+        retry_s = RETRY_S
         while True:
-            if not self._is_ready():
-                await asyncio.sleep(READY_S)
-                continue
             try:
-                left_s = self.due_s(datetime.now(UTC))
-                if left_s > 0:
-                    await asyncio.sleep(left_s)
-                    continue
-                path = await self._make()
-                metrics.BACKUPS_COMPLETED.inc()
-                _log.info("saved all data in %s", path)
-            except (SnapshotFailed, StorageFailed, OSError) as error:
+                if self._node.replica.readiness.is_ready:
+                    await self._step(own)
+                    self._failure, retry_s = "", RETRY_S
+                await asyncio.sleep(TICK_S)
+            except (SnapshotFailed, StartRefused, StorageFailed, OSError) as error:
                 metrics.BACKUPS_FAILED.inc()
+                self._failure = getattr(error, "strerror", None) or str(error)
                 _log.error(
                     "the backup to backup.directory = %s failed, and is tried again in %.0f s: %s",
                     self._directory,
-                    RETRY_S,
+                    retry_s,
                     error,
                 )
-                await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(retry_s)
+                retry_s = min(2 * retry_s, RETRY_S_MAX)
 
-    def due_s(self, now: datetime) -> float:
-        """Return in how many seconds the next backup is due. Raises OSError."""
-        known = self.known()
-        if not known:
-            return 0.0
-        last = datetime.strptime(known[-1].stem[-_TIME_CHARACTERS:], _TIME).replace(tzinfo=UTC)
-        # A clock that was set back must not delay the next backup forever.
-        return min(self._config.interval_s - (now - last).total_seconds(), self._config.interval_s)
+    async def _step(self, own: OwnBackups) -> None:
+        began_s = time.monotonic()
+        if self._failure or began_s - self._looked_s >= LOOK_S:
+            await self._look(own)
+        now_ms = self._confirmed.now_ms()
+        last_ms = self._newest_ms(now_ms, with_extra=False)
+        is_due = last_ms is None or now_ms - last_ms >= 1000 * self._config.interval_s
+        if not is_due and not self._needs_extra(began_s):
+            return
+        if self._failure and self._backups:  # A lower `keep` makes room in a place that is full.
+            with suppress(OSError):
+                await self._prune(own)
+        file = await self._make(own, is_extra=not is_due)
+        await self._look(own)
+        if file not in [each.file for each in self._backups]:
+            raise SnapshotFailed(f"{file} was written, but cannot be read")
+        metrics.BACKUPS_COMPLETED.inc()
+        _log.info("saved all data in %s", file)
+        self._matched_s = ended_s = time.monotonic()
+        self._rested_s = ended_s + max(SETTLED_S, ended_s - began_s)
+        await self._prune(own)
 
-    def known(self) -> list[Path]:
-        """Return the backups of this node, the oldest one first. Raises OSError."""
-        if not self._directory.exists():
-            return []
-        pattern = re.compile(re.escape(self._prefix()) + _TIME_PATTERN + r"\.backup")
-        return sorted(path for path in self._directory.iterdir() if pattern.fullmatch(path.name))
+    async def _prune(self, own: OwnBackups) -> None:
+        await self._outside.call(
+            partial(own.prune, self._backups, self._config.keep, self._outside.note_progress)
+        )
 
-    def _prefix(self) -> str:
-        cluster_id, node_id = self._name()
-        return f"{cluster_id}-node-{node_id}-"
+    async def _look(self, own: OwnBackups) -> None:
+        self._backups = await self._outside.call(partial(own.look, self._outside.note_progress))
+        self._looked_s = time.monotonic()
+        if self._archiver is not None:
+            self._archiver.newest = self._newest_point()
+        self._has_looked.set()
 
-    async def _make(self) -> Path:
-        offer, files = await self._snapshots.take_snapshot()
-        stopped = threading.Event()
+    def _newest_point(self) -> Point | None:
+        return next((each.point for each in self._backups[-1:] if each.point.last != BEGINNING), None)
+
+    def _newest_ms(self, now_ms: int, *, with_extra: bool) -> int | None:
+        """Return the time of the newest backup. One that claims to be of the future does not count."""
+        offset_ms = self._node.machine.wall_offset_ms or 0
+        for _, point in reversed(self._backups):
+            time_ms = point.until_ms - (offset_ms if point.last == BEGINNING else 0)
+            if (with_extra or not point.is_extra) and time_ms <= now_ms + 1000 * LATE_S:
+                return time_ms
+        return None
+
+    def _needs_extra(self, now_s: float) -> bool:
+        share, newest = Share.of(self._node.machine.slots), self._newest_point()
+        if share != self._share:
+            self._share, self._moved_s = share, now_s
+        saved = newest.share if newest else None
+        has_moved = share != saved
+        if not has_moved:
+            self._matched_s = now_s
+        is_settled = now_s - self._moved_s >= SETTLED_S or now_s - self._matched_s >= UNSETTLED_S_MAX
+        has_gap = self._archiver is not None and self._archiver.needs_backup
+        # A restore chooses its histories by the groups that the backups know.
+        is_regrouped = self._config.archive and (share and share.origins) != (saved and saved.origins)
+        return now_s >= self._rested_s and (has_gap or is_regrouped or (has_moved and is_settled))
+
+    async def _make(self, own: OwnBackups, *, is_extra: bool) -> Place:
+        node, stopped = self._node, threading.Event()
+        await self._confirmed.renew()
+        confirmed_ms = self._confirmed.time_ms
+        offer, files = await node.states.take_snapshot()
         try:
-            return await asyncio.to_thread(self._write, offer.files, files, stopped)
+            point = await asyncio.to_thread(
+                point_of, partial(read_row, files.path), own.history, confirmed_ms
+            )
+            if self._archiver is not None:
+                self._archiver.note_snapshot(point)
+            taken = datetime.now(UTC)
+            manifest = Manifest(
+                format=FORMAT,
+                version=version.VERSION,
+                cluster_id=node.cluster_id,
+                node_id=node.node_id,
+                taken=taken.isoformat(timespec="seconds"),
+                files=offer.files,
+                point=replace(point, is_extra=is_extra),
+            )
+
+            def write() -> Place:
+                with (place := own.new_file(taken)).create(manifest.size) as file:
+                    pack(file, manifest, self._reader(files, stopped))
+                return place
+
+            return await self._outside.call(write)
+        except asyncio.CancelledError:
+            stopped.set()
+            self._outside.join(STOP_S)
+            raise
         finally:
             stopped.set()
-            self._snapshots.remove_snapshot(files)
+            node.states.remove_snapshot(files)
 
-    def _write(self, sizes: list[FileSize], files: StateFiles, stopped: threading.Event) -> Path:
-        """Write a backup, and delete those that are too many. This runs on a thread."""
-        speed = Throttle(self._bytes_per_second)
+    def _reader(self, files: StateFiles, stopped: threading.Event) -> Callable[[str, int, int], bytes]:
+        """Return what reads a snapshot on the thread, at the speed of one for another node."""
+
+        def rest(seconds: float) -> None:
+            self._outside.note_progress(seconds)
+            stopped.wait(seconds)
+
+        speed = Throttle(self._node.config.peer.snapshot_bytes_per_second, rest)
 
         def read(name: str, offset: int, size: int) -> bytes:
+            self._outside.note_progress()
+            speed.wait(size)
             if stopped.is_set():
                 raise _Stopped
-            speed.wait(size)
             return files.read(name, offset, size)
 
-        cluster_id, node_id = self._name()
-        taken = datetime.now(UTC)
-        manifest = Manifest(
-            format=FORMAT,
-            version=version.VERSION,
-            cluster_id=cluster_id,
-            node_id=node_id,
-            taken=taken.isoformat(timespec="seconds"),
-            files=sizes,
-        )
-        make_directory(self._directory)
-        path = self._directory / f"{self._prefix()}{taken.strftime(_TIME)}.backup"
-        with new_file(path) as file:
-            pack(file, manifest, read)
-        # If the clock was set back, the new backup has the oldest name.
-        for old in sorted(self.known(), key=path.__eq__)[: -self._config.keep]:
-            old.unlink()
-        return path
-
-
-_TIME_CHARACTERS: Final = len("2026-05-01T03-00-00Z")
+        return read

@@ -310,8 +310,8 @@ class ConsistencyCheck(BusReceiver):
             unmark_wrong(node.config.node.data_dir)
 
     def _begin_if_due(self) -> None:
-        if self._node.replica.gate.is_closed:  # The entry would wait, and more would follow it.
-            return
+        if self._node.replica.gate.is_closed or self._node.replica.suspects.entry is not None:
+            return  # The entry would wait, and more would follow it.
         interval_s = self._node.config.storage.compare_interval_s
         if interval_s and not self._digests.busy and self._loop.time() - self._compared_s >= interval_s:
             self._node.driver.wake()

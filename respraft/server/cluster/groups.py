@@ -1,11 +1,12 @@
 """A node among the groups of a sharded cluster: its links to them, and the tasks of its `Directory`.
 
 A request is a command for a group. Any node of that group takes it, and submits it like a client's. The
-request names the cluster and the group, so a wrong address does no harm.
+request names the cluster and the group, so a wrong address changes no data.
 """
 
 import asyncio
 import contextlib
+import logging
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
@@ -19,7 +20,7 @@ from respraft.config import MIB
 from respraft.config.schema import GROUPS_MAX
 from respraft.engine.catalog.definition import INTERNAL, Args, Definition, Kind
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED
-from respraft.keyspace.shard_map import FIRST_GROUP, Card, GroupNode, ShardMap
+from respraft.keyspace.shard_map import FIRST_GROUP, NO_ORIGIN, Card, GroupNode, Phase, ShardMap
 from respraft.keyspace.slots import Slots
 from respraft.node.interface import EffectReceiver
 from respraft.node.node import ConsensusNode
@@ -30,14 +31,18 @@ from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.directory import MOVER, SHARED, VERSIONS, Directory
 from respraft.server.cluster.members import reply_of
-from respraft.server.cluster.mover import Mover
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.refusals import refusal_error
+from respraft.server.stats import metrics
 from respraft.server.stats.status import NodeStatus
+from respraft.sharding.description import CALLER_S
+from respraft.sharding.directory import AWAITS_REPAIR, CARD_S, MOVER, SHARED, VERSIONS, Directory, Task
+from respraft.sharding.mover import Mover
+from respraft.sharding.ownership import Ownership, is_trusted
+from respraft.sharding.standing import Standing
 
 REPLY_S: Final = 3.0
 BYTES_A_SECOND: Final = 4 * MIB
@@ -46,24 +51,15 @@ BYTES_A_SECOND: Final = 4 * MIB
 UNUSED_S: Final = 60.0
 """A link without a request for so long is closed."""
 
-CALLER_S: Final = 15.0
-"""A group that has asked within this time counts as running."""
-
 NO_ANSWER: Final = "NOANSWER"
 """Code of the error for a request that may or may not have been executed. Clients never see it."""
 
-REPLACED: Final = (
-    "this group serves no slots, because it was restored or recovered, or a restored group has its place. If "
-    "it is the new one, run `respraft shard repair`"
-)
-
-WITHOUT_MAP: Final = (
-    "this node is meant for a group, but is in no sharded cluster yet. Run `respraft shard create` or "
-    "`shard add`. If it takes the place of a group, run `shard repair`. If there is no other, `shard enable`"
-)
+REPLACED: Final = Standing.RESTORED.value
 
 _FROM_OTHERS: Final = (b"SHARD", b"ACL", b"CONFIG")
 _OWN_ONLY: Final = (b"SHARD|CREATE", b"SHARD|CARD", b"SHARD|SETTLE")
+
+_log: Final = logging.getLogger("respraft.shard")
 
 
 class _Request(msgspec.Struct, array_like=True):
@@ -71,9 +67,14 @@ class _Request(msgspec.Struct, array_like=True):
     group: int
     command: Args
     origin: int = 0
-    """Without a command: asks only whether the receiver has this origin, before there is a map."""
+    """Without a command: asks whether the receiver has this origin, and with a name whether it serves."""
     sender: int = 0
     """Its group."""
+    sender_origin: int = NO_ORIGIN
+    sender_version: int = 0
+    """Of its card. 0.4.0 sends neither."""
+    sender_is_removed: bool = False
+    """Then its map gets no news, and may have an address that is in other use by now."""
 
 
 class _Response(msgspec.Struct, array_like=True):
@@ -102,7 +103,6 @@ class _Route:
         self.link: GroupLink | None = None
         self.failed: dict[str, None] = {}  # Addresses, the latest failure last.
         self.address = ""
-        self.wanted = asyncio.Event()
 
 
 def card_of(status: NodeStatus, group: int) -> Card:
@@ -120,11 +120,13 @@ class Groups(EffectReceiver):
         effects: EffectQueue,
         waits: ReplicaWaits,
         *,
+        ownership: Ownership,
         slots: Callable[[], Slots | None],
         status: Callable[[], NodeStatus],
         when_changed: Callable[[], None],
     ) -> None:
-        """Begin without links. `when_changed` is called when the group has other slots."""
+        """Begin without links. `when_changed` is called when the group has other slots, or must stop."""
+        self.ownership = ownership
         self._node = node
         self._effects = effects
         self._waits = waits
@@ -133,6 +135,8 @@ class Groups(EffectReceiver):
         self._when_changed = when_changed
         self._ranges: object = None
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
+        self._wanted: defaultdict[Task | int, asyncio.Event] = defaultdict(asyncio.Event)
+        self._obstacle = ""  # The last one that was logged.
         self._tasks: set[asyncio.Task[None]] = set()
         self._refused_s: dict[int, float] = {}  # When a group has last asked, while this one was replaced.
         self.directory: Directory | None = None
@@ -187,6 +191,7 @@ class Groups(EffectReceiver):
         if self.directory is None:
             self.directory = Directory(self)
             self._effects.listen(self, MAP_CHANGED | FOR_ALL_GROUPS)
+            self._spawn(self.directory.confirm())
             self._spawn(self.directory.keep_card())
             self._spawn(Mover(self).run())
         for group in self.directory.map_changed():
@@ -195,6 +200,7 @@ class Groups(EffectReceiver):
         ranges, self._ranges = self._ranges, slots.map.ranges_of(slots.group)
         if ranges != self._ranges:
             self._when_changed()
+        self._report_standing()
 
     # -- Host ----------------------------------------------------------------------------------------
 
@@ -203,15 +209,30 @@ class Groups(EffectReceiver):
         assert slots is not None, "a map never goes"
         return slots.map
 
+    def standing(self) -> Standing:
+        """Return whether this node may serve keys. Call it after each turn that applies entries."""
+        slots = self._slots()
+        if slots is None and self._node.replica.has_session:  # A later map does not come from its disk.
+            self.ownership.confirm()
+        return self.ownership.standing(None if slots is None else slots.map, self._node.origin())
+
+    def peers(self) -> list[str]:
+        status = self._status()
+        return [member.peer for member in status.members if member.connected and member.id != status.node_id]
+
+    async def serves(self, peer: str) -> bool:
+        present = self.shard_map()
+        return await self._ask_peer(peer, _Request(present.name, present.group, [], self._node.origin()))
+
     def own_card(self) -> Card | None:
         status = self._status()
         is_member = status.node_id in [member.id for member in status.members]
-        return card_of(status, self.shard_map().group) if is_member and self.leads() else None
+        return card_of(status, self.shard_map().group) if is_member and self.speaks_for_group() else None
 
     def is_leader(self) -> bool:
         return self._node.replica.leading.active
 
-    def leads(self) -> bool:
+    def speaks_for_group(self) -> bool:
         return self.is_leader() and not self.is_replaced()
 
     def is_replaced(self) -> bool:
@@ -222,8 +243,8 @@ class Groups(EffectReceiver):
     def now_s(self) -> float:
         return asyncio.get_running_loop().time()
 
-    async def pause(self, group: int, seconds: float) -> None:
-        wanted = self._routes[group].wanted
+    async def pause(self, task: Task | int, seconds: float) -> None:
+        wanted = self._wanted[task]
         timer = asyncio.get_running_loop().call_later(max(seconds, 0.001), wanted.set)
         try:
             await wanted.wait()
@@ -231,17 +252,17 @@ class Groups(EffectReceiver):
             timer.cancel()
             wanted.clear()
 
-    def wake(self, group: int) -> None:
-        self._routes[group].wanted.set()
+    def count_move(self, verdict: Phase) -> None:
+        metrics.SHARD_MOVES.labels(verdict.value).inc()
+
+    def wake(self, task: Task | int) -> None:
+        self._wanted[task].set()
 
     async def call(self, group: int, command: Args) -> Any:
         present = self.shard_map()
         if group == present.group:
             return await self.run(command)
-        if self.is_replaced():  # Its map now has the origin of the other group, so it would pass for that.
-            raise ReplyError("ERR", REPLACED)
-        request = _Request(present.name, group, command, sender=present.group)
-        return await self._ask(self._routes[group], present.cards[group], request)
+        return await self._ask(self._routes[group], present.cards[group], self._request_for(group, command))
 
     # -- For local commands --------------------------------------------------------------------------
 
@@ -267,9 +288,12 @@ class Groups(EffectReceiver):
     async def change_shared(self, commands: Sequence[Args]) -> Reply:
         """Change users or settings in group 1. Return the last reply when the groups that answer have it."""
         present = self.shard_map()
-        if self.is_replaced():
-            raise ReplyError("ERR", REPLACED)
         await self.run(VERSIONS)  # A removed or cut-off node has old users, so it must not speak for them.
+        end_s = self.now_s() + REPLY_S
+        while (standing := self.standing()) is not Standing.SERVING:
+            if standing is not Standing.ASKING or self.now_s() >= end_s:
+                raise ReplyError("CLUSTERDOWN", standing.value)
+            await asyncio.sleep(CARD_S)
         try:
             await self._send(FIRST_GROUP, VERSIONS)
         except ReplyError as error:
@@ -280,7 +304,7 @@ class Groups(EffectReceiver):
             for command in commands:
                 reply = await self.call(FIRST_GROUP, command)
         except ReplyError as error:
-            raise outcome_unknown() if error.code == NO_ANSWER else error from None
+            raise outcome_unknown() if error.code in (NO_ANSWER, AWAITS_REPAIR) else error from None
         with contextlib.suppress(ReplyError):  # The leader of group 1 sends it later.
             share = [b"SHARD", b"SHARE", await self.call(FIRST_GROUP, SHARED)]
             groups = [group for group in present.groups() if group not in present.silent]
@@ -322,8 +346,45 @@ class Groups(EffectReceiver):
         present = self.shard_map()
         if group == present.group:
             return await self.run(command)
-        request = _Request(present.name, group, command, sender=present.group)
+        request = self._request_for(group, command)
         return await self._ask_any(self._routes[group], present.cards[group], request)
+
+    def _request_for(self, group: int, command: Args) -> _Request:
+        if self.is_replaced():  # Its map now has the origin of the other group, so it would pass for that.
+            raise ReplyError("ERR", self.standing().value)
+        present = self.shard_map()
+        own = present.cards[present.group]
+        return _Request(
+            present.name, group, command, NO_ORIGIN, own.group, own.origin, own.version, own.is_removed
+        )
+
+    def _report_standing(self) -> None:
+        standing = self.standing()
+        before, self._obstacle = self._obstacle, "" if standing.has_slots else standing.value
+        if self._obstacle not in ("", before):
+            _log.warning("%s", self._obstacle)
+            self._when_changed()
+
+    async def _ask_peer(self, peer: str, request: _Request) -> bool:
+        """Send a request to a node of this group. Tell whether it agrees."""
+        route, card = _Route(), Card(request.group, NO_ORIGIN, 0, 0, (GroupNode(0, "", peer, ready=True),))
+        try:
+            await self._ask(route, card, request)
+        except ReplyError:
+            return False
+        finally:
+            if route.link is not None:
+                route.link.end("no more requests")
+        return True
+
+    async def _spread_claim(self, request: _Request) -> None:
+        """Stop the other nodes, too. The sender may not know their addresses."""
+        with contextlib.suppress(ReplyError):
+            await self.run(SHARED)  # This node may only be behind.
+        if self._slots() is None:
+            self._report_standing()
+            for peer in self.peers():
+                await self._ask_peer(peer, _Request(request.name, request.group, VERSIONS))
 
     async def _ask_any(self, route: _Route, card: Card, request: _Request) -> Any:
         for _ in card.nodes[1:]:
@@ -373,18 +434,40 @@ class Groups(EffectReceiver):
 
     async def _answer(self, request: _Request) -> Any:
         if not request.command and request.origin == self._node.origin() != 0:
+            if request.name and (self._slots() is None or self.standing() is not Standing.SERVING):
+                raise ReplyError("ERR", "this node does not serve")
             return OK
+        self._check_receiver(request)
+        definition = KEYSPACE.check(request.command or [b""])
+        if not _is_for_groups(definition):
+            raise ReplyError("ERR", "groups do not send each other this command")
+        if request.command != VERSIONS:
+            self._check_sender(request)
+            return await self.run(request.command)
+        known = await self.run(VERSIONS)  # Any group may ask, so that it learns of its end.
+        self._check_receiver(request)  # This node may have been behind.
+        return known
+
+    def _check_receiver(self, request: _Request) -> None:
         slots = self._slots()
+        if slots is None and request.command and not request.sender_is_removed and self.ownership.claim():
+            self._spawn(self._spread_claim(request))
         if slots is None or (slots.map.name, slots.group) != (request.name, request.group):
             raise ReplyError(NO_ANSWER, f"the node at its address is not in group {request.group}")
         if self.is_replaced():
             if 0 < request.sender <= GROUPS_MAX:
                 self._refused_s[request.sender] = self.now_s()
-            raise ReplyError(NO_ANSWER, "it was restored or recovered, and waits for `respraft shard repair`")
-        definition = KEYSPACE.check(request.command or [b""])
-        if not _is_for_groups(definition):
-            raise ReplyError("ERR", "groups do not send each other this command")
-        return await self.run(request.command)
+            standing = self.standing()
+            # A node that has not caught up may have missed the repair. 0.4.0 does not know the code.
+            is_certain = standing.awaits_repair and self.ownership.is_confirmed and request.sender_origin
+            raise ReplyError(AWAITS_REPAIR if is_certain else NO_ANSWER, standing.value)
+
+    def _check_sender(self, request: _Request) -> None:
+        known = self.shard_map().cards.get(request.sender)
+        is_introduction = known is None and request.command[:2] == [b"SHARD", b"LEARN"]
+        if not (is_introduction or is_trusted(known, request.sender_origin, request.sender_version)):
+            text = f"group {request.group} does not know this group {request.sender}"
+            raise ReplyError("ERR", f"{text}: it is new, or was removed or replaced")
 
 
 def _is_for_groups(definition: Definition | ReplyError) -> bool:

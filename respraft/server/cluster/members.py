@@ -20,6 +20,7 @@ from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.conf_change import Action, MoveMember
 from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.server.cluster.join import Joining, client_addresses, found
@@ -134,6 +135,13 @@ class Cluster:
     def announce_of_peer(self, action: MoveMember) -> Deferred:
         """Store the addresses that a peer has sent, unless its member still answers at the old one."""
         return self._later(self._move_if_gone(action))
+
+    def vacate(self, action: MoveMember) -> Deferred:
+        """Free the addresses that a move would replace, so that members can exchange theirs."""
+        nowhere = vacant_host(action.id)
+        return self._change(
+            MoveMember(action.id, f"{nowhere}:1", action.client and f"{nowhere}:2"), lambda _done: OK
+        )
 
     def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
         """Ask the node at the client address `address` to join this cluster."""

@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from respraft.commands.search.indexes import denial_for
+from respraft.config.outside import Hangs
 from respraft.engine.acl.rules import (
     User,
     all_categories,
@@ -17,7 +19,7 @@ from respraft.engine.acl.rules import (
     stored_form,
 )
 from respraft.engine.acl.users import DEFAULT, explain
-from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
+from respraft.engine.catalog.definition import ADMIN, BY_PREFIX, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.slot_check import with_wrapped
@@ -158,7 +160,7 @@ def genpass(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|DRYRUN", arity=-4, flags=_FLAGS)
-def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
+def dryrun(server: ServerView, client: ClientView, args: Args) -> Reply:
     """Tell whether a user may run a command."""
     user = server.accounts[args[2]]
     if user is None:
@@ -172,6 +174,12 @@ def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
     denial = server.accounts.denial(user, definition, tried)
     for inner, call in with_wrapped(definition, tried, server.table.check)[1:]:
         denial = denial or user.denial(inner, call)
+    for inner, call in with_wrapped(definition, tried, server.table.check):
+        schema = (
+            server.schema_of(client.database, call) if denial is None and inner.flags & BY_PREFIX else None
+        )
+        if schema is not None and not user.may_use_prefixes(inner, call, schema.prefixes):
+            denial = denial_for(schema)
     if denial is None:
         return OK
     return explain(user, denial).encode("utf-8", "surrogateescape")
@@ -191,7 +199,7 @@ def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("ACL|SAVE", arity=2, flags=_FLAGS, differs=True)
-def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def save(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """Write the users to `client.acl_file` of this node. The cluster keeps them without it."""
     path = _file(server)
     everybody = server.accounts.all()
@@ -203,9 +211,18 @@ def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
                 "not read its line. Change or delete this user. Nothing was saved",
             )
     text = b"".join([_line(user) + b"\n" for user in everybody])
-    try:
+    return server.groups.later(_write(server, path, text))
+
+
+async def _write(server: ServerView, path: Path, text: bytes) -> Reply:
+    def write() -> None:
         with new_file(path.resolve()) as file:  # A symbolic link stays one.
             file.write(text)
+
+    try:
+        await server.acl_file.call(write)
+    except Hangs as error:
+        raise ReplyError("ERR", f"cannot write {path}: {error.strerror}") from None
     except OSError as error:
         _log.error(
             "ACL SAVE cannot write %s: %s. The node must be able to create files in this directory. With "
@@ -224,13 +241,29 @@ def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """Replace the users of all nodes by those in `client.acl_file` of this node."""
     path = _file(server)
+    content = server.groups.later(_read(server, path))
+    return Ask(lambda replies: _load(server, path, replies[0]), awaited=content)
+
+
+async def _read(server: ServerView, path: Path) -> Reply:
     try:
-        lines = path.read_bytes().splitlines()
+        return await server.acl_file.call(path.read_bytes)
     except OSError as error:
         raise ReplyError("ERR", f"cannot read {path}: {error.strerror}") from None
+
+
+def _load(server: ServerView, path: Path, content: Reply) -> LocalReply:
+    if not isinstance(content, bytes):
+        return content  # An error.
+    found = users_in(server, path, content)
+    return change_shared(server, [[b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)]])
+
+
+def users_in(server: ServerView, path: Path, content: bytes) -> dict[bytes, bytes]:
+    """Return the rules of the users in an ACL file. Raises ReplyError."""
     found: dict[bytes, bytes] = {}
     compat = server.compat.for_acl_file()
-    for number, line in enumerate(lines, 1):
+    for number, line in enumerate(content.splitlines(), 1):
         words = line.split()
         if not words or words[0].startswith(b"#"):
             continue
@@ -243,7 +276,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
             found[words[1]] = stored_form(changed(User(words[1], compat=compat), words[2:], known_only=True))
         except ReplyError as error:
             raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
-    return change_shared(server, [[b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)]])
+    return found
 
 
 @command("ACL|HELP", arity=2, flags=LOADING | STALE)

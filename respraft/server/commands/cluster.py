@@ -6,7 +6,7 @@ the group would do. A cluster that is not sharded is one shard with all slots.
 
 A node shows its own group as it sees it now, and other groups by their cards (`keyspace/shard_map.py`).
 A replica that is silent or not ready is left out (`replica/readiness.py`). The leader never is: clients
-refuse a cluster in which a slot has no master.
+refuse a cluster in which a slot has no master. A group that may not serve names no slots and no other group.
 """
 
 import hashlib
@@ -23,6 +23,7 @@ from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.cluster.groups import card_of
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.sharding.standing import Standing
 
 Local: TypeAlias = Callable[[ServerView, ClientView, Args], LocalReply]
 
@@ -130,7 +131,7 @@ def _if_enabled(function: Local) -> Local:
 def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the ranges of slots. The leader of a group is the master, and its other nodes are replicas."""
     ranges: list[list[Any]] = []
-    for shard in _shards(server):
+    for shard in _map_for_drivers(server):
         nodes = [[_host(node), _port(node), shard.name_of(node.id), {}] for node in shard.listed()]
         ranges += [[each.first, each.last, *nodes] for each in shard.ranges]
     return sorted(ranges, key=lambda each: each[0])
@@ -146,7 +147,7 @@ def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
             b"slots": [slot for each in shard.ranges for slot in (each.first, each.last)],
             b"nodes": [_node(shard, node) for node in shard.listed()],
         }
-        for shard in _shards(server)
+        for shard in _map_for_drivers(server)
     ]
 
 
@@ -189,13 +190,15 @@ def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
         if shard.card.leader in shard.down and not shard.myself
         for each in shard.ranges
     ]
-    usable = 0 if status.unready else SLOTS - sum([each.last + 1 - each.first for each in silent])
+    fails = bool(status.unready) or server.standing() is not Standing.SERVING
+    assigned = SLOTS if server.standing().has_slots else 0
+    usable = 0 if fails else SLOTS - sum([each.last + 1 - each.first for each in silent])
     fields = {
-        "cluster_state": "fail" if status.unready else "ok",
-        "cluster_slots_assigned": SLOTS,
+        "cluster_state": "fail" if fails else "ok",
+        "cluster_slots_assigned": assigned,
         "cluster_slots_ok": usable,
         "cluster_slots_pfail": 0,
-        "cluster_slots_fail": SLOTS - usable,
+        "cluster_slots_fail": assigned - usable,
         "cluster_known_nodes": sum([len(shard.card.nodes) for shard in found]),
         "cluster_size": sum([bool(shard.ranges) for shard in found]),
         "cluster_current_epoch": max([shard.card.term for shard in found]),
@@ -257,8 +260,17 @@ def _own(server: ServerView) -> _Shard:
     return _Shard(name, card_of(status, group), ranges, offsets, down, status.node_id)
 
 
+def _map_for_drivers(server: ServerView) -> list[_Shard]:
+    """Return all groups. After an error, a driver asks its next seed, while it may keep an empty map."""
+    if not server.standing().has_slots:
+        raise ReplyError("CLUSTERDOWN", server.standing().value)
+    return _shards(server)
+
+
 def _shards(server: ServerView) -> list[_Shard]:
     """Return all groups. The nodes of a silent one count as down."""
+    if not server.standing().has_slots:
+        return [_own(server)._replace(ranges=[])]
     if server.slots is None:
         return [_own(server)]
     known = server.slots.map

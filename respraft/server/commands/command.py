@@ -26,7 +26,7 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.engine.parsing.glob import compile_glob
 from respraft.engine.slot_check import with_wrapped
 from respraft.resp.errors import ReplyError, syntax_error
-from respraft.resp.replies import Reply, SetReply, SimpleString
+from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, SetReply, SimpleString, encode
 from respraft.server.commands.views import ClientView, ServerView
 
 _HELP: Final = (
@@ -54,7 +54,7 @@ _HELP: Final = (
 @command("COMMAND", arity=-1, flags=LOADING | STALE)
 def command_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Describe all commands."""
-    return [command_info(definition, server.compat) for definition in server.table.commands]
+    return [_described(server, definition) for definition in server.table.commands]
 
 
 @command("COMMAND|COUNT", arity=2, flags=LOADING | STALE)
@@ -67,11 +67,9 @@ def count(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
 def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Describe some commands, or all. The reply has nil for an unknown command."""
     if len(args) == 2:
-        return [command_info(definition, server.compat) for definition in server.table.commands]
+        return [_described(server, definition) for definition in server.table.commands]
     definitions = [server.table.named(name) for name in args[2:]]
-    return [
-        None if definition is None else command_info(definition, server.compat) for definition in definitions
-    ]
+    return [None if definition is None else _described(server, definition) for definition in definitions]
 
 
 @command("COMMAND|DOCS", arity=-2, flags=LOADING | STALE)
@@ -82,7 +80,10 @@ def docs(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     definitions = (
         table.commands if len(args) == 2 else [definition for definition in named if definition is not None]
     )
-    return {definition.full_name.encode("ascii"): command_docs(definition) for definition in definitions}
+    return {
+        definition.full_name.encode("ascii"): _described(server, definition, as_docs=True)
+        for definition in definitions
+    }
 
 
 @command("COMMAND|LIST", arity=-2, flags=LOADING | STALE)
@@ -112,6 +113,16 @@ def getkeysandflags(server: ServerView, _client: ClientView, args: list[bytes]) 
 def help_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Explain the subcommands."""
     return help_reply("COMMAND", _HELP, server.compat)
+
+
+def _described(server: ServerView, definition: Definition, *, as_docs: bool = False) -> Encoded:
+    """Return an element of COMMAND INFO or DOCS. It is built once: many drivers ask for all at a start."""
+    compat = server.compat
+    key = definition.name, None if as_docs else compat
+    if (found := server.descriptions.get(key)) is None:
+        reply: Reply = command_docs(definition) if as_docs else command_info(definition, compat)
+        found = server.descriptions[key] = Encoded(encode(reply, RESP2), encode(reply, RESP3))
+    return found
 
 
 def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:

@@ -6,15 +6,16 @@ others belong to this node (`settings.py`). They last until the node stops, unle
 
 import logging
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
-from respraft.commands.internal import OLD_NAMES, REPLICATED, has_setting, parse_setting, refused
+from respraft.commands.internal import OLD_NAMES, REPLICATED, parse_setting, refused
 from respraft.config import Config, ConfigError
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.parsing.glob import compile_glob
-from respraft.keyspace.settings import LONG_TIMEOUT
+from respraft.keyspace.settings import LONG_TIMEOUT, has_setting
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
@@ -85,14 +86,19 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
 
 
 @command("CONFIG|REWRITE", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
-def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """Write the settings of this node into its TOML file."""
     config = _present_config(server)
     if config.file is None:
         raise ReplyError("ERR", "The server is running without a config file")
+    return server.groups.later(_rewrite(server, config, config.file))
+
+
+async def _rewrite(server: ServerView, config: Config, path: Path) -> Reply:
     keys = [key for setting in SETTINGS.values() for key in setting.keys]
+    values = {key: getattr(config.client, key) for key in keys}
     try:
-        rewrite(config.file, "client", {key: getattr(config.client, key) for key in keys})
+        await server.config_file.call(lambda: rewrite(path, "client", values))
     except (OSError, ConfigError) as error:
         _log.error("CONFIG REWRITE cannot write %s: %s", config.file, error)
         raise ReplyError("ERR", f"Rewriting config file: {error}") from None

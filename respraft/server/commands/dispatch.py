@@ -6,12 +6,17 @@ the order of the client's commands. For example, SELECT applies to later command
 A local command is a function `fn(server, client, args) -> LocalReply` with the views of `views.py`.
 """
 
+from typing import TypeVar
+
 from respraft.engine.access import admit
 from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.multi import HELD
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
+from respraft.server.runtime.deferred import Deferred
+
+R = TypeVar("R", bound=LocalReply)
 
 
 def execute(server: ServerView, client: ClientView, args: Args, definition: Definition) -> LocalReply:
@@ -43,13 +48,25 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
     if not _runs_later(definition, reply):
         stats.slow_log.count_local(client, definition, args, start_s)
         stats.meter.count_failure(definition, reply)
-    return reply
+    audit = server.accounts.audit
+    if not audit.begin(client, definition, args):
+        return reply
+
+    def end(last: R) -> R:
+        audit.end(client, last)
+        return last
+
+    if isinstance(reply, Deferred):
+        logged = Deferred()
+        reply.when_resolved(lambda last: logged.resolve(end(last)))
+        return logged
+    return after(reply, end) if isinstance(reply, Ask) else end(reply)
 
 
 def _runs_later(definition: Definition, reply: LocalReply) -> bool:
     """Tell whether a command is counted later: after a pause, or when the keyspace runs it."""
     if not isinstance(reply, Ask):
         return definition.name == HELD
-    return definition.name == TRANSACTION or any(
+    return definition.name in (TRANSACTION, b"ACL|LOAD") or any(
         b"|".join(args[:2]) == definition.name for args in reply.writes
     )

@@ -1,8 +1,11 @@
-"""The commands that end long commands (`server/cluster/kill.py`)."""
+"""The commands that end long commands and suspect entries (`server/cluster/kill.py`, `skipping.py`)."""
 
 from respraft.engine.catalog.definition import ALLOW_BUSY, NO_SCRIPT, Args, command
+from respraft.engine.catalog.documentation import argument
 from respraft.engine.long.commands import Code
-from respraft.server.commands.raft import raft_command
+from respraft.engine.parsing.numbers import parse_int64
+from respraft.resp.errors import wrong_arity
+from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import ClientView, LocalReply, ServerView
 
 
@@ -21,4 +24,18 @@ def function_kill(server: ServerView, _client: ClientView, _args: Args) -> Local
 @raft_command("KILL", complexity="O(N) where N is the number of members", admin=True)
 def raft_kill(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """End the long write, whatever command it is, and undo it. If there is none, end all long reads."""
-    return server.kills.kill(None)
+    return server.skipping.kill() or server.kills.kill(None)
+
+
+@raft_command(
+    "SKIP",
+    complexity="O(N) where N is the number of later log entries",
+    admin=True,
+    arguments=[argument("index", "integer"), argument("term", "integer")],
+)
+def raft_skip(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+    """Drop the log entry in which the nodes fail, although its writes may have been acknowledged."""
+    name, words = split_name(args)
+    if len(words) != 2:
+        raise wrong_arity(name)
+    return server.skipping.skip(parse_int64(words[0]), parse_int64(words[1]))

@@ -6,7 +6,7 @@ node. Other clients may have turns between them.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -28,7 +28,7 @@ from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
 from respraft.server.clients.multi import BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
 from respraft.server.commands.dispatch import execute
-from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply, ServerView, after
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 
@@ -79,7 +79,7 @@ def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     if 0 not in client.watch.revisions.values():
         return run(OK)
     # Only effects show that an absent key came and went. This node may be behind, so it catches up first.
-    return _after(Ask(lambda _replies: server.watches.settle(client)), run)
+    return after(Ask(lambda _replies: server.watches.settle(client)), run)
 
 
 def _run(server: ServerView, client: ClientView, transaction: Transaction, caught_up: Reply) -> LocalReply:
@@ -181,13 +181,13 @@ class _LocalCommands:
             reply = _TOO_LONG if is_full else _run_local(server, self._client, args)
             assert not isinstance(reply, NoReply), "such commands are refused inside MULTI"
             if isinstance(reply, Ask | Deferred):
-                return _after(reply, partial(self._resume, position))
+                return after(reply, partial(self._resume, position))
             self._put(position, reply)
             took_s = clock_s() - start_s
             if took_s >= LOCAL_S_MAX and self._left:
                 turn = Deferred()
                 server.long_work.add(_after_steps(int(took_s * STEPS_A_SECOND), turn))
-                return _after(turn, lambda _reply: self.run())
+                return after(turn, lambda _reply: self.run())
         if any(b" ".join(args[:2]).upper() in _TRACKING for _, args in self._transaction.local):
             server.tracking.changed_in_transaction(self._client, self._transaction.commands)
         return self._replies
@@ -220,19 +220,3 @@ def _run_local(server: ServerView, client: ClientView, args: Args) -> LocalReply
         server.replica_waits.unblock(client, None)  # WAIT does not wait inside of a transaction.
         return reply.reply if reply.resolved else reply
     return reply
-
-
-def _after(first: LocalReply, then: Callable[[Reply], LocalReply]) -> LocalReply:
-    """Wait for the final reply of `first`, which may be a refusal. Continue with `then`."""
-    assert not isinstance(first, NoReply), "a command that waits has a reply"
-    if isinstance(first, Deferred):
-        return Ask(lambda replies: then(replies[0]), awaited=first)
-    if not isinstance(first, Ask):
-        return then(first)
-    return Ask(
-        lambda replies: _after(first.answered(replies), then),
-        writes=first.writes,
-        reads=first.reads,
-        awaited=first.awaited,
-        refused=lambda error: _after(first.refused(error), then),
-    )

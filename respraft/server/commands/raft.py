@@ -16,7 +16,7 @@ from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, R
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
-from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.commands.views import ClientView, LocalReply, ServerView
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import MemberStatus, SnapshotStatus
 
@@ -30,6 +30,8 @@ _HELP: Final = (
     "    up and has a vote. A learner receives all data and has no vote.",
     "EVENTS [<count>] [JSON]",
     "    Return the last events of this node, the newest one at the end. Repeated log lines are one event.",
+    "UPGRADE",
+    "    Raise the feature level although cluster.feature_level_max holds it.",
     "KILL",
     "    End the long write, and undo it. If there is none, end the long reads of all nodes.",
     "LEADER",
@@ -51,6 +53,9 @@ _HELP: Final = (
     "    Return id, client address, role and voter of each member.",
     "SHARD <operation> [<argument> ...]",
     "    Show or change a sharded cluster. Use the program `respraft shard`, which sends these commands.",
+    "SKIP <index> <term>",
+    "    Drop the log entry in which the nodes fail. Its writes may have been acknowledged, so use this only",
+    "    when `respraft status` names it.",
     "SNAPSHOT NOW",
     "    Write the state of this node to disk, and remove the log entries that it contains. Entries that",
     "    connected followers still need stay. The node does this by itself after raft.compact_bytes of log.",
@@ -379,6 +384,12 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
             return [_snapshot(each) for each in server.stats.snapshots()]
         case _:
             raise syntax_error()
+
+
+@raft_command("UPGRADE", complexity="O(N) where N is the number of members", admin=True)
+def upgrade(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
+    """Raise a feature level that is held, and return the new one. There is no downgrade afterwards."""
+    return server.groups.later(server.upgrade.confirm())
 
 
 @raft_command("HELP", complexity="O(1)")

@@ -11,37 +11,22 @@ from respraft.commands.moves import NO_MOVE
 from respraft.commands.shards import Shared
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
-from respraft.keyspace.shard_map import Card, Plan, ShardMap
+from respraft.keyspace.shard_map import Plan, ShardMap
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.directory import SHARED, VERSIONS
 from respraft.server.cluster.groups import card_of
 from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import ClientView, LocalReply, ServerView
+from respraft.sharding.addresses import meet_command
+from respraft.sharding.description import Description
+from respraft.sharding.directory import SHARED, VERSIONS
 
 LEVEL: Final = 4
 
 T = TypeVar("T")
 
-
-class Description(msgspec.Struct, frozen=True):
-    """The reply to RAFT.SHARD STATUS: the group of a node."""
-
-    card: Card
-    """Its number is `node.group` until there is a map. 0: none."""
-    keys: int
-    shared: str
-    """A digest of its users and settings. "": it has only the defaults."""
-    map: ShardMap | None
-    is_replaced: bool
-    databases: list[int]
-    """Those that have keys."""
-    applied_index: int
-    has_indexes: bool = False
-    needs_map: bool = False
-    """Its settings make this node refuse keys without a map."""
-    callers: list[int] = []
-    """See `Groups.callers`."""
+_RENAMING_LEVEL: Final = 5
+"""Earlier releases keep the name of their map in SHARD SETTLE."""
 
 
 @raft_command(
@@ -65,17 +50,22 @@ def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             return _run(server, b"CREATE", msgpack.encode(_own_map(server, text)))
         case [b"REPAIR", text, version] if _is_number(version, digits_max=19):
             repaired = _own_map(server, text)
-            if server.slots is None or (server.slots.map.name, server.slots.group) != (
-                repaired.name,
-                repaired.group,
-            ):
+            if server.slots is None or server.slots.group != repaired.group:
                 raise ReplyError("ERR", "this is not the map of this group")
+            may_rename = server.groups.is_replaced() and server.compat.has_commands_of(_RENAMING_LEVEL)
+            if repaired.name != server.slots.map.name and not may_rename:
+                raise ReplyError(
+                    "ERR", "this is not the map of this group. Only a restored one takes a new name"
+                )
             if not server.slots.map.cards.keys() <= repaired.cards.keys():
                 raise ReplyError("ERR", "this map lacks a group")
             return _run(server, b"SETTLE", msgpack.encode(repaired), version)
         case [b"ADMIT", text]:
             planned = _parsed(text, ShardMap)
             return _run(server, b"ADMIT", msgpack.encode(_checked(planned).cards[planned.group]))
+        case [b"MEET", text]:
+            present = None if server.slots is None else server.slots.map
+            return _run(server, *meet_command(present, _checked(_parsed(text, ShardMap)))[1:])
         case [b"PLAN", text]:
             return _run(server, b"PLAN", msgpack.encode(_parsed(text, Plan)))
         case [b"PAUSE" | b"LEAVE" as name, number] if _is_number(number):
@@ -116,6 +106,7 @@ async def _describe(server: ServerView, *, is_current: bool) -> Reply:
         server.has_indexes(),
         server.config.node.sharded or server.config.node.group > 0,
         server.groups.callers(),
+        server.revisions_for_repair(),
     )
     return msgspec.json.encode(description)
 

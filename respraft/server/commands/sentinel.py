@@ -77,7 +77,7 @@ def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
     def unless_sharded(function: Function) -> Function:
         @wraps(function)
         def checked(server: ServerView, client: ClientView, args: Args) -> Any:
-            if server.slots is not None:
+            if server.slots is not None and not server.slots.has_all:
                 raise ReplyError(
                     "ERR", "this cluster is sharded, so it has no single master. Use Cluster mode"
                 )

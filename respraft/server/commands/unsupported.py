@@ -72,7 +72,7 @@ ABSENT: Final = {
     **_lacks("probabilistic types except HyperLogLog", b"BF. CF. CMS. TDIGEST. TOPK."),
     **_lacks("time series", b"TS."),
     **_lacks("tracking of hot keys", b"HOTKEYS"),
-    b"FT.": "respraft has only FT.CREATE, SEARCH, INFO, _LIST, DROPINDEX and aliases. "
+    b"FT.": "respraft has only FT.CREATE, SEARCH, AGGREGATE, HYBRID, INFO, _LIST, DROPINDEX and aliases. "
     "See docs/search.md of the project",
     **_lacks(
         "arrays",

@@ -9,12 +9,14 @@ from typing import Final, Literal, Protocol, TypeAlias
 
 from respraft.compat import Compat
 from respraft.config import Config
+from respraft.config.outside import OutsidePath
 from respraft.engine.acl.rules import User
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.table import CommandTable
 from respraft.keyspace.slots import Slots
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Reply
+from respraft.resp.replies import Encoded, Reply
+from respraft.search.schema import Schema
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
@@ -27,6 +29,8 @@ from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills
 from respraft.server.cluster.members import Cluster
 from respraft.server.cluster.sentinel_ports import SentinelPorts
+from respraft.server.cluster.skipping import Skipping
+from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
@@ -36,6 +40,7 @@ from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.scheduler import LongWork
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
+from respraft.sharding.standing import Standing
 
 ReplyMode: TypeAlias = Literal["on", "off", "skip"]
 """Of CLIENT REPLY. "off" drops all replies. "skip" drops the next one, and then becomes "on"."""
@@ -89,6 +94,22 @@ class Ask:
 
 LocalReply: TypeAlias = Reply | NoReply | Deferred | Ask
 """What the function of a local command returns."""
+
+
+def after(first: LocalReply, then: Callable[[Reply], LocalReply]) -> LocalReply:
+    """Wait for the final reply of `first`, which may be a refusal. Continue with `then`."""
+    assert not isinstance(first, NoReply), "a command that waits has a reply"
+    if isinstance(first, Deferred):
+        return Ask(lambda replies: then(replies[0]), awaited=first)
+    if not isinstance(first, Ask):
+        return then(first)
+    return Ask(
+        lambda replies: after(first.answered(replies), then),
+        writes=first.writes,
+        reads=first.reads,
+        awaited=first.awaited,
+        refused=lambda error: after(first.refused(error), then),
+    )
 
 
 class ClientView(Protocol):
@@ -176,9 +197,13 @@ class ServerView(Protocol):
 
     config: Config
     table: CommandTable
+    descriptions: dict[tuple[bytes, Compat | None], Encoded]
+    """The cache of COMMAND, by name and feature level. COMMAND DOCS has no level."""
     stop: Callable[[], None] | None
     """Begins to stop the process. None: the process belongs to another program."""
 
+    acl_file: OutsidePath
+    config_file: OutsidePath
     effects: EffectQueue
     long_work: LongWork
     persistence: Persistence
@@ -196,6 +221,8 @@ class ServerView(Protocol):
     fanout: FanOut
     groups: Groups
     kills: Kills
+    skipping: Skipping
+    upgrade: Upgrade
     replica_waits: ReplicaWaits
     sentinel_ports: SentinelPorts
 
@@ -214,8 +241,18 @@ class ServerView(Protocol):
         """The slots of this group, as this node knows them. None: the cluster is not sharded."""
         ...
 
+    def standing(self) -> Standing: ...
+
+    def revisions_for_repair(self) -> tuple[int, int] | None:
+        """Return `Description.revisions`."""
+        ...
+
     def has_indexes(self) -> bool:
         """Tell whether a database has a search index."""
+        ...
+
+    def schema_of(self, database: int, args: Args) -> Schema | None:
+        """Return the schema of the index that an FT.* command names."""
         ...
 
     @property

@@ -6,7 +6,10 @@
 **Order.** A client has at most one group in flight. Its later commands wait in the queue. So replies leave in
 the order of the commands. A group ends before a local command, because that may change the connection
 (SELECT, HELLO) or return facts about it. PING and ECHO are part of groups. An answer without exactly one
-reply for each command closes the connection.
+reply for each command closes the connection. `pending.py` lists what a connection can wait for.
+
+**Distance.** If the nodes are apart, reads in the queue reserve their barrier when they arrive
+(`replica/reservations.py`). So they do not wait for the round trip of the group in front of them.
 
 **Speed.** All steps work on groups and not on single commands: one submission, one encoding, one write.
 
@@ -30,6 +33,7 @@ from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.clients.auth import still_allowed
+from respraft.server.clients.held import Hold, first_held
 from respraft.server.clients.login_check import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking
@@ -39,6 +43,7 @@ from respraft.server.commands.client import unblock_client
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.views import Ask, LocalReply, NoReply
 from respraft.server.connections.interface import Owner, Registry
+from respraft.server.connections.pending import Awaited, HeldBack, Invalidations, Pending, Submitted
 from respraft.server.connections.pipeline import RequestQueue, encode_with
 from respraft.server.connections.socket import ClientSocket
 from respraft.server.runtime.deferred import Deferred
@@ -57,9 +62,6 @@ NAME_BYTES_MAX: Final = 256
 GIVEN_UP_MS: Final = 50.0
 """A client that stops sending after it has waited so long for a long read has gone. One that only closes its
 side of the connection, as `nc` does, does so at once."""
-
-HELD_MS: Final = 250.0
-"""A command whose slot is being moved is tried again after so long, if the map has not changed before."""
 
 _ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
 """Ends the wait of a client that has gone, whose user was deleted, or whose node stops."""
@@ -100,25 +102,16 @@ class ClientConnection(ClientSocket):
         self.no_touch = False
         self.commands_total = 0
         self.input_bytes = 0
-        self.in_flight = False
-        """True while a group or a local command of this client waits for its replies."""
         self.watch = Watch()
         self.user = server.accounts.default
-        self._asked_as = self.user
-        """The user when the group in flight was checked. Another object now: the rules have changed."""
         self.tracking: Tracking | None = None
-        self._ask: Ask | None = None  # What the local command in flight waits for.
+        self._pending: Pending | None = None
         self._may_wait = False  # The last local command blocks or subscribes (`clients/waiting.py`).
-        self._submitted = 0  # Number of commands in the group in flight.
-        self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
-        self._replies_due = 0  # For what is in flight. A whole transaction counts once.
-        self._sent: list[Command] = []  # If it may be held: what the group in flight was made of,
-        self._reads: list[tuple[int, Command]] = []  # and its reads.
-        self._held_ms: float | None = None  # Since when its next command waits for a move or an index.
-        self._again: list[Command] | None = None  # What is in flight is that wait. These run after it.
+        self._hold = Hold()
+        self._requeued = 0  # So many commands in front of the queue were taken before. MONITOR has them.
         self._limits = limits
         self._authenticated = True
-        self._never_logged_in = False  # True: the client has the low limits of `gate.py`.
+        self._never_logged_in = False  # True: the client has the low limits of `login_check.py`.
         self._scheduler = server.scheduler
         self._effects = server.effects
         self._errors = server.stats.errors
@@ -128,6 +121,11 @@ class ClientConnection(ClientSocket):
 
     def __repr__(self) -> str:
         return f"client {self.id} at {self.address}"
+
+    @property
+    def in_flight(self) -> bool:
+        """Whether a group or a local command of this client waits for its replies."""
+        return self._pending is not None
 
     @property
     def query_bytes(self) -> int:
@@ -159,7 +157,8 @@ class ClientConnection(ClientSocket):
 
     def renew_check(self) -> None:
         """Decide again which commands the client may send."""
-        self._queue.check, self._queue.checks_each = self._check(), self._server.pause.active
+        self._queue.check = self._check()
+        self._queue.checks_each = self._server.pause.active or self._server.draining.active
         if not self.user.may_do_all:
             self._queue.on_refused = partial(self._server.accounts.note_refused, self)
 
@@ -173,6 +172,8 @@ class ClientConnection(ClientSocket):
             check = partial(pubsub.check_subscriber, check)
         if self.at_sentinel:  # A sentinel is never paused with its master.
             return partial(sentinel.check_at_sentinel, check)
+        if server.draining.active:
+            check = partial(server.draining.check, check)
         if server.busy.is_wanted:
             check = server.busy.check(check)
         return server.pause.check(self, check) if server.pause.active else check
@@ -205,8 +206,10 @@ class ClientConnection(ClientSocket):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
-        self._scheduler.answered(self._submitted)
-        self._submitted = 0
+        pending = self._pending
+        if isinstance(pending, Submitted):
+            self._scheduler.answered(pending.commands)
+            pending.commands = 0
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
@@ -221,10 +224,13 @@ class ClientConnection(ClientSocket):
             if not data:
                 return
         queue = self._queue
-        if self._held_ms is not None and not self.in_flight and queue.empty:
-            self._held_ms = None
+        if self._hold.since_ms is not None and self._pending is None and queue.empty:
+            self._hold.since_ms = None
         self._scheduler.spend(queue.receive(data))
-        self.advance()
+        if self._pending is None:
+            self.advance()
+        elif self._registry.overlaps_reads:
+            self._reserve_barrier()
         if self._reading and (queue.full or self._registry.congested(self)):
             self._pause_reading()
         elif self._scheduler.exhausted and not self._waits:
@@ -238,6 +244,13 @@ class ClientConnection(ClientSocket):
             self.abort()
         elif pending or self.held_bytes or not queue.empty:
             self._weigh()
+
+    def _reserve_barrier(self) -> None:
+        """Reserve a barrier for new reads behind a group. Behind a blocking command it would grow old."""
+        pending, queue = self._pending, self._queue
+        is_behind_group = isinstance(pending, Submitted) and pending.ask is None
+        if is_behind_group and not self.stale_reads and queue.has_new_reads():
+            queue.reserve(self._server.reserve_barrier())
 
     def eof_received(self) -> bool:
         """Note that no more data comes. Return True to keep the connection until all is answered."""
@@ -301,7 +314,7 @@ class ClientConnection(ClientSocket):
 
     @property
     def _may_run(self) -> bool:
-        return self._writable and not (self.in_flight or self._waits or self._closing)
+        return self._writable and self._pending is None and not (self._waits or self._closing)
 
     @property
     def _has_little(self) -> bool:
@@ -338,12 +351,18 @@ class ClientConnection(ClientSocket):
                     out.append(self._encode(queued))
                     continue
             # CLIENT REPLY SKIP concerns only the next command.
-            following, count = queue.next_group(self, taken, alone=self.reply_mode == "skip")
+            alone = self.reply_mode == "skip"
+            if queue.has_reservations:
+                following, count = queue.next_reserved(
+                    self, taken, self._registry.passed_barrier, alone=alone
+                )
+            else:
+                following, count = queue.next_group(self, taken, alone=alone)
             taken += count
             if isinstance(following, CommandGroup):
-                if following.reads or self._server.slots is not None:
-                    self._sent, self._reads = commands[taken - count : taken], following.reads
-                refusal = self._submit(following, count)
+                may_be_held = bool(following.reads) or self._server.slots is not None
+                sent = commands[taken - count : taken] if may_be_held else None
+                refusal = self._submit(following, count, sent, None)
                 if refusal is None:
                     break
                 out.append(self._encode([refusal] * following.count, ran=0))
@@ -366,24 +385,24 @@ class ClientConnection(ClientSocket):
         if taken:
             self.last_command = commands[taken - 1][0][:NAME_BYTES_MAX]
             if self.show is not None:
-                self.show(self, commands[:taken])
+                self.show(self, commands[self._requeued : taken])
+            self._requeued = max(0, self._requeued - taken)
         queue.drop(taken)
         if self._closing and not self.in_flight:
             self._when_idle()
 
-    def _submit(self, group: CommandGroup, count: int) -> ReplyError | None:
+    def _submit(
+        self, group: CommandGroup, count: int, sent: list[Command] | None, ask: Ask | None
+    ) -> ReplyError | None:
         """Submit a group that was made of `count` commands of the client. Return None, or a refusal."""
-        self._replies_due = group.count
+        pending = Submitted(group, count, self.user, sent, ask)
         refusal = self._server.submit(group)
         if refusal is not None:
             return self._server.refusal_error(refusal)
-        self.in_flight = True
-        self._asked_as = self.user
-        self._submitted = count
+        self._pending = pending
         if self.tracking is not None:
             self._server.tracking.submitted(self, group)
         self._scheduler.submitted(count)
-        self._group = group
         return None
 
     def _encode(self, replies: Sequence[Reply], ran: int | None = None) -> bytes:
@@ -412,8 +431,12 @@ class ClientConnection(ClientSocket):
             self._server.tracking.runs_local(self, definition, args)
         if isinstance(definition, Held):
             self._may_wait = False
-            return self._conclude(self._run_after_move(definition, args))
-        self._held_ms = None
+            moved = self._wait_for_move()
+            if moved is None:
+                return self._conclude(definition)
+            self._await(moved, HeldBack([args]))
+            return None
+        self._hold.since_ms = None
         if isinstance(definition, ReplyError):
             self._may_wait = False
             reply: LocalReply = definition
@@ -428,39 +451,9 @@ class ClientConnection(ClientSocket):
         return self._conclude(reply)
 
     def _wait_for_move(self) -> Deferred | None:
-        """Return what a held command waits for. None: it has waited for `client.park_ms`, and must fail."""
+        """Return what a held command waits for. None: it must fail."""
         server = self._server
-        if self._held_ms is None:
-            self._held_ms = server.now_ms
-            server.held.commands += 1
-        left_ms = self._held_ms + server.config.client.park_ms - server.now_ms
-        if left_ms <= 0 or self._ended:  # The rest of its pipeline does not wait again.
-            return None
-        return server.held.wait(min(left_ms, HELD_MS) / 1000)
-
-    def _run_after_move(self, error: Held, args: Command) -> LocalReply:
-        """Let a command of the client wait, and then run as if it had just arrived."""
-        moved = self._wait_for_move()
-        if moved is None:
-            return error
-        self._again = [args]
-        return moved
-
-    def _ask_after_move(self, error: Held, ask: Ask) -> LocalReply:
-        """Let the commands of a local command wait, and submit them again."""
-        moved = None if error.is_behind else self._wait_for_move()
-        if moved is None:
-            return ask if error.is_behind else error
-        return Ask(lambda _replies: ask, awaited=moved)
-
-    def _first_held(self, replies: Sequence[Reply]) -> int:
-        """Return the position from which a group can be sent again, because a command is held; or -1."""
-        for first, reply in enumerate(replies):
-            if isinstance(reply, Held):
-                reads = {before + number for number, (before, _) in enumerate(self._reads)}
-                later = [isinstance(replies[at], Held) or at in reads for at in range(first, len(replies))]
-                return first if all(later) else -1
-        return -1
+        return self._hold.wait(server.held, server.now_ms, 0 if self._ended else server.config.client.park_ms)
 
     def _hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""
@@ -470,28 +463,26 @@ class ClientConnection(ClientSocket):
     def _conclude(self, reply: LocalReply) -> bytes | None:
         """Return the bytes of the reply to a local command. None: the command waits for something first."""
         while isinstance(reply, Ask):
-            refusal = None
-            if reply.awaited is None:
-                reads = [(len(reply.writes), read) for read in reply.reads]
-                size = sum([len(arg) for args in (*reply.writes, *reply.reads) for arg in args])
-                refusal = self._submit(CommandGroup(self, self.database, list(reply.writes), reads, size), 1)
-            else:
-                self._await(reply.awaited)
+            if reply.awaited is not None:
+                self._await(reply.awaited, Awaited(reply))
+                return None
+            reads = [(len(reply.writes), read) for read in reply.reads]
+            size = sum([len(arg) for args in (*reply.writes, *reply.reads) for arg in args])
+            group = CommandGroup(self, self.database, list(reply.writes), reads, size)
+            refusal = self._submit(group, 1, None, reply)
             if refusal is None:
-                self._ask = reply
                 return None
             reply = reply.refused(refusal)
         if isinstance(reply, Deferred):
-            self._await(reply)
+            self._await(reply, Awaited(None))
             return None
         if self._may_wait and is_refusal(reply):
             return self._hang_up()
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
 
-    def _await(self, reply: Deferred) -> None:
-        """Answer the client when a reply is there."""
-        self.in_flight = True
-        self._replies_due = 1
+    def _await(self, reply: Deferred, pending: Awaited | HeldBack) -> None:
+        """Continue when a reply is there."""
+        self._pending = pending
         self._queue.waits = True
         self.resume_reading()
         # `_proceed` must end before the reply is handled, even if the reply is already there.
@@ -499,100 +490,129 @@ class ClientConnection(ClientSocket):
         if self._ended:
             self.end_wait()
 
+    # -- Answers -------------------------------------------------------------------------------------
+
     def answer(self, answer: Answer) -> None:
-        """Write the replies to the group in flight, and continue with the next commands.
+        """End the wait of this client: write its replies, and continue with its next commands.
 
         Raises:
-            AssertionError: The answer does not fit the group. The caller closes the connection.
+            AssertionError: The answer does not fit what is in flight. The caller closes the connection.
         """
-        answer.check(self._replies_due)
-        self.in_flight = self._queue.waits = False
-        self._scheduler.answered(self._submitted)
-        self._submitted = 0
-        group, self._group = self._group, None
+        pending = self._pending
+        answer.check(pending.replies_due if isinstance(pending, Submitted) else int(pending is not None))
+        self._pending, self._queue.waits = None, False
+        if isinstance(pending, Submitted):
+            self._scheduler.answered(pending.commands)
         if self._transport is None:
+            self._server.accounts.audit.note_outcomes(self, answer.replies)
+        elif isinstance(pending, Submitted):
+            self._group_answered(pending, answer)
+        elif isinstance(pending, Awaited):
+            self._wait_ended(pending.ask, answer)
+        else:
+            assert isinstance(pending, HeldBack), "invalidations bring no answer"
+            self._run_again(pending.commands)
+
+    def _group_answered(self, pending: Submitted, answer: Answer) -> None:
+        server, group = self._server, pending.group
+        if self.tracking is not None:
+            server.tracking.answered(self, answer)
+        if self._slow_log.without_client:
+            self._slow_log.answered(self, group)
+        if len(answer.replies) == 1 and isinstance(answer.replies[0], NeedsLog):
+            self.run_again(answer.replies[0].command)
             return
-        again, self._again = self._again, None
-        if again is not None:
-            self._run_again(again)
+        replies = self._replies_of(answer)
+        error = None if answer.refusal is None else server.refusal_error(answer.refusal)
+        if error is not None:
+            server.accounts.audit.note_unanswered(self, group.writes, error)
+        may_be_held = server.slots is not None or (pending.sent is not None and server.has_indexes())
+        if error is None and may_be_held and self._holds(pending, replies):
             return
+        if pending.ask is not None:
+            data = self._ask_answered(pending.ask, answer, replies, error)
+        else:
+            if answer.unrun:  # These reads did not fit into the turn. Submit them again.
+                self._requeue(self._queue.as_sent(answer.unrun, len(replies)))
+            if error is not None:
+                data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
+            elif self.user is not pending.user:
+                data = self._encode(still_allowed(group, replies, self._queue.check, self._queue.on_refused))
+            else:
+                data = self._encode(replies)
+        self._write(data, answer.count, is_last=False)
+
+    def _wait_ended(self, ask: Ask | None, answer: Answer) -> None:
         is_last = False
         if self.tracking is not None:
-            is_last = group is None and self._server.tracking.tells_before_reply(self)
+            is_last = self._server.tracking.tells_before_reply(self)
             self._server.tracking.answered(self, answer)
-        if self._slow_log.without_client and group is not None:
-            self._slow_log.answered(self, group)
-        ask, self._ask = self._ask, None
-        outcomes = answer.replies
-        if len(outcomes) == 1 and isinstance(outcomes[0], NeedsLog):
-            self.run_again(outcomes[0].command)
-            return
-        replies = replies_of(outcomes)
-        if replies is not outcomes:
-            self._server.accounts.note_nested(self, outcomes)
-        error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
-        sent = self._sent
-        if sent:
-            self._sent = []
-        may_be_held = self._server.slots is not None or (bool(sent) and self._server.has_indexes())
-        if error is None and may_be_held and self._holds(sent, replies, ask, group):
-            return
-        if answer.unrun and ask is None:  # These reads did not fit into the turn. Submit them again.
-            self.commands_total -= self._queue.put_back(answer.unrun, len(replies))
+        replies = self._replies_of(answer)
         if ask is not None:
-            data = self._conclude(
-                ask.answered(replies, answer.unrun) if error is None else ask.refused(error)
-            )
-            self.renew_check()
-        elif error is not None:
-            data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
-        elif self.user is not self._asked_as and group is not None:
-            data = self._encode(still_allowed(group, replies, self._queue.check, self._queue.on_refused))
-        elif group is None and (replies[0] is _ABANDONED or (self._may_wait and is_refusal(replies[0]))):
+            data = self._ask_answered(ask, answer, replies, None)
+        elif replies[0] is _ABANDONED or (self._may_wait and is_refusal(replies[0])):
             data = self._hang_up()
         else:
             data = self._encode(replies)
-        if data is None:
-            return
-        self._queue.adapt(len(data), answer.count)
-        if self.tracking is None or self.tracking.redirect:
-            self._reply(data)
-        else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
-            self.in_flight = True
-            self.hold_messages()
-            self._effects.when_delivered().when_resolved(partial(self._reply_with_messages, data, is_last))
+        self._write(data, 1, is_last=is_last)
 
-    def _holds(
-        self, sent: list[Command], replies: Sequence[Reply], ask: Ask | None, group: CommandGroup | None
-    ) -> bool:
-        """Answer the commands before one that was held, and let the others wait. Tell whether there is
-        one."""
-        if group is None:
-            return False
-        first = self._first_held(replies) if ask is None else len(replies) - 1
+    def _replies_of(self, answer: Answer) -> Sequence[Reply]:
+        """Return the replies of an answer, and note what else its outcomes tell."""
+        replies = replies_of(answer.replies)
+        if replies is not answer.replies:
+            self._server.accounts.note_nested(self, answer.replies)
+            self._server.accounts.audit.note_outcomes(self, answer.replies)
+        return replies
+
+    def _ask_answered(
+        self, ask: Ask, answer: Answer, replies: Sequence[Reply], error: ReplyError | None
+    ) -> bytes | None:
+        self._server.accounts.audit.note_index(self, answer.index)
+        data = self._conclude(ask.answered(replies, answer.unrun) if error is None else ask.refused(error))
+        self.renew_check()
+        return data
+
+    def _holds(self, pending: Submitted, replies: Sequence[Reply]) -> bool:
+        """Answer the commands before one that was held, and let the others wait. Tell whether one does."""
+        ask = pending.ask
+        first = first_held(replies, pending.reads) if ask is None else len(replies) - 1
         error = replies[first] if first >= 0 else None
         if first != 0 or not isinstance(error, Held):
-            self._held_ms = None
+            self._hold.since_ms = None
         if not isinstance(error, Held):
             return False
+        moved = None if error.is_behind else self._wait_for_move()
+        has_failed = moved is None and not error.is_behind
         if ask is not None:
-            data = self._conclude(self._ask_after_move(error, ask))
+            again = ask if moved is None else _after(moved, ask)
+            data = self._conclude(error if has_failed else again)
             if data is not None:
                 self._reply(data)
             return True
-        moved = None if error.is_behind else self._wait_for_move()
-        if (moved is None and not error.is_behind) or self.user is not self._asked_as:
+        if has_failed or self.user is not pending.user:
+            self._queue.count_rejected(self._queue.sent_from(pending.sent or [], first)[0])
             return False
-        self.commands_total -= self._queue.put_back_sent(sent, first)
-        data = self._encode(replies[:first]) if first else b""
+        self._requeue(self._queue.sent_from(pending.sent or [], first))
+        answered = self._encode(replies[:first]) if first else b""
         if moved is not None:
-            self._again = []
-            self._await(moved)
-        self._reply(data)
+            self._await(moved, HeldBack([]))
+        self._reply(answered)
         return True
 
+    def _write(self, data: bytes | None, count: int, *, is_last: bool) -> None:
+        """Write so many replies. None: the command waits again. `is_last`: they follow the invalidations."""
+        if data is None:
+            return
+        self._queue.adapt(len(data), count)
+        if self.tracking is None or self.tracking.redirect:
+            self._reply(data)
+        else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
+            self._pending = Invalidations()
+            self.hold_messages()
+            self._effects.when_delivered().when_resolved(partial(self._reply_with_messages, data, is_last))
+
     def _reply_with_messages(self, data: bytes, is_last: bool, _delivered: Reply) -> None:
-        self.in_flight = False
+        self._pending = None
         messages = self._release_messages()
         self._reply(messages + data if is_last else data + messages)
 
@@ -617,14 +637,19 @@ class ClientConnection(ClientSocket):
         self._run_again([args])
 
     def _run_again(self, commands: list[Command]) -> None:
-        self.in_flight = self._queue.waits = False
-        self.commands_total -= len(commands)
-        self._queue.commands[:0] = commands
+        self._pending, self._queue.waits = None, False
+        self._requeue(commands)
         if self._closing:
             self._when_idle()
         else:
             self.advance()
         self.resume_reading()
+
+    def _requeue(self, commands: list[Command]) -> None:
+        """Put commands that have not run in front of the queue."""
+        self.commands_total -= len(commands)
+        self._requeued += len(commands)
+        self._queue.commands[:0] = commands
 
     def end_wait(self) -> None:
         """Let a client wait no longer for a key, for other nodes or for the end of a pause. It has probably
@@ -634,3 +659,8 @@ class ClientConnection(ClientSocket):
             self._registry.answer_soon(Answer(self, 1, (_ABANDONED,)))
         else:
             unblock_client(self._server, self, _ABANDONED)
+
+
+def _after(awaited: Deferred, ask: Ask) -> Ask:
+    """Return a request that waits, and then submits the commands of `ask` again."""
+    return Ask(lambda _replies: ask, awaited=awaited)

@@ -10,6 +10,7 @@ from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.busy import Busy
+from respraft.server.clients.draining import Draining
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.waiting import WaitingClients
@@ -22,6 +23,7 @@ class Owner(ServerView, Protocol):
     """The server (`server/server.py`)."""
 
     busy: Busy
+    draining: Draining
     gate: LoginCheck
     held: HeldClients
     limited_log: LimitedLog
@@ -34,7 +36,9 @@ class Owner(ServerView, Protocol):
         """Tells whether a script should be tried without a log entry."""
         ...
 
-    def submit(self, group: CommandGroup) -> Refusal | None: ...
+    def submit(self, commands: CommandGroup, /) -> Refusal | None: ...
+
+    def reserve_barrier(self) -> int: ...
 
     def refusal_error(self, refusal: Refusal) -> ReplyError: ...
 
@@ -46,6 +50,12 @@ class Registry(Protocol):
     """Memory that all clients use. Each client updates it when its own share changes."""
     too_long_requests: int
     """Each has closed a connection."""
+
+    @property
+    def overlaps_reads(self) -> bool: ...
+
+    @property
+    def passed_barrier(self) -> int: ...
 
     def connected(self, client: Client) -> bool: ...
 
@@ -67,6 +77,12 @@ class ReplicaView(Protocol):
 
     @property
     def congested(self) -> bool: ...
+
+    @property
+    def overlaps_reads(self) -> bool: ...
+
+    @property
+    def passed_barrier(self) -> int: ...
 
     @property
     def long_reads(self) -> LongReads: ...

@@ -33,6 +33,7 @@ from respraft.engine.slot_check import HELD, MOVED
 from respraft.keyspace.slots import Slots
 from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
+from respraft.replica.reservations import Reservations
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import QUEUED, Reply, append_all
@@ -143,14 +144,18 @@ class RequestQueue:
         self.announced: list[WholeTransaction] = []
         """The transactions in the last group."""
         self.check: Callable[[Command], Definition | ReplyError] = table.check
-        """Returns the definition of a command, or the error that refuses it. `Gate.check` until the client
-        has logged in."""
+        """Returns the definition of a command, or the error that refuses it. `LoginCheck.check` until the
+        client has logged in."""
         self.on_refused: Callable[[Command], None] = lambda _args: None
         """Gets each command that is answered with the error of `check`."""
         self.checks_each = False
         """`check` may differ for commands of the same name: during a pause, only some scripts wait."""
         self.waits = False
         """The present command of the client may wait for a long time."""
+        self.has_reservations = False
+        """Whether `next_reserved` may have a barrier."""
+        self._reservations = Reservations()
+        self._added = 0  # The number of the last parsed command.
         self._parser = parser
         self._table = table
         self._meter = meter
@@ -225,29 +230,56 @@ class RequestQueue:
     def add(self, commands: list[Command], size: int) -> None:
         """Append commands with their total size. The caller must not use the list afterwards."""
         self.bytes += size
+        self._added += len(commands)
         if self.commands:
             self.commands += commands
         else:
             self.commands = commands
 
-    def put_back(self, unrun: Sequence[Command], start: int) -> int:
-        """Queue the commands of the last group again that have not run, from position `start` in it on.
-
-        Returns:
-            How many commands of the client these are.
-        """
+    def as_sent(self, unrun: Sequence[Command], start: int) -> list[Command]:
+        """Return the client's commands for those of the last group from position `start` on."""
         sent = {each.position: each.sent for each in self.announced}
         commands: list[Command] = []
         for position, args in enumerate(unrun, start):
             commands += sent.get(position) or [original(args)]
-        self.commands[:0] = commands
-        return len(commands)
+        return commands
 
-    def put_back_sent(self, sent: list[Command], start: int) -> int:
-        """Do the same with all from `start` on, given the commands that the last group was made of."""
-        start += sum([len(each.sent) - 1 for each in self.announced if each.position < start])
-        self.commands[:0] = sent[start:]
-        return len(sent) - start
+    def sent_from(self, sent: list[Command], start: int) -> list[Command]:
+        """Return the same, given all commands that the last group was made of."""
+        return sent[start + sum([len(each.sent) - 1 for each in self.announced if each.position < start]) :]
+
+    def has_new_reads(self) -> bool:
+        """Tell whether reads have arrived since the last `reserve`, and only reads wait.
+
+        Any other command cancels the reservations, because they would divide the group in front of it.
+        """
+        commands = self.commands
+        new = min(len(commands), self._added - self._reservations.last)
+        for position in range(len(commands) - new, len(commands)):
+            definition = self._table.find(commands[position])
+            if definition is None or definition.kind is not Kind.READ or definition.waits is not None:
+                self._reservations.clear()
+                return False
+        return new > 0
+
+    def reserve(self, barrier: int) -> None:
+        """Note a read barrier that is requested after all parsed commands have arrived."""
+        self._reservations.add(self._added, barrier)
+        self.has_reservations = True
+
+    def next_reserved(
+        self, client: ClientView, start: int, passed: int, *, alone: bool
+    ) -> tuple[CommandGroup | Definition | ReplyError, int]:
+        """Do the same as `next_group`, with a reserved barrier. Those up to `passed` have passed."""
+        first = self._added - len(self.commands) + start + 1
+        last, barrier = self._reservations.for_group(first, passed)
+        if not barrier:
+            self.has_reservations = False
+            return self.next_group(client, start, alone=alone)
+        following, count = self._next(client, start, 1 if alone else last + 1 - first, alone=alone)
+        if isinstance(following, CommandGroup) and first + count - 1 <= last:
+            following.barrier = barrier
+        return following, count
 
     def clear(self) -> None:
         """Remove all requests. A closed connection lives until the next garbage collection."""
@@ -279,7 +311,7 @@ class RequestQueue:
             reply = stop if isinstance(stop, ReplyError) else transaction.add(stop, args)
             if reply is not QUEUED:
                 transaction.fail()
-                self._count_rejected(args)
+                self.count_rejected(args)
             replies.append(reply)
             position = end + 1
         self._take_bytes(start, start + len(replies))
@@ -322,11 +354,16 @@ class RequestQueue:
             The group. If a local command or a refused one is at `start`: its definition, or the refusal.
             And the number of commands that were taken.
         """
+        return self._next(client, start, 1 if alone else self._group_max, alone=alone)
+
+    def _next(
+        self, client: ClientView, start: int, most: int, *, alone: bool
+    ) -> tuple[CommandGroup | Definition | ReplyError, int]:
         queue = self.commands
         check, user = self.check, client.user
         plain = user.name == DEFAULT
         self.announced = []
-        end = min(len(queue), start + (1 if alone else self._group_max))
+        end = min(len(queue), start + min(most, self._group_max))
         slots = self._slots()
         moving = slots if slots is not None and (slots.last_held >= 0 or slots.has_strays) else None
         if end - start >= UNIFORM_MIN and plain and not self.checks_each and moving is None:
@@ -355,7 +392,7 @@ class RequestQueue:
                     if position > start:
                         break
                     if isinstance(definition, ReplyError):
-                        self._count_rejected(args)
+                        self.count_rejected(args)
                     return definition, 1
                 args = self._announce(whole, user, position, len(writes) + len(reads))
                 is_write = whole.writes
@@ -387,7 +424,8 @@ class RequestQueue:
         )
         return rejection is not None and rejection.error is HELD
 
-    def _count_rejected(self, args: Command) -> None:
+    def count_rejected(self, args: Command) -> None:
+        """Count a command that is answered with an error, and has not run."""
         self.on_refused(args)
         definition = self._table.find(args)
         if definition is not None:

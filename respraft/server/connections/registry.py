@@ -120,7 +120,7 @@ class ConnectionRegistry:
             client.hold()
             if server.gate.complaint:
                 server.limited_log.warn(f"client at {host} {server.gate.complaint}")
-        elif server.pause.active or not client.user.may_do_all:
+        elif server.pause.active or server.draining.active or not client.user.may_do_all:
             client.renew_check()
         self._all_gone.clear()
         return True
@@ -245,6 +245,16 @@ class ConnectionRegistry:
         if self._late:
             late, self._late = self._late, []
             give(late)
+
+    @property
+    def overlaps_reads(self) -> bool:
+        """See `Replica.overlaps_reads`."""
+        return self._replica.overlaps_reads
+
+    @property
+    def passed_barrier(self) -> int:
+        """See `Replica.passed_barrier`."""
+        return self._replica.passed_barrier
 
     def long_read_ms(self, client: ClientConnection) -> float:
         """Return how long a client has waited for the worker of a long read."""

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 from respraft.costs import GLOB_STEPS_PER_ELEMENT
 from respraft.engine.acl.rules import User
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
+from respraft.engine.effects import ALL_EFFECTS, SETTINGS_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
 from respraft.engine.long.packed_effects import PackedEffects
 from respraft.engine.parsing.glob import PatternMatcher
 from respraft.node.interface import EffectReceiver
@@ -165,7 +165,7 @@ class ChangeFeed(EffectReceiver):
         self,
         effects: EffectQueue,
         *,
-        applied_index: Callable[[], int],
+        newest_revision: Callable[[], int],
         revisions_max: Callable[[], int],
         call_later: Callable[[float, Callable[[], None]], Any],
     ) -> None:
@@ -173,12 +173,12 @@ class ChangeFeed(EffectReceiver):
 
         Args:
             effects: Where changes come from.
-            applied_index: Returns the last log entry that this node has applied.
+            newest_revision: See `RevisionClock.newest`.
             revisions_max: Returns the present value of the setting.
             call_later: Runs a function after some seconds.
         """
         self._effects = effects
-        self._applied_index = applied_index
+        self._newest_revision = newest_revision
         self._revisions_max = revisions_max
         self._call_later = call_later
         self._changes: list[Change] = []
@@ -224,7 +224,7 @@ class ChangeFeed(EffectReceiver):
     @property
     def newest(self) -> int:
         """The revision up to which this node has all changes."""
-        return (self._applied_index() + 1 << PLACE_BITS) - 1
+        return self._newest_revision()
 
     def __contains__(self, client: Client) -> bool:
         return client in self._watches
@@ -263,7 +263,7 @@ class ChangeFeed(EffectReceiver):
         self._base += len(self._changes)
         self._changes = []
         self._memory_bytes = 0
-        self._known_from = self._applied_index() + 1 << PLACE_BITS
+        self._known_from = self.newest + 1
         for client in list(self._watches):
             client.abort()
 

@@ -18,7 +18,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from respraft.engine.effect_types import Effect
-from respraft.engine.effects import PLACE_BITS
 from respraft.engine.long.packed_effects import PackedEffects
 from respraft.node.interface import EffectReceiver
 from respraft.resp.replies import OK
@@ -44,18 +43,18 @@ class EffectQueue:
         *,
         want: Callable[[int], None],
         call_soon: Callable[[Callable[[], None]], object],
-        inherited_index: Callable[[], int] = lambda: 0,
+        first_new_revision: Callable[[], int] = lambda: 0,
     ) -> None:
         """Begin without listeners.
 
         Args:
             want: Called with the sum of the kinds of effects that listeners need.
             call_soon: Runs a function at the end of this pass of the event loop.
-            inherited_index: Returns the last log entry whose effects an earlier process may have delivered.
+            first_new_revision: Returns the property of this name.
         """
         self._want = want
         self._call_soon = call_soon
-        self._inherited_index = inherited_index
+        self._first_new_revision = first_new_revision
         self.record: Callable[[Sequence[Any]], None] = _nothing
         """Gets all effects of a turn at once, before they are queued."""
         self.awaited = 0
@@ -73,7 +72,7 @@ class EffectQueue:
     @property
     def first_new_revision(self) -> int:
         """Effects with a lower revision may have been delivered before this process started."""
-        return self._inherited_index() + 1 << PLACE_BITS
+        return self._first_new_revision()
 
     def listen(self, listener: EffectReceiver, kinds: int, *, for_clients: bool = False) -> None:
         """Deliver effects of these kinds to `listener` from now on.

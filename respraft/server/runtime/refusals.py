@@ -20,6 +20,7 @@ NO_CLUSTER: Final = "No Raft Cluster"
 
 _ERRORS: Final = {
     Refusal.NO_LEADER: errors.no_leader,
+    Refusal.NO_SLOTS: lambda: ReplyError("CLUSTERDOWN", "this group serves no slots"),
     Refusal.BUSY: errors.busy,
     Refusal.LOADING: errors.loading,
     Refusal.STALLED: errors.stalled,
@@ -54,6 +55,18 @@ def refusal_error(refusal: Refusal, *, no_cluster: str = NO_CLUSTER) -> ReplyErr
             "SCRIPT KILL or FUNCTION KILL",
         )
     return _ERRORS[refusal]()
+
+
+def with_suspect(refusal: Refusal, index: int) -> ReplyError:
+    """Return the same as `refusal_error`, for a node that waits in front of a suspect entry."""
+    error = refusal_error(refusal)
+    if refusal not in (Refusal.NO_LEADER, Refusal.READ_UNCONFIRMED, Refusal.LOADING):
+        return error
+    return ReplyError(
+        error.code,
+        f"this node waits in front of log entry {index}, in which a node has hung or crashed. The command "
+        "was not executed. Try again, or see `respraft status`",
+    )
 
 
 def is_refusal(reply: object) -> bool:

@@ -11,6 +11,7 @@ from enum import IntEnum, auto
 from operator import attrgetter
 from typing import Final
 
+from respraft.compat import at_level
 from respraft.config.values import MIB
 from respraft.engine.long.commands import WRITE
 from respraft.net.certificates import expiry_text
@@ -24,6 +25,7 @@ from respraft.server.stats.node_view import (
     DNS,
     HARD_LINKS,
     MEMORY,
+    OVERRIDES,
     REFUSING,
     SILENT,
     STOPPED,
@@ -31,6 +33,7 @@ from respraft.server.stats.node_view import (
     UP,
     NodeView,
 )
+from respraft.sharding.standing import Standing
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
@@ -86,18 +89,22 @@ class Weight(IntEnum):
 
     DOWN = auto()
     CUT_OFF = auto()  # Only a minority is known, and the majority seems to run.
+    NO_SLOTS = auto()  # Raft works, but this group of a sharded cluster may not serve.
     NO_WRITES = auto()  # All nodes refuse writes, or those that add data.
     SOME_WRITES = auto()  # A node that looks ready refuses writes, or lets them wait.
     WARNING = auto()
+    WAITING = auto()  # A note with a headline. Scripts await exit code 0 before they run `respraft shard`.
     NOTE = auto()  # No problem. It changes neither the headline nor the exit code.
 
 
 _HEADLINES: Final = {
     Weight.DOWN: "The cluster does not work.",
     Weight.CUT_OFF: "The nodes that answer serve no clients. The others may.",
+    Weight.NO_SLOTS: "This group serves no keys.",
     Weight.NO_WRITES: "The cluster refuses writes.",
     Weight.SOME_WRITES: "Not all nodes accept writes.",
     Weight.WARNING: "The cluster works, but something is wrong.",
+    Weight.WAITING: "This group runs, but serves no keys yet.",
     Weight.NOTE: "The cluster works.",
 }
 
@@ -155,6 +162,9 @@ class Cluster:
         self.is_cut_off: Final = not self.has_quorum and len(self.silent & self.links.nodes) >= self.majority
         self.has_formed: Final = len(nodes) > 1 or all(node.state not in _WITHOUT_LOG for node in nodes)
         """False if only one node is known, and it has no members."""
+        told = [node.standing.upper() for node in nodes if node.answers and node.takes_part]
+        self.standing: Final = next((each for each in Standing if each.name in told), Standing.SERVING)
+        """The best one. A node that has just started may know less than the others."""
 
 
 def judge(nodes: Sequence[NodeView]) -> Diagnosis:
@@ -163,8 +173,8 @@ def judge(nodes: Sequence[NodeView]) -> Diagnosis:
     said = [(weight, text) for weight, check in _CHECKS for text in check(cluster)]
     return Diagnosis(
         min((weight for weight, _ in said), default=Weight.NOTE),
-        [text for weight, text in said if weight is not Weight.NOTE],
-        [text for weight, text in said if weight is Weight.NOTE],
+        [text for weight, text in said if weight < Weight.WAITING],
+        [text for weight, text in said if weight >= Weight.WAITING],
         cluster.spare if cluster.has_quorum else None,
         _margin(cluster) if cluster.has_quorum else "",
     )
@@ -226,16 +236,77 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
 
 
 def _none_ready(cluster: Cluster) -> Iterator[str]:
-    if cluster.has_quorum and not any(node.is_ready or node.stall for node in cluster.nodes):
+    if (
+        cluster.has_quorum
+        and not cluster.standing.has_left
+        and not any(node.is_ready or node.stall for node in cluster.nodes)
+    ):
         yield "The cluster has a leader, but no node is ready. Reads and writes wait."
+
+
+def _no_slots(cluster: Cluster, *, is_planned: bool) -> Iterator[str]:
+    planned = (Standing.WITHOUT_MAP, Standing.RESTORED)
+    if cluster.standing is not Standing.SERVING and (cluster.standing in planned) == is_planned:
+        yield cluster.standing.sentence
 
 
 def _stuck_nodes(cluster: Cluster) -> Iterator[str]:
     """Name the entry and the command in which nodes are stuck."""
     stalls = [(node.id, node.stuck_in) for node in cluster.nodes if node.stuck_in is not None]
     if stalls:
-        advice = max(stalls, key=lambda each: each[1].step.can_be_skipped)[1].advice()
+        advice = max(stalls, key=lambda each: each[1].step.entry)[1].advice()
         yield " ".join([*(f"Node {node_id} is {stall}." for node_id, stall in stalls), advice])
+
+
+def _bad_entry(cluster: Cluster) -> Iterator[str]:
+    """Name the first entry in front of which nodes wait, and what ends the wait."""
+    waits = {
+        node.id: node.bad_entry for node in cluster.nodes if node.bad_entry and node.bad_entry.is_waiting
+    }
+    if not waits:
+        return
+    entry = waits[min(waits, key=lambda node_id: (waits[node_id].index, node_id != cluster.leader))]
+    waiting = [node_id for node_id, each in waits.items() if each.index == entry.index]
+    begin = f"A node has hung or crashed in {entry}, so it runs in a worker on {named(waiting)}."
+    risk = "That drops all commands of the entry, which may have been acknowledged."
+    past = [node for node in cluster.nodes if node.applied_index >= entry.index]
+    if not entry.has_failed:
+        yield f"{begin} If it fails there, too, the cluster gets past it by itself."
+    elif past and not any(node.voter for node in past):
+        yield (
+            f"{begin} It fails there, too. Only a learner has executed it, and only a leader sends its data. "
+            f"Send `RAFT.NODE PROMOTE {past[0].id}` to that learner."
+        )
+    elif past:
+        yield f"{begin} It fails there, too. Another node has executed it, and its data is copied."
+    elif entry.ruling or not at_level(level_of(cluster.nodes)).drops_bad_entries:
+        yield (
+            f"{begin} It fails there, too. Start all members. If none can execute it, stop them, and run "
+            f"`respraft skip --config FILE --index {entry.index} --term {entry.term}` on each. {risk}"
+        )
+    elif (entry.silent or entry.unsure) and cluster.has_quorum:
+        why = f" There is no word from {named(entry.silent)}: start it if you can." if entry.silent else ""
+        if entry.unsure:
+            why += f" Before a crash or a reboot, {named(entry.unsure)} may have shown it."
+        yield (
+            f"{begin} It fails there, too, but is dropped only if no member can have shown its result."
+            f"{why} To end the wait without that proof, send `RAFT.SKIP {entry.index} {entry.term}` to "
+            f"node {cluster.leader}. {risk}"
+        )
+    else:
+        yield f"{begin} It fails there, too. The leader drops it when all members have tried it."
+
+
+def _after_bad_entry(cluster: Cluster) -> Iterator[str]:
+    ruled = [node.bad_entry for node in cluster.nodes if node.bad_entry and not node.bad_entry.is_waiting]
+    if ruled:
+        entry = max(ruled, key=attrgetter("index", "work"))
+        yield f"Within the last ten minutes, {entry} {entry.outcome}. Report this defect of respraft."
+    if kinds := sorted({kind for node in cluster.nodes if node.takes_part for kind in node.quarantined}):
+        yield (
+            f"In quarantine: {', '.join(kinds)}. These run in a worker, which is slow, until "
+            "`quarantine-time` has passed without a failure."
+        )
 
 
 def _cut_off(cluster: Cluster) -> Iterator[str]:
@@ -309,7 +380,7 @@ def _refusing_nodes(cluster: Cluster) -> Iterator[str]:
                 f"CLIENT PAUSE holds the writes of the clients of node {node.id} for another "
                 f"{-(-node.pause_ms // 1000)} s. `CLIENT UNPAUSE` on this node ends it."
             )
-        if node.refusal in _REFUSALS and node.takes_part and cluster.has_quorum:
+        if node.refusal in _REFUSALS and node.takes_part and cluster.has_quorum and not node.awaits_entry:
             yield f"Node {node.id} refuses its clients {_REFUSALS[node.refusal]}."
         if node.clients_full:
             yield (
@@ -335,6 +406,8 @@ def _absences(cluster: Cluster) -> Iterator[str]:
 def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
     """Say that a node does not take part."""
     cut_off = node.state == UP and cluster.has_quorum and not node.leader
+    if node.awaits_entry and not cut_off:
+        return
     if node.state == STOPPED:
         yield (
             f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it ends "
@@ -359,7 +432,13 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
             f"Node {node.id} runs, but it is cut off from the leader, and its clients wait.{without} Check "
             "the network and the firewall between its peer address and the other nodes."
         )
-    elif node.takes_part and node.unready and not node.stall and cluster.has_quorum:
+    elif (
+        node.takes_part
+        and node.unready
+        and not node.stall
+        and cluster.has_quorum
+        and not cluster.standing.has_left
+    ):
         yield (
             f"Node {node.id} is not ready: {node.unready}.{without} Stop no other node meanwhile. If this "
             "lasts, read its log, and check that its links to the other nodes carry large packets in both "
@@ -416,7 +495,12 @@ def _upgrade(cluster: Cluster) -> Iterator[str]:
             f" Until then, the feature level stays at {level}." if level < max(supported, default=0) else ""
         )
         yield f"An upgrade is unfinished: {versions}. Upgrade the older nodes, one at a time.{stays}"
-    elif cluster.has_quorum and 0 < level < min(supported, default=0):
+    if holding := [node.id for node in cluster.nodes if 0 < node.held_level <= level < node.level_max]:
+        yield (
+            f"The feature level is held at {level} by {named(holding)} (cluster.feature_level_max), so you "
+            "can go back to the earlier release. `respraft member confirm-upgrade` ends that."
+        )
+    elif len(by_version) <= 1 and cluster.has_quorum and 0 < level < min(supported, default=0):
         yield (
             f"An upgrade is unfinished: the feature level is {level}. It rises to {min(supported)} when all "
             "members run this version and are connected to the leader."
@@ -437,11 +521,61 @@ def _data(cluster: Cluster) -> Iterator[str]:
             "The nodes have different data, and no majority has the same. Choose the node with the right "
             'data: see "When nodes have different data" in docs/recovery.md.'
         )
+    if any(node.failed_indexes for node in cluster.nodes):
+        yield (
+            "The upkeep of a search index has failed, so its searches get an error. FT.INFO has the reason. "
+            "Correct or delete the key that it names. Then drop the index, and create it again."
+        )
     if any(node.unloadable_items for node in cluster.nodes):
         yield (
             "A stored user, setting or function library cannot be loaded, and does not work. RAFT.EVENTS "
             "names it. Set it again, or delete it."
         )
+
+
+def restorable_age_ms(nodes: Sequence[NodeView]) -> int | None:
+    """Return the age of the newest point that can be restored. None: no node knows of one."""
+    ages = [node.backups.age_ms for node in nodes if node.backups]
+    return min([age_ms for age_ms in ages if age_ms is not None], default=None)
+
+
+def _late_backups(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
+        if (backups := node.backups) is None:
+            continue
+        if backups.failure:
+            yield (
+                f"Node {node.id} cannot write its backups{' or its archive' if backups.archives else ''}: "
+                f"{backups.failure}. Check backup.directory. The node keeps trying."
+            )
+        elif backups.has_gap:
+            yield (
+                f"The archive of node {node.id} has a gap, which its next backup ends. `respraft backups` "
+                "shows what can be restored."
+            )
+        elif node.is_ready and (backups.age_ms or 0) > backups.age_ms_max:
+            yield (
+                f"What node {node.id} has saved in backup.directory is {_age(backups.age_ms or 0)} old. "
+                "Check whether that place is slow or hangs."
+            )
+
+
+def _restorable(cluster: Cluster) -> Iterator[str]:
+    if (age_ms := restorable_age_ms(cluster.nodes)) is not None:
+        yield f"The newest point that can be restored from the backups is {_age(age_ms)} old."
+    elif any(node.backups for node in cluster.nodes):
+        yield "No backup of this cluster is known yet, so nothing can be restored."
+
+
+def _age(age_ms: int) -> str:
+    units = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
+    return next((f"{age_ms // ms} {unit}" for unit, ms in units if age_ms >= 2 * ms), f"{age_ms // 1000} s")
+
+
+def _overrides(cluster: Cluster) -> Iterator[str]:
+    for key, why in OVERRIDES.items():
+        if nodes := [node.id for node in cluster.nodes if key in node.overridden]:
+            yield f"The setting {key} of {named(nodes)} does not count: {why}."
 
 
 def _imports(cluster: Cluster) -> Iterator[str]:
@@ -450,6 +584,14 @@ def _imports(cluster: Cluster) -> Iterator[str]:
         yield (
             f"{what} running. Only the source expires the imported keys. This ends with `respraft import`, "
             "or a minute after the cluster has last heard from it."
+        )
+
+
+def _large_revisions(cluster: Cluster) -> Iterator[str]:
+    if any(node.large_revisions for node in cluster.nodes):
+        yield (
+            "Revisions are above 2^53, so JavaScript and Lua round them, and RAFT.IF may refuse the holder "
+            "of a lock. Read fencing tokens as strings or 64-bit integers: see docs/locks.md."
         )
 
 
@@ -508,7 +650,7 @@ def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
             "If there are none, the disk may be failing."
         )
     behind = last_index - node.applied_index
-    if behind > BEHIND_ENTRIES:
+    if behind > BEHIND_ENTRIES and not node.awaits_entry:
         yield (
             f"Node {node.id} is {behind} entries behind. After a start this is normal. If the number does "
             "not fall, its host is too slow for the load."
@@ -555,9 +697,11 @@ def _all_clocks(cluster: Cluster) -> Iterator[str]:
 
 
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
-    (Weight.WARNING, _stuck_nodes),  # It is the cause of the next ones.
+    (Weight.WARNING, _stuck_nodes),  # These two are the cause of the next ones.
+    (Weight.WARNING, _bad_entry),
     (Weight.DOWN, _no_quorum),
     (Weight.DOWN, _none_ready),
+    (Weight.NO_SLOTS, lambda cluster: _no_slots(cluster, is_planned=False)),
     (Weight.NO_WRITES, lambda cluster: _hanging_disks(cluster, stops_writes=True)),
     (Weight.CUT_OFF, _cut_off),
     (Weight.NO_WRITES, _full_disks),
@@ -573,11 +717,17 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _weak_nodes),
     (Weight.WARNING, lambda cluster: _wrong_clocks(cluster.nodes)),
     (Weight.WARNING, _one_side),
+    (Weight.WARNING, _late_backups),
+    (Weight.WAITING, lambda cluster: _no_slots(cluster, is_planned=True)),
+    (Weight.NOTE, _after_bad_entry),
+    (Weight.NOTE, _large_revisions),  # It never ends, so it must not change the exit code.
     (Weight.NOTE, _two_voters),
     (Weight.NOTE, _imports),
+    (Weight.NOTE, _overrides),
     (Weight.NOTE, _long_reads),
     (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),
     (Weight.NOTE, _upgrade),
     (Weight.NOTE, _all_clocks),
+    (Weight.NOTE, _restorable),
 )
 """What each function says is shown in this order."""

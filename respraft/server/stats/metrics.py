@@ -60,6 +60,7 @@ IS_LEADER: Final = _gauge(
     "1 if this node is the leader. The sum over a cluster is 1. It may be 2 for a moment, while an old "
     "leader is cut off from the others.",
 )
+IS_READY: Final = _gauge("respraft_is_ready", "1 if this node serves clients: /servez answers 200.")
 IS_LEARNER: Final = _gauge(
     "respraft_is_learner",
     "1 if this node is a member without a vote. It is catching up, or was added as a learner.",
@@ -283,6 +284,20 @@ BACKUPS: Final = _counter(
 )
 BACKUPS_COMPLETED: Final = BACKUPS.labels("completed")
 BACKUPS_FAILED: Final = BACKUPS.labels("failed")
+BACKUP_AGE_SECONDS: Final = _gauge(
+    "respraft_backup_age_seconds",
+    "Age of the newest point that can be restored from what this node has saved, with its 'archive' or from "
+    "'backups' alone. +Inf: there is none. A node without backup.directory has no series.",
+    ["kind"],  # archive | backups
+)
+BACKUP_AGE_LIMIT_SECONDS: Final = _gauge(
+    "respraft_backup_age_limit_seconds",
+    "Above this, that point is too old: a minute, and without an archive two intervals more.",
+    ["kind"],  # archive | backups
+)
+ARCHIVE_GAPS: Final = _counter(
+    "respraft_archive_gaps_total", "Times that log entries were gone before this node had archived them."
+)
 STATES_COMPARED: Final = _counter(
     "respraft_state_comparisons_total",
     "Consistency checks, by result: 'same', or 'different' if the data of at least one node is wrong.",
@@ -297,6 +312,13 @@ FINGERPRINT_MISMATCHES: Final = _counter(
 UNLOADABLE_ITEMS: Final = _gauge(
     "respraft_unloadable_items", "Stored users, settings and function libraries that this node cannot load."
 )
+BAD_ENTRY: Final = _gauge(
+    "respraft_bad_entry",
+    "1 for a log entry that has hung or crashed a node and its workers. The series exists while this node is "
+    "'waiting', and for ten minutes after the ruling: 'keep', 'drop' or 'skip'.",
+    ["entry", "command", "user", "state"],
+)
+FAILED_INDEXES: Final = _gauge("respraft_failed_indexes", "Search indexes whose upkeep has failed.")
 INTERNAL_ERRORS: Final = _counter(
     "respraft_internal_errors_total",
     "Commands that have failed on this node because of a defect of respraft.",

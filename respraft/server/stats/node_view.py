@@ -7,6 +7,7 @@ default that means "nothing is wrong". `Stats.view` fills the fields.
 from dataclasses import dataclass
 from typing import Final
 
+from respraft.replica.status import SuspectStatus
 from respraft.watchdog.stall import Stall
 
 FRESH_S: Final = 4.0
@@ -26,6 +27,18 @@ MEMORY: Final = "memory"
 HARD_LINKS: Final = "hard_links"
 HOST_PROBLEMS: Final = (DNS, MEMORY, HARD_LINKS)
 """Lookups fail or are slow; the memory limit is less than the node may use; the disk has no hard links."""
+
+OVERRIDES: Final = {
+    "client.requirepass": "the cluster has stored other passwords for the user default, or none. Change them "
+    "with CONFIG SET requirepass, or return to the configured one with `respraft reset-user`",
+    "client.acl_file": "the cluster has stored other users. ACL LOAD reads the file, and ACL SAVE writes it",
+    "client.notify_keyspace_events": "CONFIG SET has stored another value for all nodes",
+    "client.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",
+    "peer.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",
+    "cluster.members": "the cluster has other members or addresses. `respraft member list` shows them",
+    "cluster.feature_level_max": "the feature level is higher, and cannot fall. It holds the next upgrade",
+}
+"""The settings that the stored state can override (`server/overrides.py`), each with its explanation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +60,20 @@ class LinkFailure:
     """A value of `peer.failure.Cause`."""
     detail: str = ""
     """The text of a refusal that has no cause of its own. Only for users who may see events."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupStatus:
+    """What a node has saved in `backup.directory`."""
+
+    age_ms: int | None
+    """Of the newest point that can be restored. None: it knows of none."""
+    age_ms_max: int
+    """Above this, that point is too old."""
+    archives: bool = False
+    has_gap: bool = False
+    failure: str = ""
+    """Why its last backup or segment has failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +135,21 @@ class NodeView:
     """Running imports, whose keys only their sources expire."""
     unready: str = ""
     """Why it is not ready (`replica/readiness.py`). Releases before 0.4.0 do not tell."""
+    bad_entry: SuspectStatus | None = None
+    quarantined: tuple[str, ...] = ()
+    """Some kinds of commands that run only in a worker (`engine/quarantine.py`)."""
+    failed_indexes: int = 0
+    """Search indexes whose upkeep has failed."""
+    large_revisions: bool = False
+    """Its revisions have passed 2^53."""
+    standing: str = "serving"
+    """Whether its group may serve keys: the name of a `Standing`, in lower case."""
+    held_level: int = 0
+    """Its `cluster.feature_level_max`."""
+    overridden: tuple[str, ...] = ()
+    """Keys of `OVERRIDES`."""
+    backups: BackupStatus | None = None
+    """None: it makes none."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""
@@ -126,6 +168,11 @@ class NodeView:
     def takes_part(self) -> bool:
         """Whether the node serves clients, as far as anybody knows."""
         return self.state == CONNECTED or (self.state == UP and self.leader != 0)
+
+    @property
+    def awaits_entry(self) -> bool:
+        """Whether it waits in front of an entry in which a node has hung or crashed."""
+        return self.bad_entry is not None and self.bad_entry.is_waiting
 
     @property
     def is_ready(self) -> bool:

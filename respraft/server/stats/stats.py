@@ -11,15 +11,17 @@ from respraft.config.memory import host_bytes, resident_bytes, shortage
 from respraft.engine.command_stats import Meter
 from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace.revision_clock import EXACT_MAX
 from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
-from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, NodeView
+from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, BackupStatus, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import (
+    LONG_COMMANDS_SHOWN,
     Counters,
     DatabaseSize,
     NodeStatus,
@@ -28,6 +30,7 @@ from respraft.server.stats.status import (
     size_of,
     view_of,
 )
+from respraft.sharding.standing import Standing
 
 
 class Stats:
@@ -41,6 +44,7 @@ class Stats:
         clients_full: Callable[[], bool],
         pause_s: Callable[[], float],
         data_differs: Callable[[], bool],
+        standing: Callable[[], Standing],
         events: EventLog,
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
@@ -54,6 +58,7 @@ class Stats:
             clients_full: Tells whether a new connection would be refused.
             pause_s: Returns how much longer CLIENT PAUSE lasts.
             data_differs: Tells whether the nodes have different data, and no majority has the same.
+            standing: Returns whether the node may serve keys.
             events: Gets what this process logs.
             call_soon: Runs a function after the current turn.
         """
@@ -63,6 +68,7 @@ class Stats:
         self._clients_full = clients_full
         self._pause_s = pause_s
         self._data_differs = data_differs
+        self._standing = standing
         self._started_s = time.monotonic()
         self._host_bytes = host_bytes()
         self._reset_at = self.totals()
@@ -76,6 +82,9 @@ class Stats:
         self.rates = Rates(self.totals, time.monotonic)
         self.reports: Callable[[], Sequence[NodeView]] = lambda: [self.view()]
         """Returns the report of this node, and those that it has of the other members."""
+        self.backups: Callable[[], BackupStatus | None] = lambda: None
+        """Returns None if this node makes no backups."""
+        self.overridden: Callable[[], tuple[str, ...]] = tuple
         self.refusal = RecentRefusal(
             time.monotonic, lambda: (node.replica.counters.own_batches, node.replica.leader)
         )
@@ -105,15 +114,24 @@ class Stats:
         return replace(
             status,
             host_problems=tuple(name for name, found in problems if found),
+            standing=self._standing().name.lower(),
             imports=self._keyspace.imports() if self._keyspace else 0,
         )
 
     def view(self) -> NodeView:
         """Return what this node reports about itself."""
-        keyspace = self._keyspace
+        keyspace, time_ms = self._keyspace, self._node.replica.next_log_time_ms
+        revision = keyspace.revisions.newest(self._node.replica.applied_index) if keyspace else 0
         return replace(
             view_of(self.raft_status()),
-            full_disks=keyspace.full_disks(self._node.replica.next_log_time_ms) if keyspace else (),
+            full_disks=keyspace.full_disks(time_ms) if keyspace else (),
+            bad_entry=self._node.replica.status().suspect,
+            quarantined=tuple(keyspace.quarantined(time_ms)[-LONG_COMMANDS_SHOWN:]) if keyspace else (),
+            failed_indexes=len(keyspace.failed_indexes()) if keyspace else 0,
+            large_revisions=revision > EXACT_MAX,
+            held_level=self._node.config.cluster.feature_level_max,
+            overridden=self.overridden(),
+            backups=self.backups(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),

@@ -145,6 +145,8 @@ class NodeStatus:
     """Running imports, whose keys only their sources expire."""
     unready: str = ""
     """Why clients should not use this node; "" if it is ready."""
+    standing: str = "serving"
+    """Whether its group may serve keys: the name of a `Standing`, in lower case."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -286,6 +288,7 @@ def view_of(status: NodeStatus) -> NodeView:
         data_differs=status.data_differs,
         unloadable_items=status.unloadable_items,
         imports=status.imports,
+        standing=status.standing,
         unready=status.unready[:DETAIL_CHARACTERS_MAX],
         peers_down=tuple(member.id for member in status.members if not member.connected),
         long_commands=status.long_commands,
@@ -352,7 +355,7 @@ def _node_state(node: ConsensusNode[Any], state: ReplicaStatus) -> NodeState:
         return NodeState.REFUSED
     if state.state_is_wrong:
         return NodeState.DIVERGED
-    if state.loading:
+    if state.loading and node.replica.suspects.entry is None:
         return NodeState.LOADING
     if state.raft.configuration is not None:
         return NodeState.UP

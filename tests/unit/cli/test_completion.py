@@ -27,7 +27,7 @@ def completed(*words: str) -> list[str]:
 def test_bash_completes_commands_options_and_files(tmp_path: Path) -> None:
     (tmp_path / "node.toml").touch()
     assert completed("st") == ["status"]
-    assert completed("re") == ["recover", "repair", "restore"]
+    assert completed("re") == ["recover", "repair", "reset-user", "restore"]
     assert completed("status", "--w") == ["--watch"]
     assert completed("member", "re") == ["remove"]
     assert completed("member", "list", "--cert", f"{tmp_path}/n") == [f"{tmp_path}/node.toml"]

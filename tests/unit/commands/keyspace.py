@@ -7,7 +7,7 @@ from respraft.commands.registry import lookup
 from respraft.engine.catalog.definition import Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS
-from respraft.engine.state_machine import KeyspaceMachine
+from respraft.engine.state_machine import CACHE_BYTES_MAX, KeyspaceMachine
 from respraft.keyspace.record import (
     NO_EXPIRE_TIME,
     RECORDS,
@@ -33,7 +33,9 @@ OTHER_TYPE = 0x0E
 class Keyspace:
     """Runs one command at a time, as a client with nobody else around would see it."""
 
-    def __init__(self, now_ms: int = NOON_MS, *, other_type: bytes | None = None) -> None:
+    def __init__(
+        self, now_ms: int = NOON_MS, *, other_type: bytes | None = None, cache_bytes: int = CACHE_BYTES_MAX
+    ) -> None:
         """Start empty, or with one key in database 0 that is of another type than the commands here know."""
         self.now_ms = now_ms
         self._store = MemoryStateStore()
@@ -42,7 +44,9 @@ class Keyspace:
             self._store.write(
                 {prefix_of(RECORDS, 0) + placed(other_type): record, count_key(0): encode_counts(1, 0)}
             )
-        self.machine = KeyspaceMachine(self._store, lookup=lookup, rng=random.Random(0))
+        self.machine = KeyspaceMachine(
+            self._store, lookup=lookup, rng=random.Random(0), read_bytes_max=cache_bytes
+        )
         self.machine.want_effects(ALL_EFFECTS)
         self.effects: list[KeyEffect] = []
         """Of all commands so far."""
@@ -57,14 +61,18 @@ class Keyspace:
         if spec.kind is Kind.WRITE:
             return self.apply(args, database)
         self._index += 1
-        if self._index % 2:  # A read that waits for a batch of its own clients runs inside it.
-            replies = self.machine.apply(self._index, self.now_ms, [], [], [(0, database, args)])
-            self.machine.commit({})
-        else:
-            due = self.machine.read([(database, args)], self.now_ms, self.now_ms)
-            assert due is not None
-            replies = due
-        (reply,) = replies
+        if self._index % 2 == 0:
+            return self.read(args, database)
+        # A read that waits for a batch of its own clients runs inside it.
+        (reply,) = self.machine.apply(self._index, self.now_ms, [], [], [(0, database, args)])
+        self.machine.commit({})
+        return reply
+
+    def read(self, args: list[bytes], database: int = 0) -> Reply:
+        """Run a read outside of the log."""
+        due = self.machine.read([(database, args)], self.now_ms, self.now_ms)
+        assert due is not None
+        (reply,) = due
         return reply
 
     def apply(self, args: list[bytes], database: int = 0) -> Reply:
@@ -88,6 +96,24 @@ class Keyspace:
         self._index += 1
         self.machine.expire(self._index, self.now_ms)
         self.effects += self.machine.commit({})
+
+    def run_long_upkeep(self) -> bool:
+        """Apply the write that a leader would propose now. Return whether there is one."""
+        due = self.machine.long_upkeep()
+        if due is not None:
+            self.apply(due[1], due[0])
+        return due is not None
+
+    def finish_upkeep(self) -> int:
+        """Apply entries until no upkeep is due. Return how many were long."""
+        count = 0
+        for _ in range(1000):
+            self.pass_entry()
+            if self.run_long_upkeep():
+                count += 1
+            elif (due_ms := self.machine.next_expiry()) is None or due_ms > self.now_ms:
+                return count
+        raise AssertionError("upkeep does not end")
 
     def rows(self) -> dict[bytes, bytes]:
         """Return all that a flush stores."""

@@ -65,7 +65,13 @@ DEFAULT_SETTINGS: Final = [
         word.encode()
         for name, value in DEFAULTS.items()
         # Redis has no long commands and no RAFT.WATCH, and has letters for keyspace notifications.
-        if name not in ("long-command-timeout", "watch-history-max-revisions", "notify-keyspace-events")
+        if name
+        not in (
+            "long-command-timeout",
+            "quarantine-time",
+            "watch-history-max-revisions",
+            "notify-keyspace-events",
+        )
         for word in (name, str(value))
     ],
 ]

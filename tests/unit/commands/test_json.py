@@ -11,6 +11,7 @@ from respraft.migration.summaries import summary_of
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.file_reader import Entry, Json, RdbReader, Unknown
 from respraft.rdb.file_writer import RdbWriter
+from respraft.rdb.primitives import encode_string
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, RESP3, SimpleString, encode
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
@@ -165,17 +166,45 @@ def test_the_payload_is_that_of_redis_and_needs_level_4(keyspace):
     assert "not valid JSON" in str(keyspace.run([b"RESTORE", b"n", b"0", seal(b"\7" + JSON_ID + b"\5\1x\0")]))
 
 
-def test_an_import_takes_encoding_3_and_names_others(keyspace):
-    binary, file = b"\7" + JSON_ID[:-1] + b"\4\5\2xy\0", io.BytesIO()
+def test_an_import_takes_text_and_names_unknown_encodings(keyspace):
+    binary, file = b"\7" + JSON_ID[:-1] + b"\5\5\2xy\0", io.BytesIO()
     writer = RdbWriter(file)
     writer.entry(b"binary", 0, [binary])
     writer.entry(b"text", 0, [b"\7" + JSON_ID + b'\5\x0a[ 1e+2,""]\0'])
     writer.end()
     other, entry = RdbReader(io.BytesIO(file.getvalue())).items()
-    assert other.value == Unknown("JSON value in encoding 4. Copy it with JSON.GET and JSON.SET")
-    assert "encoding 4" in str(keyspace.run([b"RESTORE", b"n", b"0", seal(binary)]))
+    assert other.value == Unknown("JSON value in encoding 5. Copy it with JSON.GET and JSON.SET")
+    assert "encoding 5" in str(keyspace.run([b"RESTORE", b"n", b"0", seal(binary)]))
     assert entry == Entry(0, b"text", 0, Json(b'[ 1e+2,""]'))
     for command in commands_of(entry):
         assert keyspace.run([arg if isinstance(arg, bytes) else b"%d" % arg for arg in command]) == OK
     assert run(keyspace, "GET text") == b'[100.0,""]'
     assert summary_of(restored(0, b"text", 0, keyspace("DUMP text")), 0) == summary_of(entry, 0)
+
+
+@pytest.mark.parametrize(
+    ("cbor", "text"),
+    [
+        ("a2 6161 82 f5 f6 62c3a4 38 63", '{"a":[true,null],"ä":-100}'),
+        ("83 1b ffffffffffffffff f9 3e00 fb 3ff199999999999a", "[18446744073709551615,1.5,1.1]"),
+        ("83 d848 42 ff02 d855 44 0000c03f da00010000 44 803f00c0", "[[-1,2],[1.5],[1.0,-2.0]]"),
+        *[
+            (bad, None)
+            for bad in ("", "0000", "9f", "a10101", "61ff", "4100", "d85541ff", "c000", "9b" + "ff" * 8)
+        ],
+        ("81" * 129 + "00", None),
+    ],
+    ids=lambda text: str(text)[:20],
+)
+def test_the_binary_encoding_of_redis_8_8(keyspace, cbor, text):
+    value = b"\7" + JSON_ID[:-1] + b"\4\5" + encode_string(bytes.fromhex(cbor)) + b"\0"
+    keyspace.machine.use_level(5)
+    reply = keyspace.run([b"RESTORE", b"k", b"0", seal(value), b"REPLACE"])
+    if text is None:
+        assert isinstance(reply, ReplyError) and not keyspace.machine.meter.internal_errors
+        return
+    writer = RdbWriter(file := io.BytesIO())
+    writer.entry(b"k", 0, [value])
+    writer.end()
+    [entry] = RdbReader(io.BytesIO(file.getvalue())).items()
+    assert (keyspace("JSON.GET k"), entry.value) == (text.encode(), Json(text.encode()))

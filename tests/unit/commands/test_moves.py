@@ -165,3 +165,34 @@ def test_a_read_in_a_worker_sees_no_write_that_was_held():
         outcomes = first.machine.apply(index, first.time_ms, writes, [], reads)
         first.machine.commit({})
         assert isinstance(outcomes[2], Held) and outcomes[3].run.finish() == [1, None]
+
+
+@pytest.mark.parametrize("lead_ms", [-90_000, 9_000_000])
+@pytest.mark.parametrize(("level", "left_ms"), [(4, 60_000), (5, 20_000)])
+def test_a_ttl_goes_on_while_the_target_hangs_whatever_its_clock(level, left_ms, lead_ms):
+    first, second = Group(1, level), Group(2, level)
+    first.time_ms, second.time_ms = 100_000, 100_000 + lead_ms
+    first("SET b token PX 60000")
+    verdict = stage(first, second, 2)
+    second.time_ms += 40_000
+    finish(first, second, verdict)
+    assert second("PTTL b") == left_ms
+
+
+def test_from_level_5_the_source_answers_scans_without_the_range_that_it_has_given_away():
+    old, new = Group(1, 4), Group(1, 5)
+    for source in (old, new):
+        ask(source, "MSET", *[word for number in range(100) for word in (f"{{b}}{number}", "given")])
+        source("SET c stays")
+        shard(source, "GIVE", *stage(source, Group(2), 2, (3300, 3300)))
+    lines = ["DBSIZE", "KEYS *", "SCAN 0 COUNT 1000", *["RANDOMKEY"] * 5]
+    assert all(isinstance(old(line), Held) for line in lines) and b"hides" not in old.machine.slots.encode()
+    assert [new(line) for line in lines] == [1, [b"c"], [b"0", [b"c"]], *[b"c"] * 5]
+    assert (new("DEL c"), new("RANDOMKEY")) == (1, None) and isinstance(new("FLUSHALL"), Held)
+
+
+@pytest.mark.parametrize(("level", "code"), [(4, "EXECUTED"), (5, "OVERTAKEN")])
+def test_a_request_that_a_later_one_has_overtaken_is_not_said_to_have_run(level, code):
+    group = Group(1, level)
+    group("RAFT.ONCE shop 2 INCR b")
+    assert (group("RAFT.ONCE shop 1 INCRBY b 100").code, group("GET b")) == (code, b"1")

@@ -144,7 +144,7 @@ def test_only_the_keys_of_msetex_count_for_acl_rules_and_tracking() -> None:
     [
         ("BF.ADD k 1", "no probabilistic types"),
         ("TS.ADD k 1 1", "no time series"),
-        ("FT.AGGREGATE i q", "only FT.CREATE"),
+        ("FT.ALTER i q", "only FT.CREATE"),
         ("arget k 1", "no arrays"),
         ("VADD k", "no vector sets"),
         ("JSON k", "with args beginning with"),

@@ -7,13 +7,13 @@ import struct
 import pytest
 
 from respraft.engine.multi import encode_transaction
-from respraft.keyspace import indexes
+from respraft.keyspace import indexes, upkeep
 from respraft.replica.state_machine import InWorker
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import OK, RESP2, RESP3, encode
 from respraft.search.entries import entry_of_hash
 from respraft.search.schema import parse_schema
-from tests.support.long_commands import entry_left
+from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
 from tests.unit.commands.keyspace import Keyspace
 
 TAGS = ["red", "Rose", "r-1", "x" * 300, "x" * 300 + "y"]
@@ -149,8 +149,13 @@ def documents(keyspace, kind):
 
 
 @pytest.mark.parametrize("kind", SCHEMAS)
-@pytest.mark.parametrize("seed", range(3))
-def test_queries_agree_with_a_filter_under_churn(keyspace, kind, seed, monkeypatch):
+@pytest.mark.parametrize(("seed", "level"), [(0, 4), (1, 4), (2, 5), (3, 5)])
+def test_queries_agree_with_a_filter_under_churn(keyspace, kind, seed, level, monkeypatch):
+    keyspace.machine.use_level(level)
+    if level == 5:  # Many documents become stale.
+        keyspace.apply(REFUSE_LONG_COMMANDS)
+        monkeypatch.setattr(upkeep, "FIRST_TRY_STEPS", 20)
+        monkeypatch.setattr(indexes, "WORKER_STEPS", 100)
     monkeypatch.setattr(indexes, "BUILD_STEPS", 1)
     rng, matched = random.Random(seed), 0
     for _ in range(60):
@@ -159,15 +164,16 @@ def test_queries_agree_with_a_filter_under_churn(keyspace, kind, seed, monkeypat
     while keyspace("FT.INFO i")[b"indexing"]:
         change(keyspace, rng, kind)
         keyspace.pass_entry()
+        keyspace.run_long_upkeep()
     for _ in range(60):
         for _ in range(4):
             change(keyspace, rng, kind)
         keyspace.now_ms += rng.randrange(4)
-        rng.choice([keyspace.pass_entry, keyspace.restart, int, int])()
+        rng.choice([keyspace.pass_entry, keyspace.restart, keyspace.run_long_upkeep, int])()
         present = documents(keyspace, kind)
         text, holds = random_query(rng, 3)
         wanted = [key for key, document in present.items() if holds(document)]
-        assert keys(keyspace, text) == wanted, text
+        assert (sorted if level == 5 else list)(keys(keyspace, text)) == wanted, text
         by_number = sorted(wanted, key=lambda key: present[key].get("n", 9))
         assert keys(keyspace, text, "SORTBY n") == by_number, text
         nearest = sorted([key for key in wanted if "v" in present[key]], key=lambda key: square(present[key]))
@@ -177,10 +183,9 @@ def test_queries_agree_with_a_filter_under_churn(keyspace, kind, seed, monkeypat
     assert matched > 60
     keyspace.run([b"DEL", *keyspace("SCAN 0 COUNT 1000")[1]])
     keyspace.now_ms += 10
-    for _ in range(5):
-        keyspace.pass_entry()
-    assert sum(row.startswith(b"e") for row in keyspace.rows()) == 2, (
-        "only its definition and its head are left"
+    keyspace.finish_upkeep()
+    assert sum(row.startswith(b"e") for row in keyspace.rows()) == level - 2, (
+        "only its definition, its head and its length are left"
     )
 
 

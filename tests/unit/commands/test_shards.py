@@ -30,10 +30,10 @@ MOVED = ReplyError("MOVED", "15495 h2:1")  # "a" is in group 2; "b" and "c" are 
 
 
 class Group:
-    def __init__(self, number=1):
+    def __init__(self, number=1, level=4):
         self.store, self.index, self.time_ms = MemoryStateStore(), 0, 1000
         self.machine = KeyspaceMachine(self.store, lookup=lookup)
-        self.machine.use_level(4)
+        self.machine.use_level(level)
         self.machine.want_effects(MESSAGE)
         assert self("SHARD CREATE", replace(MAP, group=number)) == 1
 

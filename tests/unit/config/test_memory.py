@@ -39,6 +39,8 @@ def test_the_default_is_a_share_of_the_host(host, nodes, expected):
     ("groups", "files"),
     [
         ("0::/", {"memory.max": 512 * MIB}),
+        ("0::/a", {"a/memory.high": 512 * MIB, "a/memory.max": 600 * MIB}),
+        ("0::/a", {"a/memory.high": "max", "a/memory.max": 512 * MIB}),
         ("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 512 * MIB, "memory.max": 600 * MIB}),
         ("3:cpu:/x\n4:memory:/a:b\n0::/", {"memory/a:b/memory.limit_in_bytes": 512 * MIB}),
         ("4:memory:/docker/unmounted", {"memory/memory.limit_in_bytes": 512 * MIB}),

@@ -279,7 +279,6 @@ def test_the_three_containers_form_one_cluster(tmp_path: Path) -> None:
     assert all(config.cluster == configs[0].cluster for config in configs)
     assert {config.client.requirepass for config in configs} == {"pa55"}
     assert {config.cluster.secret for config in configs} == {"a long random secret"}
-    # The health check in the Dockerfile uses this address.
     assert {config.http.listen for config in configs} == {"0.0.0.0:7201"}
 
 

@@ -12,6 +12,8 @@ from respraft.engine.catalog.definition import Args, defined
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.costly.search import Search, Steps
+from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
+from tests.unit.commands.keyspace import Keyspace
 from tests.unit.engine.test_context import Session as ContextSession
 from tests.unit.engine.test_multi import NOON, Session
 
@@ -143,3 +145,55 @@ def test_a_large_value_can_be_restored() -> None:
     assert isinstance(dump, bytes)
     assert session.run("RESTORE", "copy", 0, dump) == OK
     assert session.run("SCARD", "copy") == 50_000
+
+
+def without_long_commands(level: int) -> Keyspace:
+    keyspace = Keyspace()
+    keyspace.machine.use_level(level)
+    keyspace.apply(REFUSE_LONG_COMMANDS)
+    return keyspace
+
+
+@pytest.mark.parametrize("level", [4, 5])
+@pytest.mark.parametrize("line", ["HEXPIRE h 9 FIELDS 300 {names}", "HDEL h {names}", "PFADD p {long}"])
+@pytest.mark.interpreted("mypyc compiles the limits into the code")
+def test_the_steps_of_a_single_command_that_may_not_be_long_have_a_limit(line, level, monkeypatch) -> None:
+    keyspace, names = without_long_commands(level), [f"m{number}" for number in range(300)]
+    keyspace(f"HSETEX h EX 99 FIELDS 300 {' 1 '.join(names)} 1")
+    monkeypatch.setattr("respraft.engine.budget.SINGLE_STEPS_MAX", 1200)
+    reply = keyspace(line.format(names=" ".join(names), long="x" * 20_000))
+    assert ("too much work" in str(reply)) == (level == 5)
+
+
+@pytest.mark.parametrize(
+    "line", ["JSON.SET k $ {}", "JSON.MERGE new $ {}", "JSON.ARRPOP k", "FT.CREATE i ON JSON SCHEMA $.a TAG"]
+)
+@pytest.mark.parametrize(
+    ("value", "is_slow"),
+    [("1e300", True), ("-1.5E+0300 ", True), ("1" * 300 + ".0", True), ("1e-7", False), ('"1e300"', False)],
+)
+def test_json_numbers_that_are_slow_to_decode_are_charged(line, value, is_slow) -> None:
+    text, left = f"'[{','.join([value] * 20)}]'", []
+    for level in (4, 5):
+        keyspace = without_long_commands(level)
+        keyspace(f"JSON.SET k $ {text}")
+        assert not isinstance(keyspace(line.format(text)), ReplyError)
+        left.append(entry_left(keyspace.machine._executor.budget)[0])
+    assert left[0] - left[1] >= 80 if is_slow else left[0] == left[1]
+
+
+@pytest.mark.parametrize("line", ["XAUTOCLAIM s g other 0 0", "XCLAIM s g other 0 1 2 3 4 5"])
+def test_the_name_of_a_consumer_is_not_copied_for_each_claimed_entry(line) -> None:
+    copies = []
+
+    class Name(bytes):
+        def __radd__(self, front):
+            copies.append(front)
+            return front + bytes(self)
+
+    keyspace = without_long_commands(5)
+    keyspace.apply_all([[b"XADD", b"s", b"%d" % number, b"a", b"1"] for number in range(1, 6)])
+    for each in ("XGROUP CREATE s g 0", "XREADGROUP GROUP g other STREAMS s >"):
+        keyspace(each)
+    reply = keyspace.run([Name(word) if word == b"other" else word for word in line.encode().split()])
+    assert isinstance(reply, list) and len(copies) < 3

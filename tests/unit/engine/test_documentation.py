@@ -109,6 +109,8 @@ def test_docs_name_the_subcommands() -> None:
         b"raft|events",
         b"raft|help",
         b"raft|kill",
+        b"raft|skip",
+        b"raft|upgrade",
         b"raft|leader",
         b"raft|node",
         b"raft|server",

@@ -262,7 +262,7 @@ def test_when_a_connection_is_kept(sent: str, kept: bool) -> None:
 @pytest.mark.parametrize(
     ("sent", "status", "said"),
     [
-        (request("/favicon.ico"), 404, b"not found; use /metrics, /livez or /readyz\n"),
+        (request("/favicon.ico"), 404, b"not found; use /metrics, /livez, /readyz or /servez\n"),
         (request("/metrics", "DELETE"), 405, b"use GET or HEAD\n"),
         ("hello\r\n\r\n", 400, b"this is not an HTTP request line\n"),
         ("GET  /livez HTTP/1.1\r\n\r\n", 400, b"this is not an HTTP request line\n"),

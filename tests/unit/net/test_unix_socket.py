@@ -45,7 +45,7 @@ def test_a_stale_file_is_replaced_and_the_own_one_removed(run: Callable[[Any], N
         listener = await Listener.open_unix(asyncio.Protocol, "s", 0o660)
         assert mode_of("s") == 0o660
         with pytest.raises(OSError, match="already in use"):
-            await Listener.open_unix(asyncio.Protocol, "s", 0)
+            SocketFile("s", 0)
         with pytest.raises(ConfigError, match="Another process listens"):
             check("s")
         listener.close()

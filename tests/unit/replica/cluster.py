@@ -328,7 +328,7 @@ class Cluster:
         if output.write is not None:
             node.write = output.write
         outcome = node.replica.finish_turn()
-        node.holding = outcome.holding
+        node.holding = outcome.hold_ms > 0
         if outcome.peers is not None:
             node.targets = outcome.peers
             node.links &= set(outcome.peers)
@@ -344,7 +344,7 @@ class Cluster:
         node.effects_missed |= outcome.effects_missed
         wrote = self.finish_write(node) if not node.disk_held else False
         moved = output.messages or output.write or outcome.answers or outcome.again or wrote
-        return bool(moved or outcome.holding)
+        return bool(moved or outcome.hold_ms)
 
     def finish_write(self, node: Node) -> bool:
         """Complete the log write that is running."""

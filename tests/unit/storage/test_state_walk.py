@@ -12,7 +12,7 @@ from respraft.storage.key_ranges import KeyRanges
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_copy import CopyStateStore
-from respraft.storage.state_walk import Walker
+from respraft.storage.state_walk import STEP_BYTES_MAX, Walker
 
 BOUNDS = st.sampled_from([bytes([number]) for number in range(8)])
 
@@ -92,7 +92,21 @@ def test_each_run_of_deleted_rows_is_searched_once(store, reverse):
     for _ in range(3):
         walk = walker.backwards if reverse else walker.forwards
         assert sorted(walk(b"k", b"l", values=False)) == [key(number) for number in range(250, 5000, 500)]
-        assert walker.searches == (10 if reverse else 11)
+        assert walker.searches == 11
+
+
+def test_remembered_steps_change_no_iteration(store):
+    draw = random.Random(0)
+    keys = [b"", *(key(number) + end for number in range(12) for end in (b"", b"\0"))]
+    model = {each: bytes(draw.choice([0, 1, 2, STEP_BYTES_MAX])) for each in keys if draw.random() < 0.7}
+    change(store, model)
+    walker = Walker(store._database, slow_s=0)
+    for _ in range(3000):
+        low, high = draw.choices(keys, k=2)
+        reverse, values, most = draw.random() < 0.5, draw.random() < 0.5, draw.choice([1, 3, None])
+        rows = sorted((row for row in model.items() if low <= row[0] < high), reverse=reverse)[:most]
+        found = list(islice(walker.walk(low, high, reverse=reverse, values=values), most))
+        assert found == (rows if values else [each for each, _ in rows])
 
 
 @pytest.mark.parametrize("cleared", [[], [(key(0), key(10))]])

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from respraft.engine.effects import PLACE_BITS
 from respraft.engine.multi import Watched, encode_transaction
+from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.server.clients.multi import Watch
 from respraft.server.clients.watch import STEPS_MAX, AbsentKeys
@@ -28,11 +28,11 @@ class Watcher:
         self._watch = Watch()
         effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _callback: None)
         self._absent = AbsentKeys(effects, keyspace.machine.ready_keys(keyspace.now_ms).holders_of)
-        index = max([effect.revision for effect in keyspace.effects], default=0) >> PLACE_BITS
+        newest = max([effect.revision for effect in keyspace.effects], default=0)
         for key in keys:
             revision = self._watch.revisions[0, key] = keyspace.run([b"RAFT.REVISION", key])
             if not revision:
-                self._absent.add(self._watch, 0, key, index)
+                self._absent.add(self._watch, 0, key, newest)
 
     def aborts(self) -> bool:
         """Tell whether EXEC gives nil. That must not depend on whether the transaction writes."""

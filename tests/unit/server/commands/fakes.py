@@ -23,6 +23,7 @@ from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
+from respraft.server.clients.draining import Draining
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
@@ -46,6 +47,7 @@ from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.scheduler import LongWork, Scheduler
+from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.slowlog import SlowLog
@@ -58,6 +60,7 @@ from respraft.server.stats.status import (
     NodeStatus,
     SnapshotStatus,
 )
+from respraft.sharding.standing import Standing
 from tests.unit.commands.keyspace import Keyspace
 
 CONFIG = Config(
@@ -235,6 +238,7 @@ def make_accounts(
         users=lambda: users,
         requirepass=requirepass,
         clients=(),
+        audit=Audit(int),
         dismiss=ignore,
         expel=ignore,
         describe=lambda _client, _command: b"",
@@ -297,6 +301,7 @@ class FakeStats(Stats):
             clients_full=bool,
             pause_s=float,
             data_differs=bool,
+            standing=lambda: Standing.SERVING,
             events=events,
             call_soon=ignore,
         )
@@ -333,6 +338,12 @@ class FakeServer:
     compat = CURRENT
     slots = None
 
+    def standing(self) -> Standing:
+        return Standing.SERVING
+
+    def revisions_for_repair(self) -> None:
+        return None
+
     def has_indexes(self) -> bool:
         return False
 
@@ -347,6 +358,7 @@ class FakeServer:
     ) -> None:
         self.config = config
         self.table = table
+        self.descriptions = {}
         self.clients = clients or [FakeClient(id=each, address=f"127.0.0.1:5000{each}") for each in (1, 2, 3)]
         self.keyspace = Keyspace()
         self.timers = timers = FakeTimers()
@@ -369,9 +381,10 @@ class FakeServer:
         self.monitors = Monitors(table, self.output_limits, time_s=lambda: 1.5, when_used=ignore)
         self.subscriptions = make_subscriptions()
         self.change_feed = ChangeFeed(
-            make_effects(), applied_index=lambda: 1, revisions_max=lambda: 10, call_later=ignore
+            make_effects(), newest_revision=lambda: (2 << 20) - 1, revisions_max=lambda: 10, call_later=ignore
         )
         self.accounts = make_accounts(config.client.requirepass, table)
+        self.draining = Draining(lambda: None, lambda: 0, COMMANDS.check)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
         self.gate = LoginCheck(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
@@ -380,7 +393,7 @@ class FakeServer:
         self.pause = Pause(timers, ignore, says_reads)
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
         self.watches = WatchedKeys(
-            self.effects, holders_of=lambda _key: set(), applied_index=lambda: 1, log_checks_absence=bool
+            self.effects, holders_of=lambda _key: set(), newest_revision=lambda: 1, log_checks_absence=bool
         )
         self.backups = BackupSource(None)
         self.cluster = FakeCluster()

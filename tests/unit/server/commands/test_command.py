@@ -1,9 +1,32 @@
 """COMMAND: the command table as clients read it."""
 
+import hiredis
 import pytest
 
+from respraft.compat import FEATURE_LEVEL, at_level
+from respraft.engine.catalog.documentation import command_docs, command_info
+from respraft.resp.replies import RESP2, RESP3, encode
 from respraft.server.commands.table import COMMANDS
 from tests.unit.server.commands.fakes import FakeServer
+
+
+def decoded(reply):
+    reader = hiredis.Reader()
+    reader.feed(encode(reply, RESP2))
+    return reader.gets()
+
+
+def test_descriptions_are_built_once_for_each_level_and_serve_both_protocols() -> None:
+    server = FakeServer()
+    docs = {each.full_name.encode(): command_docs(each) for each in COMMANDS.commands}
+    for level in (1, FEATURE_LEVEL):
+        server.compat = at_level(level)
+        infos = [command_info(each, server.compat) for each in COMMANDS.commands]
+        for protocol in (RESP2, RESP3):
+            assert encode(server.run(b"COMMAND"), protocol) == encode(infos, protocol)
+            assert encode(server.run(b"COMMAND DOCS"), protocol) == encode(docs, protocol)
+    assert server.run(b"COMMAND")[0] is server.run(b"COMMAND INFO")[0]
+    assert server.run(b"COMMAND DOCS")[b"get"] is server.run(b"COMMAND DOCS get")[b"get"]
 
 
 def test_all_commands_are_counted_and_listed_alike() -> None:
@@ -14,11 +37,11 @@ def test_all_commands_are_counted_and_listed_alike() -> None:
     assert server.run(b"COMMAND INFO") == everything
     documented = server.run(b"COMMAND DOCS")
     assert isinstance(documented, dict)
-    assert list(documented) == [row[0] for row in everything]
+    assert list(documented) == [row[0] for row in decoded(everything)]
 
 
 def test_info_of_some_commands() -> None:
-    reply = FakeServer().run(b"COMMAND INFO nope GET client|id")
+    reply = decoded(FakeServer().run(b"COMMAND INFO nope GET client|id"))
     assert isinstance(reply, list)
     assert reply[0] is None
     assert reply[1][:2] == [b"get", 2]

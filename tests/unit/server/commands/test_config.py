@@ -143,7 +143,7 @@ def test_config_get_matches_patterns() -> None:
     )
 
 
-OF_REDIS = [name for name in REPLICATED if name not in (SETTING, LONG_TIMEOUT)]
+OF_REDIS = [name for name in REPLICATED if name not in (SETTING, LONG_TIMEOUT, "quarantine-time")]
 
 
 @pytest.mark.requires_tool(REFERENCE)

@@ -124,6 +124,7 @@ class FakeOwner(FakeServer):
     def __init__(self) -> None:
         super().__init__(config=replace(CONFIG, client=CLIENT_CONFIG), table=TABLE)
         self.replica_waits = self
+        self.overlaps_reads = False
         self.held_bytes = 0
         self.too_long_requests = 0
         self.readers: list[bytes] = []

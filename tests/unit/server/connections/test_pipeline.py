@@ -115,12 +115,46 @@ def test_what_needs_a_look_of_its_own_is_not_taken_with_others(line: str) -> Non
     assert queue.next_group(CLIENT, 0, alone=False)[1] == (10 if "EVALSHA" in line else 1)
 
 
-def test_commands_that_are_put_back_come_first() -> None:
+def reserved_groups(queue, passed=0):
+    """Take all groups. Return the size and the barrier of each."""
+    groups = []
+    while queue.commands:
+        group, count = queue.next_reserved(CLIENT, 0, passed, alone=False)
+        groups.append((count, group.barrier))
+        queue.drop(count)
+    return groups
+
+
+def arrive(queue, commands, barrier):
+    queue.add(commands, 10)
+    if queue.has_new_reads():
+        queue.reserve(barrier)
+
+
+@pytest.mark.parametrize(
+    ("passed", "groups"), [(0, [(3, 4), (1, 6), (1, 7), (1, 0)]), (6, [(4, 6), (1, 7), (1, 0)])]
+)
+def test_a_read_does_not_wait_for_the_barrier_of_a_later_one(passed, groups):
     queue = make_queue()
-    queue.add([READ, SMALL], 40)
-    queue.drop(1)
-    assert queue.put_back([READ], 1) == 1
-    assert queue.commands == [READ, SMALL]
+    for count, barrier in ((2, 4), (1, 4), (1, 6), (1, 7)):
+        arrive(queue, [READ] * count, barrier)
+    assert not queue.has_new_reads()
+    queue.add([READ], 10)
+    assert reserved_groups(queue, passed) == groups
+
+
+def test_reads_are_not_divided_from_a_waiting_write():
+    queue = make_queue()
+    for barrier, command in enumerate((READ, [b"SET", b"k", b"v"], READ), 1):
+        arrive(queue, [command], barrier)
+    assert reserved_groups(queue) == [(3, 0)]
+
+
+@pytest.mark.parametrize("line", ["XREAD BLOCK 0 STREAMS s $", "WAIT 1 0", "EVAL x 0", "NOPE"])
+def test_no_barrier_is_reserved_behind_a_command_that_may_wait(line):
+    queue = make_queue()
+    queue.add([line.encode().split(), READ], 10)
+    assert not queue.has_new_reads()
 
 
 def test_small_inputs_are_parsed_at_once_and_large_ones_when_needed() -> None:

@@ -7,8 +7,9 @@ import pytest
 
 from respraft.engine.acl.rules import User, changed
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
+from respraft.engine.effects import SETTINGS_CHANGED, STRING_EVENT
 from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
+from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
 from respraft.server.pubsub import change_feed as module
@@ -39,7 +40,7 @@ def new_history(
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
     history = ChangeFeed(
         effects,
-        applied_index=applied_index,
+        newest_revision=lambda: (applied_index() + 1 << PLACE_BITS) - 1,
         revisions_max=revisions_max,
         call_later=lambda _delay_s, call: passes.append(call),
     )
@@ -69,7 +70,7 @@ def test_a_snapshot_can_turn_it_on() -> None:
     effects = EffectQueue(want=wanted.append, call_soon=lambda call: call())
     ChangeFeed(
         effects,
-        applied_index=lambda: 0,
+        newest_revision=lambda: 0,
         revisions_max=lambda: settings["max"],
         call_later=lambda _delay_s, _call: None,
     )

@@ -24,7 +24,9 @@ class Server:
         self.wanted = 0
         self.published: list[tuple[bytes, bytes]] = []
         self.queue = EffectQueue(
-            want=self.want, call_soon=lambda callback: callback(), inherited_index=lambda: inherited_index
+            want=self.want,
+            call_soon=lambda callback: callback(),
+            first_new_revision=lambda: inherited_index + 1 << 20,
         )
         self.setting = setting
         self.events = KeyspaceNotifications(lambda: self.setting, self.queue)

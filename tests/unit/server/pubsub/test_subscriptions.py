@@ -6,7 +6,8 @@ from unittest.mock import patch
 import pytest
 
 from respraft.engine.effect_types import Message
-from respraft.engine.effects import MESSAGE, PLACE_BITS
+from respraft.engine.effects import MESSAGE
+from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.server.pubsub import patterns
@@ -40,7 +41,9 @@ def make_subscriptions(steps: list[Callable[[], None]], inherited_index: int = 0
     """Return subscriptions that add to `steps` what is to run in the next pass of the event loop."""
     return Subscriptions(
         EffectQueue(
-            want=lambda _kinds: None, call_soon=lambda _call: None, inherited_index=lambda: inherited_index
+            want=lambda _kinds: None,
+            call_soon=lambda _call: None,
+            first_new_revision=lambda: inherited_index + 1 << 20,
         ),
         make_output_limits(),
         send=lambda _peer, _data: None,

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from respraft.peer.failure import Cause
+from respraft.replica.status import SuspectStatus
 from respraft.server.stats.diagnosis import judge
 from respraft.server.stats.link_findings import LinkFindings
 from respraft.server.stats.node_view import (
@@ -285,3 +286,21 @@ def test_a_node_that_knows_the_leader_and_is_not_ready_is_a_finding() -> None:
     assert finding.startswith("Node 3 is not ready: behind: 1 of 9 entries applied.")
     assert "no further node may fail" in finding
     assert judge(unready).headline == "The cluster does not work."
+
+
+@pytest.mark.parametrize(
+    ("level", "third", "advice"),
+    [
+        (5, {"state": STOPPED, "applied_index": 0}, "`RAFT.SKIP 812 3` to node 1"),
+        (4, {"state": STOPPED, "applied_index": 0}, "`respraft skip --config FILE --index 812 --term 3`"),
+        (5, {"voter": False}, "`RAFT.NODE PROMOTE 3`"),
+        (5, {}, "its data is copied"),
+    ],
+)
+def test_a_wait_for_a_bad_entry_comes_first_with_what_ends_it(level, third, advice):
+    entry = SuspectStatus(812, 3, "APPEND", "app", is_waiting=True, has_failed=True, silent=(3,))
+    waiting = [
+        replace(node, bad_entry=entry, applied_index=811, level=level, unready="waits") for node in NODES
+    ]
+    first = judge([*waiting[:2], replace(NODES[2], **third)]).findings[0]
+    assert "log entry 812 (APPEND, user app)" in first and advice in first

@@ -15,11 +15,14 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_has_leader",
     "respraft_is_leader",
     "respraft_is_learner",
+    "respraft_is_ready",
     "respraft_is_removed",
     "respraft_disk_stalled",
     "respraft_members",
     "respraft_voters",
     "respraft_unloadable_items",
+    "respraft_bad_entry",
+    "respraft_failed_indexes",
     "respraft_host_problem",
     "respraft_membership_changing",
     "respraft_term",
@@ -48,6 +51,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
 }
 LABELS = {"cause", "command", "family", "kind", "outcome", "part", "peer", "version", "le"}
 LABELS |= {"file", "of_group", "phase", "source", "target", "slots"}
+LABELS |= {"entry", "user", "state"}  # Of the bad entry. A node shows one at a time.
 
 
 @pytest.fixture
@@ -103,6 +107,7 @@ def test_every_help_is_a_sentence() -> None:
 
 
 def test_labels_have_few_possible_values() -> None:
+    metrics.BAD_ENTRY.labels("812", "SET", "default", "drop").set(1)
     metrics.PEER_CONNECTED.labels("2").set(1)
     metrics.EXECUTION_SECONDS.set({"string": ([("0.001", 1.0), ("+Inf", 1.0)], 0.001)})
 

@@ -1,0 +1,173 @@
+"""The files in which a node archives its applied log entries, beside its scheduled backups.
+
+    archive/HISTORY/node-N/AFTER/AFTER_LAST_UNTIL_OFFSET.entries    a *segment*: consecutive entries
+    archive/HISTORY/node-N/decisions/STAMP.entries                  a ruling, or what `respraft skip` has left
+
+A file is one zstandard frame with a checksum, around the msgpack of `_Content`. It never changes. The names
+say all that is needed to choose files (`Segment`). A folder has the name of its first segment, and at most
+`FOLDER_FILES` of them, so that no reader has all names in memory.
+
+A decision changes how an *earlier* entry is applied. So a replay reads all decisions before it begins.
+
+All functions block, and raise OSError if the place fails.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+import zstandard
+
+from respraft.backup.archive import COMPRESSION_LEVEL, BadBackup
+from respraft.backup.places import Place
+from respraft.backup.points import Stamp
+from respraft.raft.message import Entry
+
+FORMAT: Final = 1
+ARCHIVE: Final = "archive"
+
+FOLDER_FILES: Final = 1000
+
+CONTENT_BYTES_MAX: Final = 4 << 30
+"""More than a segment with the largest entry has."""
+
+BEGINNING: Final = Stamp(0, 0)
+
+_DECISIONS: Final = "decisions"
+_SUFFIX: Final = ".entries"
+_STAMP: Final = r"([0-9]{1,14})-([0-9]{1,20})"
+_SEGMENT: Final = re.compile(rf"{_STAMP}_{_STAMP}_([0-9]{{1,14}})_(-?[0-9]{{1,14}})\.entries")
+
+
+class Segment(NamedTuple):
+    """The name of a segment. One without entries says that nothing was written up to a time."""
+
+    after: Stamp
+    """The entry in front of its first one."""
+    last: Stamp
+    until_ms: int
+    """No later entry has a write that was acknowledged before this time."""
+    offset_ms: int
+    """Unix time less the log's time, after its last entry. No other entry in it changes that."""
+
+    @property
+    def name(self) -> str:
+        return f"{_name_of(self.after)}_{_name_of(self.last)}_{self.until_ms}_{self.offset_ms}{_SUFFIX}"
+
+
+class _Content(msgspec.Struct):
+    format: int
+    history: str
+    name: str
+    offset_ms: int
+    """In front of the first entry."""
+    entries: list[Entry]
+
+
+def read_entries(file: Place, history: str) -> tuple[list[Entry], int]:
+    """Return the entries of a file, and the offset of Unix time in front of them. Raises BadBackup."""
+    try:
+        packed = file.read_bytes()
+        if not 0 < zstandard.frame_content_size(packed) <= CONTENT_BYTES_MAX:
+            raise BadBackup(f"{file} is damaged: its size is wrong")
+        content = msgspec.msgpack.decode(zstandard.decompress(packed), type=_Content)
+    except FileNotFoundError as error:
+        raise BadBackup(f"{file} was deleted meanwhile") from error
+    except (zstandard.ZstdError, msgspec.DecodeError) as error:
+        raise BadBackup(f"{file} is damaged ({error})") from error
+    if content.format > FORMAT:
+        raise BadBackup(f"a newer respraft has written {file}, in format {content.format}")
+    if (content.history, content.name) != (history, file.name):
+        raise BadBackup(f"{file} is a foreign file: it is {content.name} of the history {content.history}")
+    return content.entries, content.offset_ms
+
+
+class NodeArchive:
+    """What one node has archived of one history."""
+
+    def __init__(self, directory: Place, history: str, node_id: int) -> None:
+        """`directory` is `backup.directory`."""
+        self.history: Final = history
+        self._place = directory / ARCHIVE / history / f"node-{node_id}"
+        self._folder = self._place
+        self._room = 0  # For more files in that folder.
+        self._empty: Place | None = None  # The last segment that was written, if it has no entries.
+        self._filled: Place | None = None  # The last one with entries.
+
+    @classmethod
+    def all_in(cls, directory: Place) -> Iterator["NodeArchive"]:
+        for history in (directory / ARCHIVE).folders() if (directory / ARCHIVE).is_dir() else ():
+            for name in (directory / ARCHIVE / history).folders():
+                if found := re.fullmatch(r"node-([0-9]{1,20})", name):
+                    yield cls(directory, history, int(found[1]))
+
+    def segments(self, since: Stamp = BEGINNING) -> Iterator[tuple[Segment, Place]]:
+        """Yield the segments in order, from the folder on that has the entry `since`."""
+        starts = self._starts()
+        for start in starts[max(0, sum(start < since for start in starts) - 1) :]:
+            yield from self._segments_in(self._place / _name_of(start))
+
+    def decisions(self) -> Iterator[tuple[Stamp, Place]]:
+        for name in (self._place / _DECISIONS).files():
+            if name.endswith(_SUFFIX) and (stamp := _stamp_in(name.removesuffix(_SUFFIX))):
+                yield stamp, self._place / _DECISIONS / name
+
+    def resume(self) -> None:
+        """Remove what an interrupted write has left. The next segment begins a folder."""
+        self._room, self._filled = 0, None
+        for name in (_DECISIONS, *map(_name_of, self._starts()[-1:])):
+            (self._place / name).remove_unfinished(".*")
+
+    def append(self, segment: Segment, entries: list[Entry], offset_ms: int) -> None:
+        """Write the next segment. `offset_ms` holds in front of it."""
+        if not self._room:
+            self._folder, self._room = self._place / _name_of(segment.after), FOLDER_FILES
+        file = self._folder / segment.name
+        self._write(file, entries, offset_ms)
+        self._room -= bool(entries)
+        self._filled = file if entries else self._filled
+        outdated, self._empty = self._empty, None if entries else file
+        if outdated is not None and outdated != file:
+            outdated.delete()
+
+    def has_lost_its_end(self) -> bool:
+        """Tell whether the entries that were written last are gone."""
+        return self._filled is not None and not self._filled.is_file()
+
+    def add_decisions(self, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            self._write(self._place / _DECISIONS / f"{_name_of(Stamp.of(entry))}{_SUFFIX}", [entry], 0)
+
+    def outdated(self, oldest: Stamp) -> Iterator[Place]:
+        """Yield the files, and then their folders, that no replay from the entry `oldest` on needs."""
+        if not self._place.is_dir():
+            return
+        starts = self._starts()
+        for start in [start for start in starts if start < oldest]:
+            folder = self._place / _name_of(start)
+            yield from [file for segment, file in self._segments_in(folder) if segment.last < oldest]
+            if start != starts[-1] and not any(folder.files()) and not folder.folders():
+                yield folder
+        yield from [file for stamp, file in self.decisions() if stamp < oldest]
+
+    def _starts(self) -> list[Stamp]:
+        return sorted(filter(None, map(_stamp_in, self._place.folders())))
+
+    def _segments_in(self, folder: Place) -> list[tuple[Segment, Place]]:
+        numbers = [list(map(int, each.groups())) for each in map(_SEGMENT.fullmatch, folder.files()) if each]
+        found = sorted(Segment(Stamp(*each[:2]), Stamp(*each[2:4]), *each[4:]) for each in numbers)
+        return [(segment, folder / segment.name) for segment in found]
+
+    def _write(self, file: Place, entries: list[Entry], offset_ms: int) -> None:
+        content = msgspec.msgpack.encode(_Content(FORMAT, self.history, file.name, offset_ms, entries))
+        file.write_bytes(zstandard.ZstdCompressor(COMPRESSION_LEVEL, write_checksum=True).compress(content))
+
+
+def _name_of(stamp: Stamp) -> str:
+    return f"{stamp.time_ms}-{stamp.entry}"
+
+
+def _stamp_in(name: str) -> Stamp | None:
+    found = re.fullmatch(_STAMP, name)
+    return Stamp(int(found[1]), int(found[2])) if found else None

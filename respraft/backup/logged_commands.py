@@ -1,0 +1,126 @@
+"""The commands in log entries, as an operator looks for them (`respraft find`, `respraft skip`)."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from respraft.backup.archive import BadBackup
+from respraft.backup.catalog import History
+from respraft.backup.log_archive import BEGINNING, Segment, read_entries
+from respraft.backup.points import Stamp, time_text
+from respraft.commands.registry import KEYSPACE
+from respraft.engine.acl.users import AS, DEFAULT, original
+from respraft.engine.catalog.definition import INTERNAL, Definition
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
+from respraft.engine.parsing.glob import compile_glob
+from respraft.engine.slot_check import all_keys, with_wrapped
+from respraft.raft.message import KIND_NORMAL, Entry, Index
+from respraft.replica.payload import UnknownPayload, has_commands, parse_commands, read_header
+from respraft.replica.state_machine import Command
+
+_ON_ALL_KEYS: Final = frozenset([b"FLUSHALL", b"FLUSHDB", b"SWAPDB"])
+
+
+class Found(NamedTuple):
+    unix_ms: int
+    history: str
+    group: int
+    entry: Index
+    position: int
+    """Among the commands of the entry. Those of a transaction share one."""
+    database: int
+    user: bytes
+    """Empty: a node has logged it, for itself or for a user whom it has checked."""
+    args: Command
+
+
+class Query:
+    """A command matches if it has one of the values of each condition that is given."""
+
+    def __init__(
+        self, unix_ms: range, commands: Sequence[bytes], keys: Sequence[bytes], users: Sequence[bytes]
+    ) -> None:
+        """`keys` may be glob patterns. `commands` may name subcommands, as `ACL|SETUSER`."""
+        self.unix_ms: Final = unix_ms
+        self._commands = {name.upper().replace(b" ", b"|") for name in commands}
+        self._keys = keys
+        self._patterns = [compile_glob(pattern, has_limit=False) for pattern in keys]
+        self._users = users
+
+    def user_of(self, logged: Command) -> bytes | None:
+        """Return the user of a command if it matches, and else None."""
+        args = original(logged)
+        definition = KEYSPACE.check(args)
+        if not isinstance(definition, Definition):
+            return None
+        user = logged[1] if logged[0] == AS else b"" if definition.flags & INTERNAL else DEFAULT
+        names = {each.name for each, _ in with_wrapped(definition, args, KEYSPACE.check)}
+        if self._commands and self._commands.isdisjoint(names | {n.partition(b"|")[0] for n in names}):
+            return None
+        if self._keys and names.isdisjoint(_ON_ALL_KEYS):
+            keys = all_keys(definition, args, KEYSPACE.check)
+            if not any(key in self._keys or matches(key) for key in keys for matches in self._patterns):
+                return None
+        return user if not self._users or user in self._users else None
+
+
+def find(history: History, query: Query, damaged: Callable[[str], object]) -> Iterator[Found]:
+    """Yield the archived commands that match, in order. `damaged` is told of all that is left out."""
+    last, listed, before = BEGINNING, BEGINNING, None
+    for segment, file in history.segments(BEGINNING):
+        gap = segment._replace(after=listed, last=segment.after)
+        if BEGINNING < gap.after < gap.last and _overlaps(gap, query.unix_ms):
+            since, until = (time_text(end.time_ms + gap.offset_ms) for end in (gap.after, gap.last))
+            damaged(f"history {history.name} has a gap after entry {listed.entry}, from {since} to {until}")
+        listed = max(listed, segment.last)
+        if segment.last <= max(last, segment.after):
+            continue
+        has_one_offset = before is not None and before.offset_ms == segment.offset_ms
+        before = segment
+        if has_one_offset and not _overlaps(segment, query.unix_ms):
+            continue
+        try:
+            entries, offset_ms = read_entries(file, history.name)
+        except BadBackup as error:
+            damaged(str(error))
+            continue
+        for entry in entries:
+            if Stamp.of(entry) > last and (unix_ms := entry.time_ms + offset_ms) in query.unix_ms:
+                for match in _matches(entry, query):
+                    yield Found(unix_ms, history.name, history.group, entry.index, *match)
+        last = segment.last
+
+
+def _overlaps(segment: Segment, unix_ms: range) -> bool:
+    first_ms, last_ms = segment.after.time_ms + segment.offset_ms, segment.last.time_ms + segment.offset_ms
+    return first_ms < unix_ms.stop and last_ms >= unix_ms.start
+
+
+def _matches(entry: Entry, query: Query) -> Iterator[tuple[int, int, bytes, Command]]:
+    commands, databases = commands_of(entry)
+    for position, command in enumerate(commands):
+        for database, args in as_sent([command], [databases[position] if databases else 0]):
+            if (user := query.user_of(args)) is not None:
+                yield position, database, user, original(args)
+
+
+def commands_of(entry: Entry) -> tuple[Sequence[Command], list[int]]:
+    """Return the commands of any entry, and their databases (empty: all are 0)."""
+    with suppress(UnknownPayload):
+        if entry.kind == KIND_NORMAL and has_commands(read_header(entry.payload)[0]):
+            return parse_commands(entry.payload)
+    return (), []
+
+
+def as_sent(commands: Sequence[Command], databases: Sequence[int]) -> Iterator[tuple[int, Command]]:
+    """Yield commands in the order of their clients, each with its database. They still name their users."""
+    for database, args in zip(databases, commands, strict=True):
+        if args[0] == TRANSACTION:
+            transaction = decode_transaction(args)
+            databases_inside = transaction.databases or [database]
+            yield databases_inside[0], [b"MULTI"]
+            yield from as_sent(transaction.commands, transaction.databases)
+            yield databases_inside[-1], [b"EXEC"]
+        else:
+            yield database, args

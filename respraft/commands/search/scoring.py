@@ -1,0 +1,125 @@
+"""The scores of the documents that match a query: BM25STD, as in Redis 8.
+
+A term scores `weight * idf * f * (K1 + 1) / (f + K1 * (1 - B + B * length / average))`, and terms add up.
+The frequency `f` of a word spans all TEXT fields, with their weights. That of a tag is 1.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from respraft.commands.search.matching import Matcher
+from respraft.costs import DECIMAL_ELEMENTS
+from respraft.json.text import Spend
+from respraft.search.arithmetic import log
+from respraft.search.nodes import (
+    EVERYTHING,
+    And,
+    Fuzzy,
+    Maybe,
+    Node,
+    Or,
+    Part,
+    Terms,
+    Text,
+    Weighted,
+    plain,
+    scoring,
+)
+from respraft.search.schema import NO_INDEX, TEXT, Schema
+
+K1: Final = 1.2
+B: Final = 0.75
+
+
+class Scorer:
+    """For one command on a ranked index."""
+
+    def __init__(self, matcher: Matcher, schema: Schema, spend: Spend, *, scores_tags: bool = True) -> None:
+        self._matcher: Final = matcher
+        self._schema: Final = schema
+        self._spend: Final = spend
+        self._scores_tags: Final = scores_tags
+        spend(1 + len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
+        self._stops: Final = schema.stops()
+        self._weights: Final = {
+            at: field.weight
+            for at, field in enumerate(schema.fields)
+            if field.kind == TEXT and NO_INDEX not in field.flags
+        }
+        self._documents: Final = matcher.count_all()
+        self._average: Final = matcher.total_length() / max(1, self._documents)
+        self.matched: dict[bytes, list[bytes]] | None = None
+        """If it is set, it gets the words of each key that have scored."""
+        self._damping: dict[bytes, float] = {}
+        self._scores: dict[bytes, float] = {}
+
+    def scores(self, node: Node, keys: list[bytes]) -> dict[bytes, float]:
+        """Return the score of each key. They all match the node."""
+        average = self._average or 1.0
+        self._damping = {key: K1 * (1 - B + B * self._matcher.length(key) / average) for key in keys}
+        self._scores = dict.fromkeys(keys, 0.0)
+        if node == EVERYTHING:
+            self._add_term(dict.fromkeys(keys, 1), keys, self._schema.score)
+        else:
+            self._add(node, keys, self._schema.score)
+        return self._scores
+
+    def _add(self, node: Node, keys: list[bytes], weight: float) -> None:
+        self._spend(1)
+        if not keys or not weight:
+            return
+        if isinstance(node, Weighted):
+            self._add(node.operand, keys, weight * node.weight)
+        elif isinstance(node, And):
+            for operand in node.operands:
+                self._add(operand, keys, weight)
+        elif isinstance(node, (Or, Maybe)):
+            for operand in node.operands if isinstance(node, Or) else [node.operand]:
+                self._spend(sum([1 for _ in scoring(operand)]))
+                self._add(operand, self._matcher.matching(plain(operand), keys), weight)
+        elif isinstance(node, Text):
+            self._add_text(node, keys, weight)
+        elif isinstance(node, (Terms, Part)) and self._scores_tags:
+            for tag in sorted(node.terms) if isinstance(node, Terms) else self._matcher.expanded(node):
+                having = self._matcher.frequencies(node.field, tag)
+                self._spend(len(having) // 8)
+                self._add_term(
+                    dict.fromkeys(having, 1), having.keys() & keys, weight * self._idf(len(having))
+                )
+
+    def _add_text(self, text: Text, keys: list[bytes], weight: float) -> None:
+        fields_of: dict[bytes, list[int]] = {}  # In which fields the query seeks each term.
+        for leaf in scoring(text.operand):
+            if isinstance(leaf, Terms) or (isinstance(leaf, (Part, Fuzzy)) and not text.is_phrase):
+                for term in leaf.terms if isinstance(leaf, Terms) else self._matcher.expanded(leaf):
+                    fields_of.setdefault(term, []).append(leaf.field)
+        wanted = set(keys)
+        self._spend(len(keys) // 8)
+        for term in sorted(fields_of.keys() - self._stops):
+            frequencies: dict[bytes, int] = {}
+            having: set[bytes] = set()
+            for field, factor in self._weights.items():
+                in_field = self._matcher.frequencies(field, term)
+                self._spend(1 + len(in_field) // 4)
+                for key, count in in_field.items():
+                    frequencies[key] = frequencies.get(key, 0) + factor * count
+                if field in fields_of[term]:
+                    having |= wanted.intersection(in_field)
+            if self.matched is not None:
+                self._spend(len(having) // 2)
+                for key in having:
+                    self.matched.setdefault(key, []).append(term)
+            if having:
+                self._add_term(frequencies, having, weight * self._idf(len(frequencies)))
+
+    def _add_term(self, frequencies: dict[bytes, int], keys: Iterable[bytes], factor: float) -> None:
+        keys = list(keys)
+        self._spend(1 + len(keys) // 4)
+        for key in keys:
+            self._scores[key] += (
+                factor * frequencies[key] * (K1 + 1) / (frequencies[key] + self._damping[key])
+            )
+
+    def _idf(self, having: int) -> float:
+        self._spend(DECIMAL_ELEMENTS)
+        return log(1 + (self._documents - having + 0.5) / (having + 0.5))

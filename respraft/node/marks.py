@@ -1,0 +1,77 @@
+"""The files of a node for its suspect entries (`replica/suspects.py`)."""
+
+import contextlib
+import os
+import struct
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+import msgspec
+
+from respraft.replica.ruling import Blame, Mark
+from respraft.storage.directory import SUSPECTS, new_file, sync_directory
+from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.state_directory import WORKERS
+
+_HEAD: Final = struct.Struct("<II")  # The length and the checksum of what follows.
+
+
+class TraceFile:
+    """See `Trace`. It has no content while it is half written, or cannot be written."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def write(self, blame: Blame | None) -> None:
+        data = msgspec.msgpack.encode(blame)
+        with contextlib.suppress(OSError):
+            descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600)
+            try:
+                os.write(descriptor, _HEAD.pack(len(data), crc32(data)) + data)
+            finally:
+                os.close(descriptor)
+
+    def read(self) -> Blame | None:
+        try:
+            content = self._path.read_bytes()
+            length, checksum = _HEAD.unpack_from(content)
+        except (OSError, struct.error):
+            return None
+        data = content[_HEAD.size : _HEAD.size + length]
+        blame: Blame | None = (
+            msgspec.msgpack.decode(data, type=Blame | None) if data and crc32(data) == checksum else None
+        )
+        return blame
+
+
+class MarkFile:
+    """See `MarkStore`. There is no file without a mark."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._path = data_dir / SUSPECTS
+        self.trace: Final = TraceFile(data_dir.absolute() / WORKERS / "trace")
+
+    def load(self) -> list[Mark]:
+        """Raises StartRefused and OSError."""
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=list[Mark])
+        except FileNotFoundError:
+            return []
+        except msgspec.DecodeError as error:
+            raise StartRefused(
+                f"{self._path} is damaged ({error}), so this node does not know what it has promised to its "
+                "peers. Run `respraft repair --rejoin --even-if-whole`. On a single node, delete the file"
+            ) from error
+
+    def save(self, marks: Sequence[Mark]) -> None:
+        try:
+            if marks:
+                with new_file(self._path) as file:
+                    file.write(msgspec.json.encode(marks))
+            else:
+                self._path.unlink(missing_ok=True)
+                sync_directory(self._path.parent)
+        except OSError as error:
+            raise StorageFailed(f"cannot write {self._path}: {error}") from error

@@ -1,0 +1,240 @@
+"""Copies the applied log entries to `backup.directory` (`backup.archive`), for point-in-time restore.
+
+Each node archives what it has applied, whether it leads or not, so a failover changes nothing here. The Raft
+log is the only queue: compaction keeps the entries that are not archived yet, within a limit. Beyond it they
+are lost to the archive. That is a *gap*, and `backup_schedule.py` ends it with a backup.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Iterator
+from typing import Any, Final
+
+from respraft.backup.catalog import Span, segment_of, spans_of
+from respraft.backup.log_archive import BEGINNING, NodeArchive, Segment
+from respraft.backup.points import Point, Stamp
+from respraft.config.outside import OutsidePath
+from respraft.node.node import ConsensusNode
+from respraft.raft.message import Entry, Index
+from respraft.replica.answer import Answer
+from respraft.replica.command_group import CommandGroup
+from respraft.replica.compaction import ENTRY_BYTES
+from respraft.replica.payload import KIND_OFFSET, KIND_RULING, kind_of, newest_offset
+from respraft.server.cluster.skipping import emptied, skipped_indexes
+from respraft.server.stats import metrics
+from respraft.server.stats.disk import free_bytes_of
+
+INTERVAL_S: Final = 2.0
+"""From one segment to the next. Object storage charges for each request."""
+
+SEGMENT_BYTES: Final = 8 << 20
+"""A segment ends when it has so much."""
+
+TURN_ENTRIES: Final = 500
+TURN_BYTES: Final = 2 << 20
+"""How much of the log is read in one turn of the event loop."""
+
+BARRIER_S: Final = 0.5
+"""How long a segment or a backup waits for its read barrier."""
+
+DEADLINE_S: Final = 60.0
+"""A call fails if `backup.directory` does not answer for so long."""
+
+CHECK_S: Final = 1800.0
+"""How often a node looks whether its segments since the newest backup are still there. It looks at once if
+the last one is gone."""
+
+STOP_S: Final = 2.0
+"""How long a node that stops may take for its last segment."""
+
+_log: Final = logging.getLogger("respraft.backup")
+
+
+class Confirmed:
+    """Up to which time this node has every acknowledged write. Implements `NodeClient`."""
+
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        self.time_ms = 0
+        """When the last read barrier was asked for that has succeeded, in the log's time."""
+        self.index: Index = 0
+        """What was applied behind it."""
+        self._node = node
+        self._asked_ms = 0
+        self._is_idle = asyncio.Event()
+        self._is_idle.set()
+
+    def now_ms(self) -> int:
+        """Return the log's time."""
+        self._node.driver.catch_up()
+        return self._node.replica.next_log_time_ms
+
+    async def renew(self) -> None:
+        """Ask for a barrier, and wait a moment for it."""
+        if self._is_idle.is_set() and self._node.replica.leader:
+            self._asked_ms = self.now_ms()
+            if self._node.submit(CommandGroup(self, 0, [], [], 0)) is None:
+                self._is_idle.clear()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(BARRIER_S):
+                await self._is_idle.wait()
+
+    def answer(self, answer: Answer) -> None:
+        if answer.refusal is None:
+            self.time_ms, self.index = self._asked_ms, self._node.replica.applied_index
+        self._is_idle.set()
+
+    def abort(self) -> None:
+        """Do nothing: `answer` cannot fail."""
+
+
+class Archiver:
+    """Create it before the node starts, so that no entry is compacted meanwhile."""
+
+    def __init__(self, node: ConsensusNode[Any], confirmed: Confirmed) -> None:
+        self.span: Span | None = None
+        """What this node has archived since its last gap. None: the next backup decides where to go on."""
+        self.newest: Point | None = None
+        """The newest backup. The schedule sets it."""
+        self.failure = ""
+        """Why the last call has failed."""
+        self._node = node
+        self._log = log = node.replica.applied_log
+        self._confirmed = confirmed
+        self._outside = OutsidePath(f"the archive in {node.config.backup.directory}", deadline_s=DEADLINE_S)
+        self._files: NodeArchive | None = None
+        self._checked_s: float | None = None
+        self._one_step = asyncio.Lock()
+        skipped = filter(None, map(log.entry, skipped_indexes(node.config.node.data_dir)))
+        self._emptied = [
+            entry for entry in skipped if kind_of(entry) and entry.payload == emptied(entry.payload)
+        ]
+        self._ruled: Index = 0  # The last ruling that was archived ahead of its segment.
+        node.replica.snapshots.needed_by_archive = self._needed
+
+    @property
+    def needs_backup(self) -> bool:
+        """Whether no backup is known from which the archived entries go on."""
+        span, newest = self.span, self.newest
+        return self._checked_s is not None and (span is None or newest is None or newest.last < span.after)
+
+    def note_snapshot(self, point: Point) -> None:
+        """After a gap, go on behind the backup that has just begun."""
+        if self.span is None and self._checked_s is not None:
+            [self.span] = spans_of([segment_of(point)])
+
+    async def run(self, files: NodeArchive) -> None:
+        """Archive until the task is cancelled. The node has caught up with its cluster."""
+        self._files = files
+        while True:
+            await self._catch_up()
+            await asyncio.sleep(INTERVAL_S)
+
+    async def finish(self) -> None:
+        """Archive the last entries, because the node stops."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(STOP_S):
+                await self._catch_up()
+
+    def _needed(self) -> list[Index]:
+        """Return the entry behind which the log should stay, unless it has grown too large."""
+        config, log_bytes = self._node.config, self._node.log_store.status().size_bytes
+        room = free_bytes_of(config.node.data_dir) - 2 * config.storage.free_bytes_min
+        # `Compaction` has the exact limit, but counts only since the start of the process.
+        if log_bytes > min(room, 2 * max(config.raft.keep_bytes_max, config.raft.compact_bytes)):
+            return []
+        return [max(self._log.base_index, self.span.last.entry if self.span else 0)]
+
+    async def _catch_up(self) -> None:
+        if (files := self._files) is None:
+            return
+        async with self._one_step:
+            try:
+                now_s = asyncio.get_running_loop().time()
+                is_due = self._checked_s is None or now_s - self._checked_s > CHECK_S
+                if self.failure or is_due or await self._outside.call(files.has_lost_its_end):
+                    await self._check(files)
+                    self._checked_s = now_s
+                await self._confirmed.renew()
+                end = self._log.last_index
+                while self.span is not None and await self._append(files, self.span, end):
+                    self._note("")
+                self._note("")
+            except OSError as error:
+                self._note(error.strerror or str(error))
+
+    async def _check(self, files: NodeArchive) -> None:
+        """Find out from the files where to go on."""
+
+        def archived() -> Iterator[Segment]:
+            files.resume()
+            for segment, _ in files.segments(since):
+                self._outside.note_progress()
+                yield segment
+
+        since, known = self.newest.last if self.newest else BEGINNING, self.span
+        found = await self._outside.call(lambda: spans_of(archived())[-1:])
+        if self.span is not known:
+            return  # A backup has begun meanwhile.
+        others = spans_of([segment_of(self.newest)]) if self.newest else []
+        if known is not None and known.after == known.last:
+            others.append(known)
+        # If disks were set back, the files have entries that the log lacks. No segment may pass them by.
+        others = [span for span in others if not found or span.last >= found[0].last]
+        self.span = next((span for span in found + others if self._log.continues(*span.last)), None)
+        was_reported = self._checked_s is not None and (known is None or known.after == known.last)
+        if found and self.span is not found[0] and not was_reported:
+            self._report_gap(found[0])
+
+    async def _append(self, files: NodeArchive, span: Span, end: Index) -> bool:
+        """Write the next segment. Tell whether there are more entries up to `end`."""
+        if span.last.entry < self._log.base_index:
+            self.span = None
+            self._report_gap(span)
+            return False
+        entries, confirmed = await self._read(span.last.entry, end), self._confirmed
+        last, before_ms = Stamp.of(entries[-1]) if entries else span.last, span.offset_ms
+        until_ms = max(span.until_ms, last.time_ms, confirmed.time_ms if last.entry >= confirmed.index else 0)
+        if not entries and until_ms == span.until_ms:
+            return False
+        segment = Segment(span.last, last, until_ms, newest_offset(entries[-1:], before_ms))
+        ahead = [each for each in self._node.replica.suspects.rulings() if each.index > self._ruled]
+        decisions = [*self._emptied, *ahead, *[each for each in entries if kind_of(each) == KIND_RULING]]
+
+        def write() -> None:
+            files.add_decisions(decisions)
+            files.append(segment, entries, before_ms)
+
+        await self._outside.call(write)
+        self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
+        span.extend(segment)
+        return last.entry < end
+
+    async def _read(self, after: Index, end: Index) -> list[Entry]:
+        entries: list[Entry] = []
+        size = 0
+        while part := self._log.entries(after, min(end, after + TURN_ENTRIES), TURN_BYTES):
+            for entry in part:
+                entries.append(entry)
+                size += ENTRY_BYTES + len(entry.payload)
+                if size >= SEGMENT_BYTES or kind_of(entry) == KIND_OFFSET:
+                    return entries
+            after = part[-1].index
+            await asyncio.sleep(0)
+        return entries
+
+    def _report_gap(self, span: Span) -> None:
+        metrics.ARCHIVE_GAPS.inc()
+        _log.warning(
+            "the archive of this node has a gap after entry %d, because its log no longer has the next one. "
+            "A backup ends the gap. `respraft backups` shows whether other nodes have these entries",
+            span.last.entry,
+        )
+
+    def _note(self, failure: str) -> None:
+        directory = self._node.config.backup.directory
+        if failure and not self.failure:
+            _log.error("log entries cannot be archived in %s. The node keeps trying: %s", directory, failure)
+        elif self.failure and not failure:
+            _log.info("log entries are archived in %s again", directory)
+        self.failure = failure

@@ -1,0 +1,82 @@
+"""Finds the settings of a node that do not count, because the cluster has stored something else."""
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from respraft.engine.acl.users import DEFAULT
+from respraft.resp.errors import ReplyError
+from respraft.server.commands.acl import users_in
+from respraft.server.pubsub.keyspace_notifications import SETTING, to_number
+from respraft.server.server import Server
+from respraft.server.stats.node_view import OVERRIDES
+
+LOOK_S: Final = 0.25
+FILE_LOOKS: Final = 40
+"""The ACL file is read at each such look, and when the users have changed."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+class Overrides:
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._found: tuple[str, ...] = ()
+        self._acl_file_differs = False
+
+    async def run(self) -> None:
+        """Keep the log and the status up to date, until the task is cancelled."""
+        server, looks = self._server, 0
+        compared: tuple[bytes, int] | None = None
+        while True:
+            if server.replica.has_session:
+                self.find()
+                changes, name = server.accounts.changes, server.config.client.acl_file
+                if name and (looks % FILE_LOOKS == 0 or (compared and compared[1] != changes)):
+                    with suppress(OSError):
+                        content = await server.acl_file.call(Path(name).read_bytes)
+                        if compared != (compared := (content, changes)):
+                            self._acl_file_differs = not self._has_users_of(Path(name), content)
+                looks += 1
+            await asyncio.sleep(LOOK_S)
+
+    def find(self) -> tuple[str, ...]:
+        """Return keys of `OVERRIDES`, and log the new ones."""
+        if self._server.replica.has_session:  # Otherwise the state may be old.
+            before, self._found = self._found, tuple(self._overridden())
+            for key in sorted({*self._found} - {*before}):
+                _log.warning("%s of this node does not count: %s", key, OVERRIDES[key])
+        return self._found
+
+    def _overridden(self) -> Iterator[str]:
+        server, config = self._server, self._server.node.config
+        if config.client.requirepass and not server.accounts.has_configured_password:
+            yield "client.requirepass"
+        if self._acl_file_differs:
+            yield "client.acl_file"
+        events = config.client.notify_keyspace_events
+        if events and server.settings().get(SETTING, 0) not in (0, to_number(events)):
+            yield "client.notify_keyspace_events"
+        if 0 < config.cluster.feature_level_max < server.replica.compat.level:
+            yield "cluster.feature_level_max"
+        stored = server.replica.status().applied_configuration
+        is_ready = server.replica.readiness.is_ready  # Until then, it may be announcing its addresses.
+        if is_ready and stored is not None and (own := stored.member(server.node.node_id)) is not None:
+            if config.peer.announce not in ("", own.peer):
+                yield "peer.announce"
+            if config.client.announce not in ("", own.client):
+                yield "client.announce"
+            listed = {each.peer for each in config.cluster.members}
+            if listed and not config.cluster.join and listed != {each.peer for each in stored.members}:
+                yield "cluster.members"
+
+    def _has_users_of(self, path: Path, content: bytes) -> bool:
+        try:
+            wanted = users_in(self._server, path, content)
+        except ReplyError:
+            return False
+        stored = {user.name: user.text() for user in self._server.accounts.all()}
+        return stored == {DEFAULT: stored[DEFAULT]} | wanted

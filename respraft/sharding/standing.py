@@ -1,0 +1,53 @@
+"""Whether a node may serve the keys of its group, and what it says if not. `ownership.py` decides."""
+
+from enum import Enum
+
+
+class Standing(Enum):
+    """Each value is the text of the error that clients get."""
+
+    SERVING = ""
+    ASKING = (
+        "this group has restarted, and asks the other groups whether it still owns its slots. Start those "
+        "that are down, or see cluster.group_wait_ms"
+    )
+    WITHOUT_MAP = (
+        "this node is meant for a group, but is in no sharded cluster yet. Run `respraft shard create` or "
+        "`shard add`. If it takes the place of a group, run `shard repair`. If there is no other, "
+        "`shard enable`"
+    )
+    EMPTIED = (
+        "a sharded cluster has a group at this node's address, but this node has no map. Repeat an "
+        "interrupted `respraft shard create` or `shard add`. If the group has lost its data, run `shard "
+        "repair`, after FLUSHALL if clients have written here since. See docs/slot-owners.md"
+    )
+    RESTORED = (
+        "this group serves no slots, because it was restored or recovered, or a restored group has its "
+        "place. If it is the new one, run `respraft shard repair`"
+    )
+    SET_BACK = (
+        "this group serves no slots, because it runs on an old copy of its data: another group knows of "
+        "later moves. Run `respraft shard repair`"
+    )
+    DISPLACED = "this group serves no slots, because another group has its place. Stop its nodes"
+    REMOVED = "this group was removed from the sharded cluster. Stop its nodes"
+
+    @property
+    def has_slots(self) -> bool:
+        """Whether the node serves the slots of its map, or is about to."""
+        return self in (Standing.SERVING, Standing.ASKING)
+
+    @property
+    def awaits_repair(self) -> bool:
+        """Whether it has a map that only `shard repair` can make valid."""
+        return self in (Standing.RESTORED, Standing.SET_BACK)
+
+    @property
+    def has_left(self) -> bool:
+        """Whether the cluster goes on without its group. It is then not ready, like a removed member."""
+        return self in (Standing.DISPLACED, Standing.REMOVED)
+
+    @property
+    def sentence(self) -> str:
+        """The text for a status."""
+        return f"{self.value[:1].upper()}{self.value[1:]}."

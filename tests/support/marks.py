@@ -1,0 +1,24 @@
+"""A `MarkStore` in memory, which is its own `Trace`."""
+
+
+class MemoryMarks:
+    def __init__(self):
+        self.trace = self
+        self.marks = []
+        self.steps = []
+        """The commands and the upkeep that workers have begun."""
+        self._blame = None
+
+    def load(self):
+        return self.marks
+
+    def save(self, marks):
+        self.marks = list(marks)
+
+    def write(self, blame):
+        self._blame = blame
+        if blame and blame.work:
+            self.steps.append(blame)
+
+    def read(self):
+        return self._blame

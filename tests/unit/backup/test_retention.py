@@ -1,0 +1,172 @@
+"""Which scheduled backups and archived entries stay, and which times they cover."""
+
+import os
+from datetime import UTC, datetime
+
+import pytest
+
+from respraft.backup import log_archive
+from respraft.backup.archive import FORMAT, BadBackup, Manifest, pack
+from respraft.backup.catalog import Catalog
+from respraft.backup.log_archive import NodeArchive, Segment
+from respraft.backup.places import place_of
+from respraft.backup.points import Point, Share, Stamp, history_of
+from respraft.backup.retention import OwnBackups
+from respraft.raft.message import Entry
+
+
+def stamp(index):
+    return Stamp(1000 * index, index)
+
+
+def share(group, *ranges):
+    return Share("sharded", group, ranges, {1: 1, 2: 2})
+
+
+class Node:
+    def __init__(self, directory, origin=1, **options):
+        self.own = OwnBackups(place_of(directory), "orders", 1, history_of(origin), **options)
+        self.archive = NodeArchive(place_of(directory), self.own.history, 1)
+
+    def save(self, index, year=2026, **more):
+        """Index 0: as 0.4.0 does."""
+        point = Point(self.own.history, stamp(index), 1000 * index + 1, 0, **more) if index else None
+        about = {"version": "", "cluster_id": "orders", "node_id": 1, "taken": "", "files": [("CURRENT", 0)]}
+        with self.own.new_file(datetime(year, 5, 1, tzinfo=UTC)).create() as file:
+            pack(file, Manifest(format=FORMAT, point=point, **about), lambda *_: b"")
+
+    def log(self, after, last, offset_ms=0):
+        entries = [Entry(index, 1, 1000 * index, 0, b"") for index in range(after + 1, last + 1)]
+        self.archive.append(Segment(stamp(after), stamp(last), 1000 * last, offset_ms), entries, 0)
+
+    def left(self, keep):
+        self.own.prune(self.own.look(int), keep, int)
+        return [each.point.last.entry for each in self.own.look(int)]
+
+
+@pytest.fixture
+def node(tmp_path):
+    return Node(tmp_path / "group-1")
+
+
+def test_the_newest_backups_stay_whatever_the_clock_said(node):
+    for index, year in ((0, 2998), (1, 2999), (2, 2026), (3, 2001)):
+        node.save(index, year)
+    assert node.left(4) == [0, 1, 2, 3]
+    assert node.left(2) == [2, 3]
+
+
+def test_odd_files_neither_count_nor_stop_anything(node, tmp_path):
+    node.save(1)
+    names = [
+        tmp_path / f"group-1/orders-node-1-2999-{month:02}-01T03-00-00Z.backup" for month in range(9, 14)
+    ]
+    names[0].mkdir()
+    os.mkfifo(names[1])
+    names[2].symlink_to("nowhere")
+    names[3].touch()
+    names[4].write_text("no backup, and no date")
+    unfinished = names[3].with_suffix(".backup.partial")
+    unfinished.touch()
+    assert node.left(1) == [1]
+    assert not unfinished.exists()
+
+
+def test_clusters_of_one_name_write_their_backups_side_by_side(tmp_path):
+    first, second = (Node(tmp_path, origin, names_history=True) for origin in (1, 2))
+    with first.own.new_file(datetime(2026, 5, 1, tzinfo=UTC)).create():
+        second.save(1)
+        assert second.left(1) == [1]
+    assert len(list(tmp_path.glob("*.backup"))) == 2
+
+
+def test_a_file_with_the_name_of_the_archive_stops_neither_retention_nor_a_restore(node, tmp_path):
+    node.save(1)
+    (tmp_path / "group-1/archive").touch()
+    assert node.left(1) == [1]
+    assert Catalog(place_of(tmp_path)).histories
+
+
+def test_entries_from_before_and_after_disks_were_set_back_are_never_joined(node, tmp_path):
+    node.log(1, 3)
+    node.log(3, 5)
+    # Node 2 was down from entry 1 on, so it does not notice that entries 4 and 5 were logged twice.
+    entries = [Entry(index, 1, 1000 * index + 9000 * (index > 3), 0, b"") for index in range(2, 8)]
+    other = NodeArchive(place_of(tmp_path), node.own.history, 2)
+    other.append(Segment(stamp(1), Stamp.of(entries[-1]), 16_000, 0), entries, 0)
+    [history] = Catalog(place_of(tmp_path)).histories.values()
+    assert list(history.entries_after(stamp(1))) == [entries]
+    with pytest.raises(BadBackup, match="does not continue entry 5"):
+        list(history.entries_after(stamp(5)))
+    parts = history.entries_after(stamp(1), towards=stamp(5))
+    assert list(map(Stamp.of, next(parts) + next(parts))) == list(map(stamp, range(2, 6)))
+
+
+def test_another_copy_replaces_one_that_the_disk_cannot_read(node, tmp_path):
+    node.log(1, 3)
+    [sound] = tmp_path.rglob("*.entries")
+    bad = tmp_path / sound.relative_to(tmp_path / "group-1")
+    bad.parent.mkdir(parents=True)
+    bad.symlink_to("/proc/self/mem")  # Reading its first byte gives EIO.
+    [history] = Catalog(place_of(tmp_path)).histories.values()
+    assert len(next(history.entries_after(stamp(1)))) == 2
+
+
+def test_a_burst_of_extra_backups_deletes_no_regular_one(node):
+    for index in range(1, 8):
+        node.save(index, is_extra=index > 2)
+    assert node.left(2) == [1, 2, 6, 7]
+    node.save(8)
+    node.save(9)
+    assert node.left(2) == [8, 9]
+
+
+@pytest.mark.parametrize("before", [None, share(1, (0, 16383, 0))], ids=["not sharded", "sharded"])
+def test_the_last_copy_of_a_slot_stays_until_its_new_group_has_saved_it(node, tmp_path, before):
+    target = Node(tmp_path / "group-2", origin=2)
+    target.save(1)
+    node.save(1, share=before)
+    node.save(2, share=before)
+    node.save(3, share=share(1, (0, 99, 0)))
+    assert node.left(1) == [2, 3]
+    target.save(2, share=share(2, (100, 16382, 1)))
+    assert node.left(1) == [2, 3]
+    target.save(3, share=share(2, (100, 16383, 1)))
+    assert node.left(1) == [3]
+
+
+def test_archived_entries_go_with_the_backup_in_front_of_them(node, tmp_path, monkeypatch):
+    monkeypatch.setattr(log_archive, "FOLDER_FILES", 2)
+    for after in range(1, 21, 2):
+        node.log(after, after + 2)
+    node.save(1)
+    node.save(12)
+    assert node.left(1) == [12]
+    [history] = Catalog(place_of(tmp_path)).histories.values()
+    assert [(span.after, span.last) for span in history.logged] == [(stamp(11), stamp(21))]
+    assert len(list(tmp_path.glob("*/archive/*/node-1/*"))) == 3
+    for after in range(12, 22):
+        assert [e.index for part in history.entries_after(stamp(after)) for e in part] == [
+            *range(after + 1, 22)
+        ]
+
+
+@pytest.mark.parametrize(
+    ("offsets", "unix_ms", "log_ms"),
+    [
+        ((10**9, 0), 25_000, 25_000),  # The clocks were far ahead for a while.
+        ((-(10**9), 0), 5000, 5000),
+        ((-3000, -3000), 9000, 9000),  # They have shown it twice.
+        ((-3000, -3000), 11_000, 14_000),
+        ((5000, 5000), 12_000, 10_000),  # They have jumped over it.
+        ((5000, 5000), 35_001, None),
+        ((0, 0), 1000, None),
+    ],
+)
+def test_a_time_is_found_across_steps_of_the_clocks(node, tmp_path, offsets, unix_ms, log_ms):
+    node.save(1)
+    node.log(1, 10, offsets[0])
+    node.log(10, 20, offsets[1])
+    node.log(20, 30, offsets[1])
+    [span] = Catalog(place_of(tmp_path)).histories[node.own.history].spans
+    assert min(span.log_times(unix_ms), default=None) == log_ms
