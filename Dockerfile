@@ -15,10 +15,10 @@ FROM python:3.11-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 RUN python -m venv /opt/respraft
-COPY pyproject.toml setup.py build_backend.py README.md LICENSE NOTICE ./
+COPY pyproject.toml constraints.txt setup.py build_backend.py README.md LICENSE NOTICE ./
 COPY docs/respraft.1 docs/
 COPY respraft respraft
-RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check .
+RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]"
 
 FROM python:3.11-slim
 # A fixed user id, so that the owner of a volume is the same for each version of the image.
@@ -33,10 +33,10 @@ USER 10001
 WORKDIR /data
 VOLUME /data
 EXPOSE 7001 7101 7201
-# /livez and not /readyz, because a node that waits for the other nodes must not be restarted. It ignores
-# HTTP_PROXY.
-HEALTHCHECK --interval=10s --timeout=3s --start-period=30s --retries=3 \
-    CMD ["python", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:7201/livez', timeout=2)"]
+# /livez and not /readyz, because a node that waits for the other nodes must not be restarted. The check follows
+# the node's http.listen and http.tls, and ignores HTTP_PROXY.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
+    CMD ["python", "-m", "respraft.cli.health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["respraft"]
 CMD ["server", "--config", "/etc/respraft/respraft.toml"]

@@ -229,8 +229,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: an upgrade has been unfinished for 6 hours"
           description: >-
-            A member is down or runs an older release, so new commands and fixes are not in effect. `respraft status`
-            shows the version of each node.
+            A member is down or runs an older release, or the level is held. So new commands and fixes are not in
+            effect. `respraft status` says which.
 
       - alert: RespraftSnapshotFails
         expr: increase(respraft_snapshots_total{outcome="failed"}[15m]) > 2
@@ -261,6 +261,23 @@ groups:
           description: >-
             RAFT.EVENTS on this node names the command, and its log has a traceback. Report both.
 
+      - alert: RespraftBadEntry
+        expr: max by (job, namespace, group, entry, command, user) (respraft_bad_entry) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: log entry {{ $labels.entry }} ({{ $labels.command }}{{ with $labels.user }}, user {{ . }}{{ end }}) has hung or crashed nodes"
+          description: >-
+            `respraft status` says whether the cluster has got past it, or what it waits for. Stop the client that
+            sends the command, and report the defect.
+
+      - alert: RespraftIndexFailed
+        expr: max by (job, namespace, group) (respraft_failed_indexes) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: the upkeep of a search index has failed"
+          description: >-
+            Its searches get an error, and no key has changed. FT.INFO has the reason. Remove the cause, and create the index anew.
+
       - alert: RespraftItemCannotBeLoaded
         expr: max by (job, namespace, group) (respraft_unloadable_items) > 0
         labels: {severity: warning}
@@ -277,6 +294,17 @@ groups:
           description: >-
             The log of the node says why: the disk of backup.directory is full, or the node may not write there. The
             node tries again each minute.
+
+      - alert: RespraftBackupTooOld
+        expr: >-
+          min by (job, namespace, group) (respraft_backup_age_seconds)
+          > min by (job, namespace, group) (respraft_backup_age_limit_seconds)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: the newest point that can be restored is too old"
+          description: >-
+            No node has saved the later writes. `respraft status` says why. Check backup.directory.
 
       - alert: RespraftLogNotCut
         expr: respraft_applied_index - respraft_state_durable_index > 1000000

@@ -1,4 +1,5 @@
-# Three nodes in Kubernetes. First create the image and the secrets:
+# Three nodes in Kubernetes. `make generate` derives this file from the Helm chart in conf/helm.
+# First create the image and the secrets:
 #
 #   docker build -t respraft .            # and push it to your registry; then set `image` below
 #   kubectl create secret generic respraft \
@@ -7,18 +8,30 @@
 #   kubectl apply -f conf/kubernetes.yaml
 #
 # Clients in the same namespace connect to respraft:7001. All nodes take reads and writes.
+# Keep your copy of this file, and make each change in it: `kubectl apply` undoes other changes.
 #
 #   to                     do
-#   grow                   kubectl scale statefulset respraft --replicas=5
-#   shrink                 `respraft member remove` for the last pods, then kubectl scale
+#   grow                   raise `replicas`, and apply
+#   shrink                 `respraft member remove` for the last pods, then lower `replicas`, and apply
+#   change the pods        apply, then run: sh conf/helm/roll.sh respraft
 #   replace a lost volume  nothing: the pod joins as a new member, if the others have a quorum
 #
-# docs/kubernetes.md has the steps, also for the loss of the quorum.
+# docs/kubernetes.md has the steps, also for upgrades and for the loss of the quorum.
 
+# At most one node at a time may be evicted, so that the cluster keeps its quorum.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: respraft
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: respraft}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  # Pods of earlier releases read a ConfigMap with another name, and would not start with this one.
+  # Pods of releases before 0.4.0 read a ConfigMap with another name, and would not start with this one.
   name: respraft-settings
 data:
   # ID becomes the ordinal of the pod plus 1. It counts only for the three founders in `members`, until they lose
@@ -78,26 +91,20 @@ spec:
     - {name: peer, port: 7101}
     - {name: http, port: 7201}
 ---
-# At most one node at a time may be evicted, so that the cluster keeps its quorum.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: respraft
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: respraft}
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: respraft
+  labels: {app: respraft}
 spec:
   serviceName: respraft-nodes
   replicas: 3
   # All nodes start at once, because the first start needs all of them.
   podManagementPolicy: Parallel
-  # A rolling update stops the next pod when the last one has been ready for so long.
+  # With Parallel, a RollingUpdate would stop healthy pods while another one is down. So roll.sh replaces the pods.
+  # The null removes what Kubernetes has added to a StatefulSet of an earlier release.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  # roll.sh stops the next pod when the last one has been ready for so long.
   minReadySeconds: 5
   selector:
     matchLabels: {app: respraft}
@@ -126,11 +133,13 @@ spec:
                 matchLabels: {app: respraft}
       containers:
         - name: respraft
-          image: respraft
+          image: "respraft"
           command: [sh, -c]
           # While the file /data/hold exists, the node does not start, so that `respraft recover` can run in its pod.
+          # Without the trap, the first process of a container ignores SIGTERM.
           args:
             - >-
+              trap 'exit 0' TERM &&
               sed "s/^id = ID/id = $((${HOSTNAME##*-} + 1))/" /config/respraft.toml > /tmp/respraft.toml &&
               while [ -e /data/hold ]; do sleep 1; done &&
               exec respraft server --config /tmp/respraft.toml
@@ -138,14 +147,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            # A stopping pod serves until services and load balancers have taken it out. The host * adds IPv6.
-            # These are not in the ConfigMap, because pods of release 0.3.0 do not start with them.
-            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
-            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
-            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
-            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
-            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7101"}
             - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7001"}
+            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
+            - {name: RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX, value: "0"}
+            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
+            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
+            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7101"}
+            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
@@ -166,11 +174,13 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 5
-          # node.memory_bytes is three quarters of this limit. Request as much as the limit if your hosts have room:
-          # a host that is short of memory first evicts pods that use more than they have requested.
+          # node.memory_bytes follows the memory limit.
           resources:
-            requests: {cpu: "1", memory: 512Mi}
-            limits: {memory: 2Gi}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -184,7 +194,7 @@ spec:
         - name: config
           configMap: {name: respraft-settings}
         - name: secrets
-          secret: {secretName: respraft, defaultMode: 0440}
+          secret: {secretName: "respraft", defaultMode: 0440}
         - name: tmp
           emptyDir: {}
   volumeClaimTemplates:

@@ -17,6 +17,7 @@ import dataclasses
 import importlib
 import json
 import re
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -26,7 +27,7 @@ from respraft.config.keys import KEYS, Key
 from respraft.config.printing import example, explanations
 from respraft.engine.catalog.documentation import PUBLISHED_PATH
 from tools.command_list import command_list
-from tools.deployment import sharded_manifest, unit_template
+from tools.deployment import manifest, sharded_manifest, unit_template
 from tools.library_reference import library_reference
 from tools.man_page import man_page
 from tools.markdown import size, table
@@ -36,11 +37,15 @@ from tools.source import PROJECT
 
 CONFIG_PATH: Final = PROJECT / "conf/respraft.toml"
 MAN_PAGE_PATH: Final = PROJECT / "docs/respraft.1"
+FROM_CHART: Final = {
+    PROJECT / "conf/kubernetes.yaml": manifest,
+    PROJECT / "conf/kubernetes-sharded.yaml": sharded_manifest,
+}
 WHOLE: Final[dict[Path, Callable[[], str]]] = {
     CONFIG_PATH: example,
     MAN_PAGE_PATH: man_page,
     PROJECT / "conf/respraft@.service": unit_template,
-    PROJECT / "conf/kubernetes-sharded.yaml": sharded_manifest,
+    **FROM_CHART,
 }
 PAGES: Final = sorted(PROJECT.glob("docs/*.md"))
 PATHS: Final = (*WHOLE, *PAGES)
@@ -127,6 +132,9 @@ def main() -> None:
     except RuntimeError as error:
         print(f"kept {PUBLISHED_PATH.name}: {error}")
     for path in PATHS:
+        if path in FROM_CHART and not shutil.which("helm"):
+            print(f"kept {path.name}: helm is missing; `make tools` installs it")
+            continue
         text = generated(path)
         if text != path.read_text(encoding="utf-8"):
             path.write_text(text, encoding="utf-8")

@@ -1,0 +1,36 @@
+{{- /* Values that contradict each other, or the running cluster. This file renders nothing. */}}
+{{- with .Values.tls }}
+  {{- $used := or (ne .client "off") (ne .peer "off") }}
+  {{- if and $used (not .secret) }}
+    {{- fail "TLS needs a certificate. Set tls.secret." }}
+  {{- else if and .secret (not $used) }}
+    {{- fail "tls.secret alone encrypts nothing. Set tls.client or tls.peer." }}
+  {{- else if and .verifyClients (eq .client "off") }}
+    {{- fail "tls.verifyClients needs TLS for clients. Set tls.client." }}
+  {{- end }}
+{{- end }}
+{{- with .Values.backup }}
+  {{- if and .url .claim }}
+    {{- fail "Backups have one place. Set only one of backup.url and backup.claim." }}
+  {{- else if and (or .archive .secret) (not (or .url .claim)) }}
+    {{- fail "Backups have no place. Set backup.url or backup.claim." }}
+  {{- end }}
+{{- end }}
+
+{{- /* A pod is unready once its member or its group is removed. `helm template` sees no pods. */}}
+{{- $kept := dict }}
+{{- range $set := include "respraft.sets" . | splitList " " }}
+  {{- range until (int $.Values.nodes) }}
+    {{- $_ := set $kept (printf "%s-%d" $set .) true }}
+  {{- end }}
+{{- end }}
+{{- $own := printf "^%s(-g[0-9]+)?-[0-9]+$" .Release.Name }}
+{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items }}
+  {{- if and (regexMatch $own $pod.metadata.name) (not (hasKey $kept $pod.metadata.name)) }}
+    {{- range $pod.status.conditions }}
+      {{- if and (eq .type "Ready") (eq .status "True") }}
+        {{- fail (printf "These values would delete pod %s, which still serves. Correct `nodes` and `groups`. To shrink, first remove its member or its group, and wait until it is unready." $pod.metadata.name) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
