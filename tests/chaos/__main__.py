@@ -45,6 +45,7 @@ def main() -> int:
     parser.add_argument("--clients", type=int, help="clients with plain commands. Default: the seed decides")
     parser.add_argument("--think-ms", type=float, help="longest pause of a client. Default: the seed decides")
     parser.add_argument("--election-ms", type=int, default=500, help="election timeout. Default: %(default)s")
+    parser.add_argument("--delay-ms", type=float, default=0.0, help="of all links, in each direction")
     parser.add_argument("--older", type=Path, help="sources of a version from which nodes are upgraded")
     parser.add_argument(
         "--earlier-jobs",
@@ -73,6 +74,7 @@ def main() -> int:
         earlier_jobs=options.earlier_jobs,
         slot_s=max(1.0, 60 * options.minutes / SLOTS),
         firewall=firewall,
+        delay_s=options.delay_ms / 1000,
     )
     arguments = [
         f"--{name.replace('_', '-')} {value}"

@@ -58,8 +58,9 @@ class _Connection:
 class Proxy:
     """Runs on a thread of its own. Rules are set from any thread."""
 
-    def __init__(self, seed: int) -> None:
-        """Begin with no port and no rule."""
+    def __init__(self, seed: int, delay_s: float = 0.0) -> None:
+        """Begin with no port and no rule. All bytes take `delay_s`, besides the delay of their rule."""
+        self._delay_s = delay_s
         self._rng = random.Random(seed)
         self._rules: dict[tuple[int, int], Rule] = {}
         self._connections: set[_Connection] = set()
@@ -168,7 +169,7 @@ class Proxy:
             while data:
                 data = await reader.read(_CHUNK_BYTES)
                 rule = self._rule(pair)
-                delay_s = rule.delay_s + self._rng.random() * rule.jitter_s
+                delay_s = self._delay_s + rule.delay_s + self._rng.random() * rule.jitter_s
                 await under_way.put((loop.time() + delay_s, data))
             await writing
         except OSError:

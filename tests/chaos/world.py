@@ -61,6 +61,8 @@ class Plan:
     """Latencies are summed up for intervals of this length."""
     firewall: Firewall | None = None
     """None: this host cannot drop packets."""
+    delay_s: float = 0.0
+    """Of each link between nodes, in each direction."""
     is_group: bool = False
     """The cluster is a group of a sharded one. It has three nodes, and a proxy between them."""
 
@@ -80,7 +82,8 @@ class World:
         self.long_command_wanted: Final = threading.Event()
         """Makes a client send its next long command now."""
         draw = self.rng
-        self.proxy: Final = Proxy(seed) if draw.random() < 0.7 or plan.is_group else None
+        has_proxy = draw.random() < 0.7 or plan.is_group or plan.delay_s
+        self.proxy: Final = Proxy(seed, plan.delay_s) if has_proxy else None
         raft: dict[str, int | str] = dict(CUT_SOON) if draw.random() < 0.6 else {}
         if draw.random() < 0.2:
             raft["read_mode"] = "lease"

@@ -16,6 +16,11 @@ def clock_ahead(seconds: int) -> Mapping[str, str]:
     return {**_library(), "FAKETIME": f"+{seconds}s"} if seconds else {}
 
 
+def clocks_slower(times: int) -> Mapping[str, str]:
+    """The environment that slows down all clocks and timers of a process."""
+    return {**_library(), "FAKETIME": f"+0 x{1 / times}", "FAKETIME_DONT_FAKE_MONOTONIC": "0"}
+
+
 def clock_from(file: Path) -> Mapping[str, str]:
     """The environment for a wall clock that `set_clock` sets, also while the process runs."""
     return {**_library(), "FAKETIME_TIMESTAMP_FILE": str(file), "FAKETIME_CACHE_DURATION": "1"}

@@ -64,6 +64,8 @@ class NodeProcess:
     """Where the others reach its peer port, if not there: somebody stands between."""
     group: int | None = None
     """The group id of its processes, if not that of this one."""
+    wrapper: tuple[str, ...] = ()
+    """A program that runs the node in its own process, such as valgrind."""
     process: subprocess.Popen[bytes] | None = None
     paused: bool = False
     ends: int = 0  # Raised before it is hurt and again when it is gone. Odd: it may go at any moment.
@@ -160,7 +162,15 @@ class Cluster:
         node.group = self._group_of(node_id) if self._group_of is not None else None
         with node.output.open("ab") as output:
             node.process = subprocess.Popen(
-                [sys.executable, "-m", "respraft", "server", "--config", str(self._config_path(node))],
+                [
+                    *node.wrapper,
+                    sys.executable,
+                    "-m",
+                    "respraft",
+                    "server",
+                    "--config",
+                    str(self._config_path(node)),
+                ],
                 cwd=node.code,
                 env={**os.environ, **node.environment},
                 stdin=subprocess.DEVNULL,

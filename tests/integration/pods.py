@@ -43,20 +43,23 @@ class Pods(Cluster):
         program.chmod(0o700)
 
     def launch(self, node_id: int) -> None:
-        node = self.nodes[node_id]
-        assert not node.alive, f"pod {node_id} runs already"
         resources = {
             (each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(self.manifest)
         }
         pod = resources["StatefulSet", self._name]["spec"]["template"]["spec"]
-        [container] = pod["containers"]
         [settings] = [each["configMap"]["name"] for each in pod["volumes"] if "configMap" in each]
+        self.run(node_id, pod, {"secrets": SECRETS, "config": resources["ConfigMap", settings]["data"]})
+
+    def run(self, node_id: int, pod: dict[str, Any], files: dict[str, dict[str, str]]) -> None:
+        """Start the container of a pod's `spec`. `files` has the texts in each volume."""
+        node = self.nodes[node_id]
+        assert not node.alive, f"pod {node_id} runs already"
+        [container] = pod["containers"]
         for mount in container["volumeMounts"]:
-            (node.directory / mount["mountPath"][1:]).mkdir(exist_ok=True)
-        for name, text in SECRETS.items():
-            (node.directory / "secrets" / name).write_text(text)
-        for name, text in resources["ConfigMap", settings]["data"].items():
-            (node.directory / "config" / name).write_text(self._local(node_id, text))
+            volume = node.directory / mount["mountPath"][1:]
+            volume.mkdir(parents=True, exist_ok=True)
+            for name, text in files.get(mount["name"], {}).items():
+                (volume / name).write_text(self._local(node_id, text) if name.endswith(".toml") else text)
         words = [self._local(node_id, word) for word in (*container["command"], *container["args"])]
         self._container = container
         with node.output.open("ab") as output:
@@ -89,8 +92,8 @@ class Pods(Cluster):
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda found: own[found[1]], each["value"])
                 own[each["name"]] = self._local(node_id, value)
-        assert int(own["RESPRAFT_NODE_DRAIN_MS"]) > 0
-        own["RESPRAFT_NODE_DRAIN_MS"] = "100"  # No load balancer has to notice a stop.
+        if "RESPRAFT_NODE_DRAIN_MS" in own:
+            own["RESPRAFT_NODE_DRAIN_MS"] = "100"  # No load balancer has to notice a stop.
         return {**os.environ, **INJECTED, **own, "PATH": f"{self._programs}:{os.environ['PATH']}"}
 
     def _local(self, node_id: int, text: str) -> str:
@@ -102,7 +105,7 @@ class Pods(Cluster):
             return f"{LOOPBACK}:{ports[port]}"
 
         home = self.nodes[node_id].directory
-        text = re.sub(r"/(?:data|config|secrets|tmp)/", lambda found: f"{home}{found[0]}", text)
+        text = re.sub(r"/(?:data|config|secrets|tmp|tls|backups)/", lambda found: f"{home}{found[0]}", text)
         text = re.sub(r"(?:\*|0\.0\.0\.0):(\d+)", lambda found: address(node_id, found[1]), text)
         text = re.sub(
             rf"{self._name}-(\d)\.{self._name}-nodes:(\d+)",

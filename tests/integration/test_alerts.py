@@ -16,7 +16,7 @@ from tests.project.test_grafana import expressions_of_the_alerts, panels
 
 pytestmark = pytest.mark.requires_tool("prometheus")
 
-CONDITION: Final = re.compile(r" (==|<=|>=|<|>) ([\d.]+|\(max .*)$")
+CONDITION: Final = re.compile(r" (==|<=|>=|<|>) ([\d.]+|\(max .*|min by .*)$")
 """The end of an expression that has no series while all is well."""
 
 
@@ -74,12 +74,17 @@ def test_alerts_fire_for_a_large_collection_and_a_slow_script(
     assert "the list 'queue' in database 0 is large" in cluster.log_text(2)
 
 
-def test_panels_and_alerts_have_data_of_a_healthy_cluster(cluster: Cluster, tmp_path: Path) -> None:
+def test_panels_and_alerts_have_data_of_a_healthy_cluster(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    (tmp_path / "backups").mkdir()
+    cluster = make_cluster(settings={"backup": {"directory": str(tmp_path / "backups")}}).start()
     of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         expressions = [*of_panels, *expressions_of_the_alerts()]
         of_long_commands = [each for each in expressions if "long_command_age" in each]
-        optional = re.compile("certificate_expiry|_shard_")  # See test_tls.py and test_move_monitoring.py.
+        # See test_tls.py, test_move_monitoring.py and test_bad_entries.py.
+        optional = re.compile("certificate_expiry|_shard_|bad_entry")
         for expression in [e for e in expressions if e not in of_long_commands and not optional.search(e)]:
             eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
         with cluster.wait_for_features().client(1) as client:  # Those exist only while one runs.

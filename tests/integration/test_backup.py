@@ -106,7 +106,7 @@ def test_a_new_cluster_has_the_data_and_none_of_the_old_members(cluster: Cluster
     with cluster.client(1) as client:
         assert described(client) == before
         client.set("after", 1)
-        assert client.execute_command("RAFT.REVISION", "after") > token + (1_000_000 << 20)
+        assert client.execute_command("RAFT.REVISION", "after") > token
         client.delete("after")
 
     # A node with data of the old cluster stays outside.

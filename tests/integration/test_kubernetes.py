@@ -113,6 +113,16 @@ def test_a_stateful_set_grows_heals_shrinks_and_recovers(pods: Pods) -> None:
     assert settle(pods, 1, 2, 3, 4)[4] == again[4]
 
 
+def test_a_held_pod_ends_on_sigterm(pods: Pods) -> None:
+    pods.nodes[1].data.mkdir()
+    (pods.nodes[1].data / "hold").touch()
+    pods.launch(1)
+    eventually((pods.nodes[1].directory / "tmp/respraft.toml").exists, what="the pod runs")
+    # The first process of a container gets only signals that it handles. Without a handler, this is -15.
+    assert pods.stop(1) == 0
+
+
+@pytest.mark.requires_tool("helm")
 def test_the_instructions_of_the_sharded_manifest_form_a_cluster(tmp_path: Path) -> None:
     manifest = sharded_manifest(2)
     [command] = re.findall(r"kubectl exec respraft-g1-0 -- (.*)", manifest.replace("\\\n#", ""))
@@ -123,8 +133,13 @@ def test_the_instructions_of_the_sharded_manifest_form_a_cluster(tmp_path: Path)
             second.launch(pod)
         first.wait_ready(1, 2, 3)
         second.wait_ready(1, 2, 3)
+        [probe] = set(re.findall(r"readinessProbe:\s+httpGet: {path: (/\w+)", manifest))
+        assert first.http(1, probe)[0] == 503
+        assert "\nrespraft_is_ready 0" in first.http(1, "/metrics")[1]
         other = f"127.0.0.1:{second.nodes[1].client_port}"
         assert "2 groups" in first.execute(1, command.replace("respraft-g2-0.respraft-g2-nodes:7001", other))
+        assert first.http(1, probe)[0] == 200
+        assert "\nrespraft_is_ready 1" in first.http(1, "/metrics")[1]
         port, password = first.nodes[1].client_port, SECRETS["client_password"]
         with redis.RedisCluster("127.0.0.1", port, password=password) as client:
             assert client.set("b", "first") and client.set("a", "second")

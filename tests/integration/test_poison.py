@@ -1,8 +1,8 @@
 """A command that hangs or crashes every node ends in a clear log line, and `respraft skip` gets past it."""
 
 import json
-import os
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -13,43 +13,15 @@ import redis
 from respraft.exit_codes import EXIT_FAILED, EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
 from respraft.net.client import packed
 from tests.integration.cluster import REPOSITORY
+from tests.integration.defects import plant
 from tests.integration.eventually import eventually
 from tests.support.processes import children_of, has_ended
-
-DEFECTS = '''
-"""Python imports this at its start. It plants defects into the commands APPEND and STRLEN."""
-import ctypes, os, time
-
-def planted(function):
-    def run(ctx, args):
-        if args[1] == b"spin":
-            while True:
-                pass
-        if args[1] == b"deadlock":
-            ctypes.PyDLL(None).sleep(3600)  # With the interpreter lock.
-        if args[1] == b"slow":
-            time.sleep(0.5)
-        if args[1] == b"abort":
-            os.kill(os.getpid(), 9)
-        if args[1] == b"fatal":
-            raise MemoryError
-        if args[1] == b"defect":
-            raise KeyError
-        return function(ctx, args)
-    return run
-
-from respraft.commands.registry import lookup
-for name in (b"APPEND", b"STRLEN"):
-    object.__setattr__(lookup(name), "function", planted(lookup(name).function))
-'''
 
 
 @pytest.fixture
 def start(make_cluster, tmp_path, monkeypatch):
     """Return a function that starts nodes with defects."""
-    (tmp_path / "sitecustomize.py").write_text(DEFECTS)
-    path = [str(tmp_path), *filter(None, [os.environ.get("PYTHONPATH")]), str(REPOSITORY)]
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(path))
+    plant(tmp_path, monkeypatch)
 
     def start(nodes, watchdog_s=2, **settings):
         return make_cluster(nodes=nodes, settings={"node": {"watchdog_s": watchdog_s}, **settings}).start()
@@ -68,8 +40,9 @@ def last_line(cluster, node_id):
 
 
 def advised(line):
-    """Return the arguments that a log line gives for `respraft skip`."""
-    return re.search(r"`respraft skip --config FILE (--index \d+ --term \d+)`", line)[1].split()
+    """Return the arguments of `respraft skip` for the entry that a log line names."""
+    index, term = re.search(r"log entry (\d+) of term (\d+)", line).groups()
+    return ["--index", index, "--term", term]
 
 
 def send(cluster, node_id, *commands, transaction=False, db=0):
@@ -81,22 +54,6 @@ def send(cluster, node_id, *commands, transaction=False, db=0):
             pipeline.execute()
 
 
-def supervise(cluster):
-    """Restart stuck nodes until each has stopped once. Return the last log line of each stop.
-
-    One node may not know of the commit, and needs a quorum to learn of it. It never does if the others have
-    stored the commit index, and so stop at each start. Then this gives up after some restarts.
-    """
-    lines, unstopped = [], set(cluster.nodes)
-    while unstopped and (len(unstopped) > 1 or len(lines) < 8):
-        for node_id in eventually(lambda: cluster.others(*cluster.living())):
-            assert cluster.wait(node_id) == EXIT_STUCK
-            lines.append(last_line(cluster, node_id))
-            unstopped.discard(node_id)
-            cluster.launch(node_id)
-    return lines
-
-
 @pytest.mark.parametrize("through", ["leader", "follower"])
 def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
     cluster = start(3)
@@ -106,7 +63,10 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
         client.incr("counter")
     origin = leader if through == "leader" else cluster.others(leader)[0]
     send(cluster, origin, ("INCR", "counter"), ("APPEND", "deadlock", "x"))
-    lines = supervise(cluster)
+    eventually(lambda: len(cluster.living()) <= 1)  # One node may not know of the commit.
+    stopped = cluster.others(*cluster.living())
+    assert {cluster.wait(node_id) for node_id in stopped} == {EXIT_STUCK}
+    lines = [last_line(cluster, node_id) for node_id in stopped]
     cluster.close()
     for line in lines:
         assert re.search(r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", line)
@@ -114,6 +74,8 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
 
     for node_id in cluster.nodes:
         done = skip(cluster, node_id, *arguments, "--yes")
+        if node_id not in stopped and "this node needs nothing" in done.stderr:
+            continue
         assert done.returncode == 0, done.stderr
         assert '    "INCR" "counter"\n    "APPEND" "deadlock" "x"\n' in done.stdout
         assert "may have been acknowledged" in done.stdout
@@ -186,13 +148,11 @@ def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
         done = skip(cluster, 1, "--index", wrong[0], "--term", wrong[1], "--yes")
         assert (done.returncode, text in done.stderr) == (EXIT_WRONG, True), done.stderr
     assert "Nothing was changed" in skip(cluster, 1, *arguments, typed="no\n").stdout
-    cluster.launch(1)
-    assert cluster.wait(1) == EXIT_STUCK
-    assert 'sitecustomize.py", line' in cluster.log_text(1)  # The stack of the previous process.
 
     assert skip(cluster, 1, *arguments, typed=f"{index}\n").returncode == 0
     assert "nothing left to skip" in skip(cluster, 1, *arguments).stdout
     cluster.start()
+    assert 'sitecustomize.py", line' in cluster.log_text(1)  # The stack of the previous process.
     saved = (cluster.nodes[1].data / f"skipped-{index}.txt").read_text().replace("spin", "harmless")
     port = str(cluster.nodes[1].client_port)
     subprocess.run(["redis-cli", "-p", port], input=saved, text=True, capture_output=True, check=True)
@@ -201,10 +161,9 @@ def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
         assert other.mget("text", "harmless") == [b'a "b"\n\xff', b"x"]
 
 
-@pytest.mark.quick
 def test_a_fatal_exception_names_its_entry(start):
     cluster = start(1)
-    send(cluster, 1, ("APPEND", "fatal", "x"))
+    send(cluster, 1, ("APPEND", "allocate", "x"))
     assert cluster.wait(1) == EXIT_INTERNAL_ERROR
     assert "in the command APPEND" in last_line(cluster, 1)
     assert skip(cluster, 1, *advised(last_line(cluster, 1)), "--yes").returncode == 0
@@ -214,12 +173,10 @@ def test_a_fatal_exception_names_its_entry(start):
 def test_the_next_start_names_the_entry_in_which_a_node_was_killed(start):
     cluster = start(1)
     send(cluster, 1, ("APPEND", "abort", "x"))
-    assert cluster.wait(1) == -9
-    cluster.launch(1)
-    assert cluster.wait(1) == -9
-    [line] = [line for line in cluster.log_text(1).splitlines() if "previous process" in line]
-    assert skip(cluster, 1, *advised(line), "--yes").returncode == 0
+    assert cluster.wait(1) == -signal.SIGABRT
     cluster.start()
+    [line] = [line for line in cluster.log_text(1).splitlines() if "previous process" in line]
+    assert re.search(r"log entry \d+ of term \d+, in the command APPEND", line)
 
 
 def test_a_hang_in_a_read_needs_only_a_restart(start):

@@ -9,11 +9,13 @@ from contextlib import contextmanager
 import pytest
 import redis
 
-from respraft.cli import shard_members, shard_moves
+from respraft.cli import shard_groups
 from respraft.cli.main import main
-from respraft.cli.shard_groups import all_groups
 from respraft.keyspace.slots import slot_of
+from respraft.sharding import plans
+from respraft.sharding.tool import all_groups
 from tests.integration import wire
+from tests.integration.cluster import STEADY, merged
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
@@ -219,7 +221,7 @@ def test_a_plan_is_carried_out_although_the_node_that_gets_it_is_killed(
 ):
     with Sharded(tmp_path) as groups:
         groups.start().create("0-16383", "none")
-        send, alive = shard_moves.send, dict(groups[1].nodes)
+        send, alive = shard_groups.send, dict(groups[1].nodes)
 
         def killing(server, *args, **options):
             if len(alive) == 3:
@@ -230,7 +232,7 @@ def test_a_plan_is_carried_out_although_the_node_that_gets_it_is_killed(
                 del alive[victim]
             send(server, *args, **options)
 
-        monkeypatch.setattr(shard_moves, "send", killing)
+        monkeypatch.setattr(shard_groups, "send", killing)
         moved = shard("move", groups.addresses()[0], "--slots", "0-99", "--to", 2)["moves"]
         assert moved == [{"first": 0, "last": 99, "source": 1, "target": 2}] and len(alive) == 2
         shown = shard("status", groups.addresses()[1], code=1)["groups"]
@@ -239,16 +241,16 @@ def test_a_plan_is_carried_out_although_the_node_that_gets_it_is_killed(
 
 @pytest.mark.slow
 def test_a_drain_ends_well_if_somebody_removes_its_group_at_once(pair, shard, monkeypatch):
-    first, watch = pair.addresses()[0], shard_moves.watch
+    first, watch = pair.addresses()[0], plans.watch
     shard("move", first, "--slots", "0-9", "--to", 2)
 
-    def removing(groups, title):
-        groups = watch(groups, title)
+    async def removing(tool, groups, title):
+        groups = await watch(tool, groups, title)
         if not groups[2].map.ranges_of(2):
             shard("remove", first, 2)
-        return all_groups(groups[1])
+        return await all_groups(tool, groups[1])
 
-    monkeypatch.setattr(shard_moves, "watch", removing)
+    monkeypatch.setattr(plans, "watch", removing)
     assert shard("drain", first, 2)["skipped"] == []
 
 
@@ -257,5 +259,51 @@ def test_add_fails_clearly_if_group_1_has_forgotten_the_admission(tmp_path, shar
     with Sharded(tmp_path, nodes=1) as groups:
         first, second = groups.start().addresses()
         shard("enable", first)
-        monkeypatch.setattr(shard_members, "send", lambda *_args, **_options: None)
+        monkeypatch.setattr(shard_groups, "send", lambda *_args, **_options: None)
         assert "was it restored?" in shard("add", first, second, code=1)["error"]
+
+
+def test_sentinel_is_served_until_a_second_group_has_slots_and_the_page_speaks_of_both(pair, shard):
+    def page():
+        figures = json.loads(pair[1].http(1, "/status.json")[1])
+        return figures["works"], figures["headline"]
+
+    with pair[1].client(1) as client:
+        assert client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+        shard("move", pair.addresses()[0], "--slots", "0-99", "--to", 2)
+        with pytest.raises(redis.ResponseError, match="no single master"):
+            client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    eventually(lambda: page()[1].startswith("All slots are served"))
+    pair[2].kill(1)
+    eventually(lambda: page() == (False, "100 of 16384 slots are down: those of group 2."))
+
+
+def test_a_draining_node_sends_its_clients_to_the_leader_once_two_groups_have_slots(tmp_path, shard):
+    settings = merged(STEADY, {"node": {"drain_ms": 60_000}})
+    with Sharded(tmp_path, nodes=2, settings=settings) as groups, ThreadPoolExecutor(1) as thread:
+        group = groups.start().create()[1]
+        old = group.leader()
+        moved = f"3300 {LOOPBACK}:{groups.port(1, *group.others(old))}"
+        with group.client(old) as client:
+            blocked = thread.submit(client.blpop, "b")
+            eventually(lambda: client.info("clients")["blocked_clients"])
+            group.nodes[old].process.terminate()
+            assert moved in str(blocked.exception())
+            pipeline = client.pipeline(transaction=False)
+            for _ in range(20):
+                pipeline.set("b", 1)
+            assert all(moved in str(reply) for reply in pipeline.execute(raise_on_error=False))
+            with group.client(old) as late, pytest.raises(redis.ResponseError, match=moved):
+                late.set("b", 1)
+            assert client.dbsize() == 0
+            shard("drain", groups.addresses()[1], 2)
+            assert eventually(lambda: pipeline.set("b", 1).execute(raise_on_error=False) == [True])
+
+
+def test_a_write_that_meets_the_removal_of_its_group_is_known_not_to_have_run(pair, shard):
+    def write(_call):
+        with pytest.raises((redis.exceptions.MovedError, redis.exceptions.ClusterDownError)):
+            client.set("key", "value")
+
+    with pair[2].client(1) as client, working(*[write] * 8):
+        shard("remove", pair.addresses()[0], 2)

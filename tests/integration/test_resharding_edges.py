@@ -8,10 +8,11 @@ from contextlib import ExitStack
 
 import pytest
 
-from respraft.cli import shard_groups, shard_members
+from respraft.cli import shard_groups
 from respraft.cli.main import main
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Server
+from respraft.sharding import membership
 from tests.integration import wire
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
@@ -115,21 +116,21 @@ def test_an_add_that_was_interrupted_can_be_undone_and_repeated(tmp_path):
     with Sharded(tmp_path, 3, nodes=1) as groups:
         first, second, third = groups.start().addresses()
         shard("create", first, second, "--slots", "0-16383", "--slots", "none")
-        seed, new = [Server(host=LOOPBACK, port=groups.port(number)) for number in (1, 3)]
-        known = shard_groups.all_groups(shard_groups.first_group([seed]))
-        planned = shard_members.planned_with(known, new)
+        seed, other, new = [Server(host=LOOPBACK, port=groups.port(number)) for number in (1, 2, 3)]
+        tool = shard_groups.BlockingTool([seed])
+        _, planned = shard_groups.finish(membership.planned_with(tool, tool.first_group(), new))
         shard_groups.send(seed, "ADMIT", planned)
-        eventually(lambda: 3 in shard_groups.first_group([known[2].server]).map.cards)
+        eventually(lambda: 3 in shard_groups.BlockingTool([other]).first_group().map.cards)
         shard("remove", first, 3)
         shard_groups.send(seed, "ADMIT", planned)
         shard("add", first, third)
         shard("remove", first, 2)
         shard("remove", first, 3)
-        assert shard_groups.first_group([known[2].server]).map.groups() == [1]  # Not its own, old map.
+        assert shard_groups.BlockingTool([other]).first_group().map.groups() == [1]  # Not its old map.
 
 
-@pytest.mark.parametrize(("number", "text"), [(1, "Several groups serve"), (2, "No group serves")])
-def test_the_tools_notice_a_group_that_runs_on_a_copy_from_before_a_move(tmp_path, capsys, number, text):
+@pytest.mark.parametrize("number", [1, 2], ids=["source", "target"])
+def test_the_tools_notice_a_group_that_runs_on_a_copy_from_before_a_move(tmp_path, capsys, number):
     with Sharded(tmp_path, nodes=1) as groups:
         addresses, group = groups.start().create("0-16383", "none").addresses(), groups[number]
         group.pause(1)
@@ -140,9 +141,11 @@ def test_the_tools_notice_a_group_that_runs_on_a_copy_from_before_a_move(tmp_pat
         group.wipe(1)
         shutil.copytree(tmp_path / "copy", group.nodes[1].data)
         group.start()
+        eventually(lambda: "old copy" in group.http(1, "/servez")[1])
         assert main(["shard", "status", addresses[0]]) == 1
-        assert main(["shard", "repair", *addresses]) == 2
-        assert all(f"{text} 1 slot, the first of which is {SLOT}" in said for said in capsys.readouterr())
+        assert "old copy" in " ".join(capsys.readouterr().out.split())
+        shard("repair", *addresses)
+        eventually(lambda: group.http(1, "/servez")[0] == 200)  # Its wait after the restart may go on.
 
 
 def test_a_feed_begins_in_any_group_and_continues_across_a_move(tmp_path, connect):

@@ -45,6 +45,31 @@ def test_each_node_finds_each_acknowledged_write_also_after_a_failover_and_a_res
             assert ask(client, "FT.SEARCH i -@t:{old} NOCONTENT") == [1, b"doc:7"]
 
 
+@pytest.mark.quick
+def test_a_small_node_caches_vectors_over_several_turns_and_follows_writes(tmp_path):
+    with Cluster(tmp_path, nodes=1, settings={"node": {"memory_bytes": 256 << 20}}) as cluster:
+        cluster.start().wait_for_features()
+        with raw(cluster, 1) as client:
+            ask(client, "FT.CREATE v SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")
+            writes = client.pipeline(transaction=False)
+            for number in range(1500):
+                writes.hset(number, "v", struct.pack("<f", number))
+            writes.execute()
+            query = [
+                "FT.SEARCH",
+                "v",
+                "*=>[KNN 2 @v $q]",
+                "NOCONTENT",
+                "PARAMS",
+                2,
+                "q",
+                struct.pack("<f", 1000.25),
+            ]
+            assert client.execute_command(*query) == [2, b"1000", b"1001"]
+            client.delete(1000)
+            assert client.execute_command(*query) == [2, b"1001", b"999"]
+
+
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     settings = merged(PATIENT, {"client": {"park_ms": 0}})

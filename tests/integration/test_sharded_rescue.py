@@ -4,12 +4,14 @@ from contextlib import closing, suppress
 
 import pytest
 
-from respraft.cli import shard_members, shard_moves
-from respraft.cli.shard_groups import all_groups, describe, send
+from respraft.cli import shard_groups
+from respraft.cli.shard_groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, packed
 from respraft.replica.payload import has_commands, parse_commands, read_header
+from respraft.sharding import plans
+from respraft.sharding.tool import all_groups
 from respraft.storage.log import open_log
 from tests.integration.cluster import PATIENT, Cluster
 from tests.integration.commands import in_process
@@ -307,10 +309,13 @@ def test_an_old_group_that_returns_gives_way_also_if_it_was_restored_itself(tmp_
             group.start()
         present = Server(host=LOOPBACK, port=new.nodes[1].client_port)
         succeeds("shard", "repair", first, present.address)
-        groups[2].start()
+        groups[2].launch(1)
+        groups[2].wait_listening(1)
         old = server(groups, 2)
         eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
         assert not describe(present).is_replaced
+        eventually(lambda: "another group has its place" in groups[2].http(1, "/readyz")[1])
+        assert groups[2].http(1, "/readyz")[0] == 503
 
 
 def test_an_old_group_that_returns_gives_way_to_one_that_was_added_under_its_number(tmp_path):
@@ -329,7 +334,8 @@ def test_an_old_group_that_returns_gives_way_to_one_that_was_added_under_its_num
         succeeds("shard", "drain", first, 1)
         old, present = server(groups, 2, 1), server(groups, 3)
         replies(present, "SET", "v")
-        groups[2].start()
+        groups[2].launch(1)
+        groups[2].wait_listening(1)
         eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
         assert served(groups) == [[b"v"]] * len(KEYS)
 
@@ -352,7 +358,7 @@ def test_no_slot_moves_to_a_group_that_is_being_removed_without_its_knowledge(tm
             send(node, *args, **options)
             return groups[2].resume(1), groups[3].resume(1)
 
-        monkeypatch.setattr(shard_members, "send", send_late)
+        monkeypatch.setattr(shard_groups, "send", send_late)
         succeeds("shard", "remove", first, 3)
         assert describe(source).map.count_slots(2) == 16384
 
@@ -362,13 +368,13 @@ def test_no_plan_is_stored_if_a_group_is_restored_while_an_earlier_one_ends(tmp_
         first, _, third = groups.start().create("0-16383", "none", "none").addresses()
         succeeds("backup", "--one-group", third, tmp_path / "backup")
 
-        def watch(found, _title):
+        async def watch(tool, found, _title):
             monkeypatch.undo()
             restore(groups[3], tmp_path / "backup")
             groups[3].start()
-            return all_groups(found[1])
+            return await all_groups(tool, found[1])
 
-        monkeypatch.setattr(shard_moves, "watch", watch)
+        monkeypatch.setattr(plans, "watch", watch)
         refused = in_process("shard", "move", first, "--slots", "0", "--to", 2)
         assert (refused.returncode, "shard repair" in refused.stderr) == (2, True)
 
@@ -386,6 +392,7 @@ def test_a_group_that_is_taken_back_keeps_its_place_against_its_abandoned_replac
         restore(groups[1], tmp_path / "backup" / "group-1.backup")
         groups.start()
         eventually(lambda: in_process("shard", "repair", first, second).returncode == 0)
-        new.start()
+        new.launch(1)
+        new.wait_listening(1)
         eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
         assert not describe(present).is_replaced

@@ -1,6 +1,7 @@
 """An operator's mistake gives no slot a second owner, and a removed node no say about the users."""
 
 import json
+import os
 
 import pytest
 import redis
@@ -44,3 +45,40 @@ def test_a_removed_node_cannot_change_the_users(tmp_path):
             with pytest.raises(redis.ResponseError, match="NOCLUSTER"):
                 client.acl_setuser("ann")
             assert leader.acl_users() == ["default"]
+
+
+def test_a_repair_that_leaves_slots_empty_asks_on_a_terminal_and_says_so(tmp_path, capsys, monkeypatch):
+    keyboard, terminal = os.openpty()
+    with (
+        Sharded(tmp_path, 3, nodes=1) as groups,
+        os.fdopen(terminal) as stdin,
+        os.fdopen(keyboard, "wb", 0) as keys,
+    ):
+        first, second, empty = groups.start().addresses()
+        assert main(["shard", "create", first, second]) == 0
+        groups[2].kill(1)
+        assert main(["shard", "repair", first, empty, "--separate"]) == 2
+        monkeypatch.setattr("sys.stdin", stdin)
+        keys.write(b"no\nyes\n")
+        assert [main(["shard", "repair", first, empty]) for _ in range(2)] == [1, 0]
+        assert "8192 empty slots" in capsys.readouterr().out.splitlines()[-1]
+
+
+def test_a_sharded_backup_is_restored_beside_its_running_original(tmp_path, capsys):
+    with Sharded(tmp_path / "live", nodes=1) as live, Sharded(tmp_path / "copy", nodes=1) as copy:
+        with live.start().create().client() as client:
+            client.set("a", "old")
+            assert main(["backup", live.addresses()[0], str(tmp_path / "saved")]) == 0
+            client.set("a", "new")
+        for number, group in copy.groups.items():
+            file, config = (
+                tmp_path / f"saved/group-{number}.backup",
+                group.nodes[1].directory / "respraft.toml",
+            )
+            assert main(["restore", str(file), "--config", str(config)]) == 0
+        assert main(["shard", "repair", *copy.start().addresses()]) == 0
+        assert "separate cluster" in capsys.readouterr().out
+        with live.client() as original, copy.client() as restored:
+            assert (original.get("a"), restored.get("a")) == (b"new", b"old")
+        assert main(["shard", "repair", live.addresses()[0], copy.addresses()[1]]) == 2
+        assert "not all of one" in capsys.readouterr().err

@@ -67,10 +67,10 @@ def test_certificates_are_replaced_while_the_cluster_runs(make_cluster: ClusterF
         assert client.set("a", 1)
         before = serial_number(cluster, files)
         files.issue()
-        assert serial_number(cluster, files) != before
+        eventually(lambda: serial_number(cluster, files) != before)
         files.certificate.write_text("nonsense")
+        eventually(lambda: "the old ones stay in use" in cluster.log_text(1))
         assert serial_number(cluster, files) != before
-        assert "the old ones stay in use" in cluster.log_text(1)
         assert client.get("a") == b"1"
 
 

@@ -1,19 +1,29 @@
-"""LangGraph, RedisVL and redis-om keep their state in JSON, and find it with FT.SEARCH."""
+"""Libraries for agents, and an object mapper, which search their state. The embeddings are made up."""
 
 import operator
+import subprocess
+import sys
+from pathlib import Path
 from typing import Annotated, TypedDict
 
 import pytest
 import redis
+from langchain_core.embeddings import Embeddings
+from langchain_redis import RedisChatMessageHistory, RedisVectorStore
 from langgraph.checkpoint.redis import RedisSaver
 from langgraph.graph import START, StateGraph
 from langgraph.store.redis import RedisStore
 from langgraph.types import Command, interrupt
-from redis_om import Field, HashModel, JsonModel, Migrator
+from redis_om import Coordinates, Field, GeoFilter, HashModel, JsonModel, Migrator
 from redisvl.extensions.message_history import MessageHistory
+from redisvl.extensions.router import Route, SemanticRouter
 from redisvl.index import SearchIndex
-from redisvl.query import VectorQuery, VectorRangeQuery
+from redisvl.query import AggregateHybridQuery, HybridQuery, TextQuery, VectorQuery, VectorRangeQuery
 from redisvl.query.filter import Num, Tag
+from redisvl.utils.vectorize import CustomVectorizer
+
+from tests.compat.applications.trial import NODE_SOURCES
+from tests.integration.cluster import REPOSITORY
 
 pytestmark = pytest.mark.filterwarnings("ignore")  # The libraries warn about each other.
 
@@ -137,3 +147,109 @@ def test_an_object_mapper_finds_its_models(trial, base):
         ]
         Member.delete(bob.pk)
         assert Member.find().count() == 2
+
+
+TEXTS = ["she drinks green tea", "his cats sleep all day", "tea, tea and a cat"]
+
+
+class Counting(Embeddings):
+    """Counts words."""
+
+    def embed_documents(self, texts):
+        return [[*each, 0.1] for each in embed(texts)]
+
+    def embed_query(self, text):
+        return self.embed_documents([text])[0]
+
+
+def test_an_object_mapper_finds_points(trial):
+    with redis.Redis.from_url(trial.url, decode_responses=True) as client:
+
+        class Store(JsonModel, index=True):
+            at: Coordinates = Field(index=True)
+
+            class Meta:
+                database = client
+
+        Migrator(conn=client).run()
+        oslo, _ = [Store(at=at).save() for at in ((59.91, 10.75), (60.39, 5.32))]
+        trial.kill_leader()
+        near = GeoFilter(longitude=10.7, latitude=59.9, radius=10, unit="km")
+        assert Store.find(Store.at == near).all() == [oslo]
+
+
+def test_text_and_hybrid_queries(trial):
+    vector = {"dims": 3, "algorithm": "flat", "distance_metric": "cosine", "datatype": "float32"}
+    fields = [{"name": "text", "type": "text"}, {"name": "v", "type": "vector", "attrs": vector}]
+    schema = {"index": {"name": "notes", "prefix": "note", "storage_type": "json"}, "fields": fields}
+    index = SearchIndex.from_dict(schema, redis_url=trial.url)
+    index.create()
+    index.load([{"text": text, "v": Counting().embed_query(text)} for text in TEXTS])
+    trial.kill_leader()
+
+    def found(kind, *args, **options):
+        return [
+            each["text"]
+            for each in index.query(kind(*args, return_fields=["text"], stopwords=None, **options))
+        ]
+
+    assert found(TextQuery, "drinking", "text") == TEXTS[:1]
+    assert found(TextQuery, "tea", "text") == [TEXTS[2], TEXTS[0]]
+    nearest = [TEXTS[1], TEXTS[2], TEXTS[0]]
+    assert found(AggregateHybridQuery, "sleeping", "text", [0, 1, 0], "v") == nearest
+    assert found(HybridQuery, "sleeping", "text", [0, 1, 0], "v", combination_method="LINEAR") == nearest
+
+
+def test_a_router_chooses_the_nearest_route(trial):
+    routes = [Route(name=name, references=[f"a {name}"], distance_threshold=0.2) for name in ("tea", "cat")]
+    router = SemanticRouter("topics", routes, CustomVectorizer(Counting().embed_query), redis_url=trial.url)
+    trial.kill_leader()
+    assert [router(text).name for text in (*TEXTS[:2], "rain")] == ["tea", "cat", None]
+
+
+def test_langchain_finds_documents_and_messages(trial):
+    schema = [{"name": "owner", "type": "tag"}]
+    store = RedisVectorStore(Counting(), index_name="notes", redis_url=trial.url, metadata_schema=schema)
+    store.add_texts(TEXTS, [{"owner": name} for name in ("ann", "bob", "bob")])
+    history = RedisChatMessageHistory("s-1", redis_url=trial.url)
+    for text in TEXTS:
+        history.add_user_message(text)
+    trial.kill_leader()
+    assert [each.page_content for each in store.similarity_search("tea", k=1)] == TEXTS[:1]
+    [document] = store.similarity_search("tea", k=1, filter=Tag("owner") == "bob")
+    assert document.page_content == TEXTS[2]
+    assert [each["content"] for each in history.search_messages("drink")] == TEXTS[:1]
+
+
+OWN_PACKAGES = {
+    "mem0": ["mem0ai>=2.2", "langchain>=1.0", "redisvl<0.28"],
+    "llama": ["llama-index-vector-stores-redis>=0.9"],
+}
+"""Each needs another RedisVL than the others."""
+
+
+@pytest.mark.parametrize(("name", "notes"), [("mem0", TEXTS[:2]), ("llama", TEXTS[1:])])
+def test_a_library_finds_and_deletes_a_text(trial, tmp_path, name, notes):
+    packages, program = REPOSITORY / "build" / f"applications-{name}", f"{name}_notes.py"
+    if not packages.exists():
+        install = ["pip", "install", "--quiet", "--target", packages, *OWN_PACKAGES[name]]
+        subprocess.run([sys.executable, "-m", *install], check=True)
+    environment = {"PYTHONPATH": str(packages), "MEM0_TELEMETRY": "False", "MEM0_DIR": str(tmp_path)}
+    environment["OPENAI_API_KEY"] = "none"  # mem0 makes a client, and does not use it.
+    trial.start(
+        sys.executable,
+        "-P",
+        str(Path(__file__).with_name(program)),
+        trial.url,
+        *TEXTS,
+        environment=environment,
+    )
+    trial.wait_for_notes(2)
+    assert trial.notes() == notes
+
+
+def test_langchain_js_finds_a_document(trial, node_path):
+    program = str(NODE_SOURCES / "langchain.js")
+    trial.start("node", program, trial.url, environment={"NODE_PATH": node_path, "TEXTS": "\n".join(TEXTS)})
+    trial.wait_for_notes(2)
+    assert trial.notes() == TEXTS[:2]

@@ -33,7 +33,7 @@ def _ruby(source: str, _directory: Path) -> list[str]:
     return ["ruby", source]
 
 
-def _go(source: str, directory: Path) -> list[str]:
+def built_with_go(source: str, directory: Path) -> list[str]:
     environment = {**os.environ, **LIBRARIES_OF_DEBIAN, "GOCACHE": str(directory / "cache")}
     subprocess.run(["go", "build", "-o", directory / "program", source], check=True, env=environment)
     return [str(directory / "program")]
@@ -52,7 +52,7 @@ def _c(source: str, directory: Path) -> list[str]:
         pytest.param("phpredis.php", _php, marks=pytest.mark.requires_tool("php")),
         pytest.param("predis.php", _php, marks=pytest.mark.requires_tool("php")),
         pytest.param("redis_rb.rb", _ruby, marks=pytest.mark.requires_tool("ruby")),
-        pytest.param("go_redis.go", _go, marks=pytest.mark.requires_tool("go")),
+        pytest.param("go_redis.go", built_with_go, marks=pytest.mark.requires_tool("go")),
         pytest.param("hiredis.c", _c, marks=pytest.mark.requires_tool("gcc")),
     ],
 )

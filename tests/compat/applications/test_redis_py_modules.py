@@ -17,10 +17,13 @@ LACKING = r"respraft has (no|only)"
 NEEDED = ("coverage", "pybreaker", "pytest-asyncio", "pytest-timeout", "ujson")
 
 DIFFERING = {
-    "test_client": "It wants FT.INFO to have the memory of RediSearch, and stemming.",
+    "test_scores": "It wants TFIDF, the default of Redis 7.4. The default is BM25STD, as in Redis 8.",
+    "test_scorer": "The same.",
+    "test_aggregations_groupby": "It wants FIRST_VALUE in the order of writes, and not of keys.",
     "test_index_definition": "It hides the refusal of FILTER.",
     "test_dialect": "It needs FT.EXPLAIN.",
     "test_search_resp3_bytes_keys": "With --protocol 3, it gets the raw reply and wants an object.",
+    "test_aggregate_resp3_bytes_keys": "The same.",
 }
 
 
@@ -72,4 +75,4 @@ def test_no_test_of_json_fails(sources, tmp_path, protocol):
 def test_a_test_of_search_fails_only_for_what_is_refused_by_name(sources, tmp_path, protocol):
     passed, failed = outcomes(sources, tmp_path, "test_search.py", protocol)
     unexplained = [each for each in failed if each[0] not in DIFFERING and not re.search(LACKING, each[1])]
-    assert passed > 50 and unexplained == []
+    assert passed > 60 and unexplained == []

@@ -1,0 +1,1 @@
+"""The programs of `test_rolling_restart.py`."""

@@ -1,0 +1,42 @@
+"""The health check of the image finds the HTTP port of a node, however that was set."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from respraft.cli import health
+from tests.integration.certificates import Files
+from tests.integration.cluster import REPOSITORY
+from tests.integration.ports import LOOPBACK, free_base
+
+TLS = (
+    "--http-tls required --tls-verify-clients --tls-certificate-file node.pem --tls-key-file node.key "
+    "--tls-ca-file authority.pem"
+)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("way", ["flag", "variable", "file"])
+def test_the_check_follows_the_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
+    monkeypatch.chdir(REPOSITORY)  # Afterwards, this undoes the check's change of directory.
+    port = free_base([100, 200])
+    Files(tmp_path)
+    (tmp_path / "node.toml").write_text(f'[client]\nlisten = "{LOOPBACK}:{port}"\n')
+    flags = {"flag": f"--bind {LOOPBACK} --port {port}", "file": f"node.toml {TLS}"}
+    variables = {"RESPRAFT_CLIENT_LISTEN": f"{LOOPBACK}:{port}"} if way == "variable" else {}
+    variables["PYTHONPATH"] = str(Path(health.__file__).parents[2])
+    words = [sys.executable, "-m", "respraft", "server", *flags.get(way, "").split()]
+    with subprocess.Popen(words, cwd=tmp_path, env=os.environ | variables, stderr=subprocess.PIPE) as node:
+        try:
+            assert any(b"serves clients on" in line for line in node.stderr)
+            assert health.check([os.getpid(), node.pid]) == 0
+        finally:
+            node.kill()
+    assert health.check([os.getpid(), node.pid]) == 1
+
+
+def test_the_image_runs_this_check() -> None:
+    assert f'CMD ["python", "-m", "{health.__name__}"]' in (REPOSITORY / "Dockerfile").read_text()

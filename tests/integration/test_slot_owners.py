@@ -1,0 +1,140 @@
+"""Groups that have restarted, or were set back, emptied or removed, are no second owners of a slot."""
+
+import shutil
+
+import pytest
+
+from respraft.cli.shard_groups import describe
+from respraft.net.client import Connection, Server, ServerFailed, packed
+from tests.integration.cluster import PATIENT, Cluster, merged
+from tests.integration.commands import in_process
+from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
+from tests.integration.ports import LOOPBACK
+
+STRICT = {"cluster": {"group_wait_ms": 0}}
+
+
+def server(group, node_id=1):
+    return Server(host=LOOPBACK, port=group.nodes[node_id].client_port)
+
+
+def ask(group, line, node_id=1):
+    with Connection(server(group, node_id)) as connection:
+        return str(connection.ask(line.split()))
+
+
+def shard(*words):
+    ended = in_process("shard", *words)
+    assert ended.returncode == 0, ended
+
+
+def routes(group):
+    return group.http(1, "/readyz")[0], group.http(1, "/servez")[0]
+
+
+def check_refuses(group, reason, *, readyz=200, code=1):
+    eventually(lambda: reason in group.http(1, "/servez")[1])
+    assert routes(group) == (readyz, 503)
+    for line in (
+        "SET b second",
+        "GET b",
+        "ACL SETUSER late",
+        "PUBLISH c m",
+        "CLUSTER SLOTS",
+        "CLUSTER SHARDS",
+    ):
+        assert ask(group, line).startswith("CLUSTERDOWN"), line
+    assert "-16383" not in ask(group, "CLUSTER NODES")
+    status = in_process("status", server(group).address)
+    assert "serves no keys" in status.stdout
+    assert (status.returncode, " ".join(status.stdout.split()).count(reason)) == (code, 1), status
+
+
+def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
+    with Sharded(tmp_path, nodes=1, settings=STRICT) as groups:
+        first, second = groups.start().create().addresses()
+        old = groups[1]
+        ask(old, "SET c kept")
+        old.stop(1)
+        shutil.copytree(old.nodes[1].data, tmp_path / "copy")
+        old.start()
+        shard("move", first, "--slots", "3300", "--to", 2)  # The slot of b.
+        ask(groups[2], "SET b first")
+        old.kill(1), old.wipe(1), groups[2].pause(1)
+        shutil.copytree(tmp_path / "copy", old.nodes[1].data, dirs_exist_ok=True)
+        with Connection(server(old.start())) as early:
+            early.send([packed(["SET", "b", "second"])])
+            assert routes(old) == (200, 503)
+            groups[2].resume(1)
+            assert str(early.reply()).startswith("CLUSTERDOWN")
+        check_refuses(old, "old copy")
+        old.kill(1), groups[2].pause(1)
+        check_refuses(old.start(), "old copy")
+        groups[2].resume(1)
+        shard("repair", first, second)
+        with groups.client() as client:
+            assert (client.get("b"), client.get("c")) == (b"first", b"kept")
+
+
+def test_only_a_group_whose_nodes_have_all_restarted_waits_for_a_silent_one(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        own = groups.groups[1] = Cluster(tmp_path / "two", nodes=2, settings=merged(PATIENT, STRICT))
+        groups.start().create()
+        ask(own, "SET b kept")
+        groups[2].kill(1), own.kill(1)
+        assert "kept" in ask(own.start(1), "GET b")
+        own.kill(1, 2)
+        own.configure(1, client={"park_ms": 100})
+        own.start()
+        eventually(lambda: "asks the other groups" in ask(own, "GET b"))
+        own.kill(2)
+        own.configure(2, cluster={"group_wait_ms": 1})
+        assert "kept" in ask(own.start(2), "GET b", 2)
+        eventually(lambda: "group 2 has not answered" in own.log_text(2))
+
+
+def test_an_emptied_group_stops_when_another_one_reaches_it(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        first, second = groups.start().create().addresses()
+        groups[1].pause(1), groups[2].kill(1), groups[2].wipe(1)
+        assert "OK" in ask(groups[2].start(), "SET b stray")
+        groups[1].resume(1)
+        check_refuses(groups[2], "has no map")
+        assert "OK" in ask(groups[2], "FLUSHALL")
+        shard("repair", first, second)
+        assert ("OK" in ask(groups[2], "SET a v"), routes(groups[2])) == (True, (200, 200))
+
+
+@pytest.mark.parametrize("is_told", [True, False], ids=["it runs", "it is down"])
+def test_a_group_serves_only_between_add_and_remove(tmp_path, is_told):
+    with Sharded(tmp_path, nodes=1, settings={"node": {"sharded": True}}) as groups:
+        first, second = groups.start().addresses()
+        shard("enable", first)
+        check_refuses(groups[2], "shard add", code=0)
+        shard("add", first, second)
+        assert routes(groups[2]) == (200, 200)
+        eventually(lambda: describe(server(groups[1])).map.cards == describe(server(groups[2])).map.cards)
+        with Connection(server(groups[2])) as subscriber:
+            subscriber.demand("SUBSCRIBE", "c")
+            if not is_told:
+                groups[2].kill(1)
+            shard("remove", first, 2)
+            with pytest.raises(ServerFailed, match="closed|reset"):
+                subscriber.reply()
+        if not is_told:
+            groups[2].launch(1)
+            groups[2].wait_listening(1)
+        check_refuses(groups[2], "was removed", readyz=503)
+        assert "late" not in ask(groups[1], "ACL USERS")
+
+
+def test_a_removed_group_does_not_stop_a_cluster_at_an_address_of_its_old_map(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        first, _ = groups.start().create("0-16383", "none").addresses()
+        shard("remove", first, 2)
+        groups[2].kill(1), groups[1].kill(1), groups[1].wipe(1)
+        other = groups[1].start()
+        groups[2].launch(1)
+        eventually(lambda: "group 1 does not answer" in groups[2].log_text(1))
+        assert "OK" in ask(other, "SET b v")
