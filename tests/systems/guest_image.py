@@ -1,0 +1,106 @@
+"""The disk of a virtual machine with Debian, systemd and this tree's respraft.
+
+The system comes from the host's sources of apt, and stays in build/guest. Delete that to build it again.
+respraft is installed at each run, from wheels that the host's pip fetches.
+"""
+
+import re
+import secrets
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.integration.cluster import REPOSITORY
+from tests.integration.releases import COMMITS
+
+CACHE = REPOSITORY / "build" / "guest"
+ROOT = CACHE / "root"
+PACKAGES = "python3-venv systemd-sysv udev dbus procps passwd mount zstd linux-image-cloud-amd64"
+
+RELEASED = "/opt/released"
+"""The sources and units of 0.4.0, the last release that does not report its start."""
+
+SHELL_PORT = 2000
+CLIENT_PORT = 7001
+PASSWORD = secrets.token_hex(16)
+
+_FILES = {
+    "etc/systemd/network/eth0.network": "[Match]\nName=eth0\n"
+    "[Network]\nAddress=10.0.2.15/24\nLinkLocalAddressing=no\n",
+    "etc/systemd/system/shell.socket": f"[Socket]\nListenStream={SHELL_PORT}\nAccept=yes\n"
+    "[Install]\nWantedBy=sockets.target\n",
+    "etc/systemd/system/shell@.service": "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\n",
+    "src/client_password": PASSWORD,
+    "src/cluster_secret": secrets.token_hex(32),
+    "src/respraft.toml": f"""
+[node]
+data_dir = "/var/lib/respraft"
+[client]
+listen = "0.0.0.0:{CLIENT_PORT}"
+requirepass_file = "/etc/respraft/client_password"
+""",
+}
+
+
+def run(*words: str | Path) -> str:
+    """Run a program on the host, and return its output."""
+    return subprocess.check_output(words, text=True)
+
+
+def bootstrap() -> None:
+    """Install the host's release of Debian in ROOT, unless it is there."""
+    if ROOT.exists():
+        return
+    line = "deb $(REPO_URI) $(RELEASE) $(COMPONENT)"
+    wanted = ("Created-By: Packages", "Origin: Debian", "Component: main")
+    sources = sorted(set(run("apt-get", "indextargets", "--format", line, *wanted).splitlines()))
+    if not sources:
+        sys.exit("apt knows no packages of Debian. Run `apt-get update` on a host with Debian.")
+    partial = CACHE / "root.partial"
+    shutil.rmtree(partial, ignore_errors=True)
+    CACHE.mkdir(parents=True, exist_ok=True)
+    proxies = run("apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::https").splitlines()
+    run(
+        *("unshare", "--mount"),  # No mount stays behind if it is interrupted.
+        *("mmdebstrap", "--variant=essential", f"--include={PACKAGES}", "--dpkgopt=force-unsafe-io"),
+        *(f"--aptopt={option}" for option in proxies),
+        *("", partial, *sources),
+    )
+    partial.rename(ROOT)
+
+
+def make_disk(directory: Path) -> Path:
+    """Return a new disk, on which the steps at the top of the unit have run, up to its start."""
+    bootstrap()
+    root, disk = directory / "root", directory / "disk.img"
+    run("cp", "-a", ROOT, root)
+    (root / "src").mkdir()
+    needed = re.findall(r"^!([^/\n]+)", (REPOSITORY / ".dockerignore").read_text(), re.MULTILINE)
+    run("cp", "-r", *(REPOSITORY / name for name in set(needed)), root / "src")
+    for name, text in _FILES.items():
+        (root / name).write_text(text)
+    archive = root / "src/released.tar"
+    run("git", "-C", REPOSITORY, "archive", "-o", archive, COMMITS["0.4.0"], "respraft", "conf")
+    python = (root / "usr/bin/python3").readlink().name.removeprefix("python")
+    run(
+        *(sys.executable, "-m", "pip", "download", "--only-binary=:all:", f"--python-version={python}"),
+        *("--dest", root / "wheels", "-r", REPOSITORY / "constraints.txt", "setuptools"),
+    )
+    head = (REPOSITORY / "conf/respraft.service").read_text().partition("[Unit]")[0]
+    steps = "\n".join(re.findall(r"^#   (.+)", head, re.MULTILINE)).partition(" && systemctl")[0]
+    script = f"""
+        export PATH PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels RESPRAFT_COMPILE=0
+        cd /src
+        {steps}
+        ln -s /opt/respraft/bin/respraft /usr/local/bin/
+        mkdir {RELEASED}
+        tar -xf released.tar -C {RELEASED}
+        python3 -m compileall -q {RELEASED}
+        systemctl --quiet enable shell.socket systemd-networkd
+        systemctl --quiet mask getty.target timers.target
+    """
+    run("chroot", root, "env", "-i", "sh", "-ec", script)
+    run("mke2fs", "-q", "-t", "ext4", "-d", root, disk, "8G")
+    shutil.rmtree(root)
+    return disk
