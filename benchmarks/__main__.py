@@ -24,7 +24,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from benchmarks import applications, results
+from benchmarks import applications, results, zones
 from benchmarks.compare import compare, read, render_changes
 from benchmarks.load import FAILURES, Volume, fill
 from benchmarks.machine import Machine, end_servers_on_sigterm, examine, stopped
@@ -105,6 +105,12 @@ def main() -> int:
                 results.store(options.json, **_sections(machine, versions, result.measurements))
     cells = medians(result.measurements)
     _print_result(machine, versions, cells, result.measurements, BRIEF if options.brief else tuple(COLUMNS))
+    if not (
+        options.only or options.quick or options.add or options.types or options.scripts or options.peers
+    ):
+        apart = zones.run(zones.ROWS, min(options.seconds, zones.SECONDS), options.against)
+        results.store(options.json, zones=apart)
+        print(f"\nWith distance between the nodes:\n\n{zones.table(apart)}")
     if options.picture and any(workload != IDLE for workload, _peer in cells):
         options.picture.write_text(as_svg(figure_of(cells)), encoding="utf-8")
     regressions = _compare(cells, versions, options.compare) if options.compare else 0

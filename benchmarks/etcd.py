@@ -103,7 +103,7 @@ class EtcdConnection(Connection):
         start = _PREFACE + frame(SETTINGS, 0, 0)
         self.transport.write(start + frame(WINDOW_UPDATE, 0, 0, struct.pack(">I", _WINDOW_BYTES)))
         for _ in range(self.run.take(self.options.pipeline)):
-            self._send()
+            self.send(time.perf_counter())
 
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer
@@ -142,13 +142,13 @@ class EtcdConnection(Connection):
             return
         self.run.complete(1, time.perf_counter() - sent_at)
         if self.run.take(1):
-            self._send()
+            self.send(time.perf_counter())
 
-    def _send(self) -> None:
+    def send(self, due_s: float) -> None:
         stream, self._next_stream = self._next_stream, self._next_stream + 2
         message = self._message()
         payload = b"\0" + struct.pack(">I", len(message)) + message
-        self._open[stream] = (time.perf_counter(), 0)
+        self._open[stream] = (due_s, 0)
         self.transport.write(
             frame(HEADERS, END_HEADERS, stream, self._headers) + frame(DATA, END_STREAM, stream, payload)
         )

@@ -35,6 +35,10 @@ class Connection(asyncio.Protocol):
         """Send the first requests; all connections are up by then."""
         raise NotImplementedError
 
+    def send(self, due_s: float) -> None:
+        """Send one request, whose latency counts from `due_s`."""
+        raise NotImplementedError
+
 
 MakeConnection: TypeAlias = Callable[[Run, argparse.Namespace], Connection]
 

@@ -244,7 +244,7 @@ def _send(
         time.sleep(whole_s)
         return Sent(whole_s, Figures(rps=0.0, p50_ms=0.0, p99_ms=0.0))
     if workload.command == BULLMQ:
-        return _bullmq(endpoints[0], workload, requests, seconds)
+        return bullmq(endpoints[0], workload, requests, seconds)
     if protocol == "redis" and not workload.whole:
         return _redis_benchmarks(endpoints, workload, requests, seconds)
     [endpoint] = endpoints
@@ -257,7 +257,8 @@ def _send(
     return Sent.parse(run_generator(module, endpoint, *options))
 
 
-def _bullmq(endpoint: Endpoint, workload: Workload, jobs: int, seconds: float) -> Sent:
+def bullmq(endpoint: Endpoint, workload: Workload, jobs: int, seconds: float) -> Sent:
+    """Add and complete jobs."""
     program = Path(__file__).with_name("bullmq.js")
     command = ("node", *map(str, (program, endpoint.host, endpoint.port, workload.clients, jobs, seconds)))
     return Sent.parse(_output(command, {**os.environ, "NODE_PATH": node_packages.install()}))

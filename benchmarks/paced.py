@@ -56,8 +56,10 @@ class PacedConnection(Connection):
             asyncio.get_running_loop().call_later(max(self._due_s - now_s, 0.001), self._send_what_is_due)
 
     def _send(self, due_s: float) -> None:
-        if not self.run.take(1):
-            return
+        if self.run.take(1):
+            self.send(due_s)
+
+    def send(self, due_s: float) -> None:
         options = self.options
         value = (random.randbytes(options.value_bytes),) if options.command == "SET" else ()
         self._unanswered.append(due_s)

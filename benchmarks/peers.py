@@ -21,6 +21,7 @@ import redis
 
 import respraft
 from benchmarks.machine import QUIET_TIMEOUT_S, wait_until_quiet
+from benchmarks.relay import Relays
 from benchmarks.table import EARLIER
 from benchmarks.workload import Endpoint, Workload
 from respraft import version as build
@@ -84,7 +85,11 @@ class RespraftCluster(Peer):
     protocol = "redis"
 
     def __init__(
-        self, nodes: int = 3, installed: Path | None = None, settings: Settings | None = None
+        self,
+        nodes: int = 3,
+        installed: Path | None = None,
+        settings: Settings | None = None,
+        relays: Relays | None = None,
     ) -> None:
         """Prepare a cluster.
 
@@ -92,7 +97,9 @@ class RespraftCluster(Peer):
             nodes: How many.
             installed: Directory of another version of respraft, as `pip install --target` makes it.
             settings: Keys that differ from the defaults, on every node.
+            relays: Lie between the nodes.
         """
+        self._relays = relays
         self._settings = settings
         self._nodes = nodes
         self._installed = installed
@@ -112,8 +119,13 @@ class RespraftCluster(Peer):
 
     def start(self, directory: Path) -> None:
         environments = dict.fromkeys(range(1, self._nodes + 1), self._environment())
+        relays = self._relays
         self._cluster = Cluster(
-            directory, nodes=self._nodes, settings=self._settings, environments=environments
+            directory,
+            nodes=self._nodes,
+            settings=self._settings,
+            environments=environments,
+            between=None if relays is None else lambda node: relays.open(node.peer_port),
         )
         self._cluster.start()
 
@@ -212,7 +224,8 @@ class EtcdCluster(Peer):
     name = "etcd"
     protocol = "etcd"
 
-    def __init__(self, nodes: int = 3) -> None:
+    def __init__(self, nodes: int = 3, relays: Relays | None = None) -> None:
+        self._relays = relays
         self._nodes = nodes
         self._processes = _Processes()
         self._client_ports: list[int] = []
@@ -230,7 +243,8 @@ class EtcdCluster(Peer):
     def start(self, directory: Path) -> None:
         ports = free_ports(2 * self._nodes)
         self._client_ports, peer_ports = ports[: self._nodes], ports[self._nodes :]
-        members = ",".join(f"n{place}=http://{LOOPBACK}:{port}" for place, port in enumerate(peer_ports))
+        announced = peer_ports if self._relays is None else list(map(self._relays.open, peer_ports))
+        members = ",".join(f"n{place}=http://{LOOPBACK}:{port}" for place, port in enumerate(announced))
         for place, (client, peer) in enumerate(zip(self._client_ports, peer_ports, strict=True)):
             home = directory / f"n{place}"
             home.mkdir(parents=True)
@@ -240,14 +254,14 @@ class EtcdCluster(Peer):
                 *("--listen-client-urls", f"http://{LOOPBACK}:{client}"),
                 *("--advertise-client-urls", f"http://{LOOPBACK}:{client}"),
                 *("--listen-peer-urls", f"http://{LOOPBACK}:{peer}"),
-                *("--initial-advertise-peer-urls", f"http://{LOOPBACK}:{peer}"),
+                *("--initial-advertise-peer-urls", f"http://{LOOPBACK}:{announced[place]}"),
                 *("--initial-cluster", members),
             )
         eventually(self._leader_port, READY_TIMEOUT_S, what="etcd ready")
 
     def endpoint(self, *, follower: bool = False) -> Endpoint:
-        del follower  # `takes` refuses that.
-        return Endpoint(LOOPBACK, eventually(self._leader_port, READY_TIMEOUT_S, what="an etcd leader"))
+        leader = eventually(self._leader_port, READY_TIMEOUT_S, what="an etcd leader")
+        return Endpoint(LOOPBACK, next(port for port in self._client_ports if (port != leader) == follower))
 
     def pids(self) -> list[int]:
         return self._processes.pids()

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import applications, backlog, failover, groups, results
+from benchmarks import applications, backlog, failover, groups, results, zones
 from benchmarks.machine import Machine
 from benchmarks.picture import as_svg, figure_of
 from benchmarks.results import Document
@@ -133,6 +133,8 @@ BLOCKS: Final[dict[str, tuple[str, Callable[[Document], str]]]] = {
     "long": ("long", lambda document: backlog.table([backlog.Timing(**one) for one in document["long"]])),
     "failover": ("failover", lambda document: failover.table(document["failover"])),
     "groups": ("groups", lambda document: groups.table(document["groups"])),
+    "distance": ("zones", lambda document: zones.headline(document["zones"])),
+    "zones": ("zones", lambda document: zones.table(document["zones"])),
     "written": ("written", _written),
 }
 """By the name of its mark: the section that a block needs, and what makes its text."""
@@ -154,7 +156,7 @@ def filled(page: str, document: Document) -> str:
 def _without_earlier(document: Document) -> Document:
     lists = {
         section: [one for one in document.get(section, []) if one["peer"] != EARLIER]
-        for section in ("measurements", "long")
+        for section in ("measurements", "long", "zones")
     }
     written = {peer: each for peer, each in document.get("written", {}).items() if peer != EARLIER}
     return document | lists | {"written": written}
@@ -175,6 +177,8 @@ def main() -> int:
     public = _without_earlier(document)
     if cells := {key: cell for key, cell in _cells(public).items() if not _about_expiry(key[0])}:
         (REPOSITORY / "docs/speed.svg").write_text(as_svg(figure_of(cells)), encoding="utf-8")
+    if public["zones"]:
+        (REPOSITORY / "docs/zones.svg").write_text(as_svg(zones.picture(public["zones"])), encoding="utf-8")
     missing = [name for name, (section, _) in BLOCKS.items() if not public.get(section)]
     if missing:
         print(

@@ -1,17 +1,22 @@
-"""JSON and search on one node, with 10,000 and 100,000 documents: `python -m benchmarks.search`."""
+"""JSON and search on one node, with 10,000 and 100,000 documents: `python -m benchmarks.search`.
+
+Set OMP_NUM_THREADS=1, so that NumPy and faiss have one core, as a node has.
+"""
 
 import argparse
 import json
-import random
 import statistics
-import struct
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
+
+import numpy as np
 
 from benchmarks.groups import UNSHARDED, Subject
 from benchmarks.machine import end_servers_on_sigterm
@@ -20,7 +25,7 @@ from respraft.net.client import packed
 
 ROUNDS: Final = 7
 DIMENSIONS: Final = 768
-VECTORS: Final = 10_000
+QUERIES: Final = 10
 FIELDS: Final = {f"field{number}": "v" * 36 if number % 4 else number * 1.5 for number in range(24)}
 """About 1 KB."""
 
@@ -51,17 +56,18 @@ def longest_wait(subject: Subject, *command: str) -> Iterator[None]:
     waits_s, ended = [], threading.Event()
 
     def probe() -> None:
-        with subject.cluster[1].client(1) as client:
-            while not ended.wait(0.002):
-                waits_s.append(seconds(lambda: client.execute_command(*command)))
+        while not ended.wait(0.002):
+            waits_s.append(seconds(lambda: client.execute_command(*command)))
 
-    thread = threading.Thread(target=probe)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()
+    with subject.cluster[1].client(1) as client:
+        client.ping()  # A new connection takes several round trips.
+        thread = threading.Thread(target=probe)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
     print(f"  the slowest {command[0]} of another client took {1000 * max(waits_s):.0f} ms", flush=True)
 
 
@@ -80,28 +86,89 @@ def documents(subject: Subject, client: Any, end: int) -> None:
         print(f"An index over {end:,} documents was built in {time.perf_counter() - began_s:.1f} s")
 
 
-def nearest(subject: Subject, client: Any) -> None:
-    rng, form = random.Random(0), struct.Struct(f"<{DIMENSIONS}f")
+def nearest(subject: Subject, client: Any, count: int) -> None:
+    """Compare KNN with a product of NumPy and with the flat index of faiss. All have one thread."""
+    rng, name = np.random.default_rng(0), f"vectors{count}"
     schema = f"v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC COSINE"
-    client.execute_command(*f"FT.CREATE vectors PREFIX 1 v: SKIPINITIALSCAN SCHEMA {schema}".split())
-    query, *vectors = [form.pack(*[rng.random() for _ in range(DIMENSIONS)]) for _ in range(VECTORS + 1)]
-    send(subject, (["HSET", f"v:{n}", "v", vector] for n, vector in enumerate(vectors)))
+    client.execute_command(*f"FT.CREATE {name} PREFIX 1 {name}: SKIPINITIALSCAN SCHEMA {schema}".split())
+    rows = rng.standard_normal((count + QUERIES, DIMENSIONS), np.float32)
+    rows /= np.linalg.norm(rows, axis=1, keepdims=True)
+    queries, rows = rows[:QUERIES], rows[QUERIES:]
+    send(subject, (["HSET", f"{name}:{n}", "v", row.tobytes()] for n, row in enumerate(rows)))
     subject.flush()
-    args = ["FT.SEARCH", "vectors", "*=>[KNN 10 @v $q]", "NOCONTENT", "PARAMS", 2, "q", query]
+
+    def search(query: Any) -> list[int]:
+        args = ["FT.SEARCH", name, "*=>[KNN 10 @v $q]", "NOCONTENT", "PARAMS", 2, "q", query.tobytes()]
+        return sorted(int(key.split(b":")[1]) for key in client.execute_command(*args)[1:])
+
+    def with_numpy(query: Any) -> list[int]:
+        return sorted(np.argpartition(-(rows @ query), 10)[:10].tolist())
+
+    def own() -> float:
+        took_s = 0.0
+        for query in queries:
+            rows[changed := int(rng.integers(count))] *= -1
+            client.hset(f"{name}:{changed}", "v", rows[changed].tobytes())
+            took_s += seconds(partial(search, query))
+        return took_s
+
+    peers: dict[str, Callable[[Any], object]] = {"NumPy": with_numpy}
+    with suppress(ImportError):
+        flat = import_module("faiss").IndexFlatIP(DIMENSIONS)
+        flat.add(rows)
+        peers["faiss"] = lambda query: flat.search(query[None], 10)
     with longest_wait(subject, "GET", "probe"):
-        took_s = sorted(seconds(lambda: client.execute_command(*args)) for _ in range(ROUNDS))
-        print(f"KNN over {VECTORS:,} vectors: {statistics.median(took_s):.2f} s, at most {took_s[-1]:.2f}")
+        print(f"The first KNN among {count:,} vectors: {seconds(partial(search, queries[0])):.2f} s")
+    with longest_wait(subject, "GET", "probe"):
+        own()
+    for peer, find in peers.items():
+        title = f"{QUERIES} KNN among {count:,} vectors, each after a write, to {peer}"
+        compare(title, own, partial(seconds, partial(_each, find, queries)))
+    assert _each(search, queries) == _each(with_numpy, queries)
+    client.execute_command("FT.DROPINDEX", name)
+
+
+def _each(find: Callable[[Any], object], queries: Any) -> list[object]:
+    return [find(query) for query in queries]
+
+
+def counter(client: Any) -> None:
+    """Compare a change of a small field beside a long text, with and without an index."""
+    client.execute_command(
+        *[
+            "FT.CREATE",
+            "texts",
+            "PREFIX",
+            1,
+            "text:",
+            "SKIPINITIALSCAN",
+            "SCHEMA",
+            "t",
+            "TEXT",
+            "n",
+            "NUMERIC",
+        ]
+    )
+
+    def increments(key: str) -> Callable[[], float]:
+        client.hset(key, "t", " ".join(f"word{n:05}" for n in range(4000)))
+        return lambda: seconds(lambda: [client.hincrby(key, "n") for _ in range(200)])
+
+    compare(
+        "200 HINCRBY beside 40 KB of indexed text, to no index", increments("text:1"), increments("plain")
+    )
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--documents", type=int, default=100_000, help="of the larger index")
-    large = parser.parse_args().documents
+    parser.add_argument("--vectors", type=int, nargs="*", default=[10_000, 100_000], help="of each index")
+    large, vectors = (options := parser.parse_args()).documents, options.vectors
     end_servers_on_sigterm()
     print(f"respraft {version.VERSION} ({version.kind()})")
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         subject = Subject(stack, Path(directory), UNSHARDED, pinned=False)
-        client = stack.enter_context(subject.cluster[1].client(1, socket_timeout=60))
+        client = stack.enter_context(subject.cluster[1].client(1, socket_timeout=60, protocol=2))
         text, keys = json.dumps(FIELDS), range(10_000)
 
         def writes(name: str, *rest: str) -> Callable[[], float]:
@@ -120,7 +187,9 @@ def main() -> None:
             documents(subject, client, count)
         subject.flush()
         compare(f"100 queries with ten matches among {large:,}, to 10,000", queries(large), queries(10_000))
-        nearest(subject, client)
+        counter(client)
+        for count in vectors:
+            nearest(subject, client, count)
 
 
 if __name__ == "__main__":

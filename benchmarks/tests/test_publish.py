@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import applications, backlog, results
+from benchmarks import applications, backlog, results, zones
 from benchmarks.backlog import Timing
 from benchmarks.machine import Machine
 from benchmarks.publish import BLOCKS, HEADLINES, filled
@@ -34,6 +34,11 @@ RESULT = {
     "failover": {"kill -9": [30.0, 50.0, 40.0]},
     "groups": {"1": [[10.0, 20.0], [4.0, 4.0]], "2": [[15.0, 40.0], [4.0, 4.0]]},
     "written": {"respraft": 6.5, "earlier": 14.0},
+    "zones": [
+        {"row": asdict(row), "peer": peer, "rps": 250.0, "p50_ms": time_ms, "p99_ms": 2 * time_ms}
+        for row in zones.ROWS
+        for peer, time_ms in (("respraft", 12.0), ("earlier", 35.0), ("etcd", 24.0))
+    ],
 }
 
 
@@ -57,6 +62,8 @@ def words(table: str) -> str:
         ("failover", "kill -9 3 40 (30 to 50)"),
         ("groups", "2 28 1.75 (1.50 to 2.00)"),
         ("written", "respraft 6.5"),
+        ("distance", "SET on a follower 12.0 24.0"),
+        ("zones", "GET on the leader, pool 5 10 300 12.0 (24) 24.0 (48)"),
     ],
 )
 def test_a_block_has_its_figures_and_none_of_an_earlier_version(name: str, expected: str) -> None:

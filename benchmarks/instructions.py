@@ -1,0 +1,99 @@
+"""Instructions and system calls of one command, on all three nodes: `python -m benchmarks.instructions`.
+
+The drift of a host hides a gain of 5 % in time, and these counts do not drift. The nodes run under valgrind's
+callgrind. Their clocks are slowed down about as much, so that ticks keep their share of the work.
+Under valgrind, each reading of a clock is a system call.
+"""
+
+import argparse
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final
+
+import redis
+
+from benchmarks.machine import end_servers_on_sigterm
+from benchmarks.peers import installation
+from benchmarks.table import markdown
+from tests.integration.clocks import clocks_slower
+from tests.integration.cluster import Cluster
+
+SLOWER: Final = 25
+
+LIMITER: Final = (
+    "local n = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], 600000) "
+    "return {n, redis.call('PTTL', KEYS[1])}"
+)
+VALUE: Final = "x" * 100
+ROWS: Final = {
+    "GET 1 client": (1, 300, ["GET", "key:__rand_int__"]),
+    "SET 1 client": (1, 300, ["SET", "key:__rand_int__", VALUE]),
+    "SET 1 client of a follower": (1, 300, ["SET", "key:__rand_int__", VALUE]),
+    "GET 50 clients": (50, 5000, ["GET", "key:__rand_int__"]),
+    "SET 50 clients": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
+    "Lua rate limiter 50 clients": (50, 1000, ["EVALSHA", "SHA", "1", "limit:__rand_int__"]),
+}
+
+
+def _control(pids: list[int], *words: str) -> None:
+    subprocess.run(["callgrind_control", *words, *map(str, pids)], check=True, capture_output=True)
+
+
+def measure(home: Path, installed: Path | None, only: str) -> dict[str, str]:
+    """Return the figures of each row. Callgrind's files stay in `home`."""
+    environment = {"PYTHONHASHSEED": "0", **clocks_slower(SLOWER)}
+    environment |= {"PYTHONPATH": str(installed), "PYTHONSAFEPATH": "1"} if installed else {}
+    settings = {"node": {"watchdog_s": 0}}
+    figures = {}
+    with Cluster(home, settings=settings, environments=dict.fromkeys((1, 2, 3), environment)) as cluster:
+        for node in cluster.nodes.values():
+            node.wrapper = (
+                *("valgrind", "--tool=callgrind", "--instr-atstart=no"),
+                *("--collect-systime=yes", f"--callgrind-out-file={node.directory}/counts"),
+            )
+            cluster.launch(node.node_id)
+        cluster.wait_ready(timeout_s=300)
+        leader = cluster.leader()
+        pids = list(map(cluster.pid, cluster.nodes))
+        with redis.Redis(port=cluster.nodes[leader].client_port, socket_timeout=None) as client:
+            client.mset({f"key:{number:012}": VALUE for number in range(100)})
+            sha = str(client.script_load(LIMITER))
+        _control(pids, "--instr=on")
+        for dump, title in enumerate([title for title in ROWS if only in title], 1):
+            clients, requests, words = ROWS[title]
+            port = cluster.nodes[cluster.others(leader)[0] if "follower" in title else leader].client_port
+            for count in (requests // 5, requests):  # The first run warms up.
+                _control(pids, "--zero")
+                command = ["redis-benchmark", *f"-p {port} -c {clients} -n {count} -r 100".split()]
+                command += [sha if word == "SHA" else word for word in words]
+                subprocess.run(command, check=True, capture_output=True)
+            _control(pids, "--dump")
+            texts = [(node.directory / f"counts.{dump}").read_text() for node in cluster.nodes.values()]
+            totals = [re.findall(r"^summary: (\d+) (\d+)", text, re.MULTILINE)[0] for text in texts]
+            instructions, calls = (sum(map(int, column)) / requests for column in zip(*totals, strict=True))
+            figures[title] = f"{instructions:,.0f} ({calls:.1f})"
+            print(title, figures[title], file=sys.stderr)
+    return figures
+
+
+def main() -> None:
+    """Measure what the command line asks for, and print it."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.instructions", description=__doc__)
+    parser.add_argument("--only", default="", help="titles that contain this")
+    parser.add_argument("--against", type=installation, help="also the respraft of `pip install --target`")
+    parser.add_argument("--keep", type=Path, help="a new directory for callgrind's files")
+    options = parser.parse_args()
+    end_servers_on_sigterm()
+    versions = {"respraft": None} | ({"earlier": options.against} if options.against else {})
+    with tempfile.TemporaryDirectory() as directory:
+        home = options.keep or Path(directory)
+        columns = [measure(home / name, installed, options.only) for name, installed in versions.items()]
+    rows = [[title, *[column[title] for column in columns]] for title in columns[0]]
+    print(markdown([["instructions (system calls)", *versions], *rows]))
+
+
+if __name__ == "__main__":
+    main()
