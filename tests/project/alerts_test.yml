@@ -113,3 +113,45 @@ tests:
             exp_annotations:
               summary: "kv group 1: 500 slots wait for their move"
               description: "`respraft shard status` says why. Remove the cause, or run `respraft shard cancel`."
+
+  - name: a bad entry is one alert with its command and user
+    interval: 1m
+    input_series:
+      - {series: 'respraft_bad_entry{job="kv", instance="a", entry="812", command="APPEND", user="app", state="drop"}', values: "1x5"}
+      - {series: 'respraft_bad_entry{job="kv", instance="b", entry="812", command="APPEND", user="app", state="waiting"}', values: "1x5"}
+      - {series: 'respraft_failed_indexes{job="kv", instance="a"}', values: "0 0 1x3"}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RespraftBadEntry
+        exp_alerts:
+          - exp_labels: {job: kv, entry: "812", command: APPEND, user: app, severity: critical}
+            exp_annotations:
+              summary: "kv: log entry 812 (APPEND, user app) has hung or crashed nodes"
+              description: >-
+                `respraft status` says whether the cluster has got past it, or what it waits for. Stop the client that
+                sends the command, and report the defect.
+      - {eval_time: 1m, alertname: RespraftIndexFailed, exp_alerts: []}
+      - eval_time: 3m
+        alertname: RespraftIndexFailed
+        exp_alerts:
+          - exp_labels: {job: kv, severity: warning}
+            exp_annotations:
+              summary: "kv: the upkeep of a search index has failed"
+              description: >-
+                Its searches get an error, and no key has changed. FT.INFO has the reason. Remove the cause, and create the index anew.
+
+  - name: the newest point is too old only if no node has a newer one
+    interval: 1m
+    input_series:
+      - {series: 'respraft_backup_age_seconds{job="kv", instance="a", kind="archive"}', values: "0+60x40"}
+      - {series: 'respraft_backup_age_seconds{job="kv", instance="b", kind="archive"}', values: "2x20 62+60x19"}
+      - {series: 'respraft_backup_age_limit_seconds{job="kv", instance="a", kind="archive"}', values: "60x40"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: RespraftBackupTooOld, exp_alerts: []}
+      - eval_time: 35m
+        alertname: RespraftBackupTooOld
+        exp_alerts:
+          - exp_labels: {job: kv, severity: warning}
+            exp_annotations:
+              summary: "kv: the newest point that can be restored is too old"
+              description: No node has saved the later writes. `respraft status` says why. Check backup.directory.

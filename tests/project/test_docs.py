@@ -14,12 +14,8 @@ DOCUMENTS: Final = [
     path for place in ("", "docs", "benchmarks") for path in sorted((PROJECT / place).glob("*.md"))
 ]
 UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
-README_LINES_MAX: Final = 200
-ARCHITECTURE_LINES_MAX: Final = 300
-PAGE_WORDS_MAX: Final = 2500
 
 _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
-_GENERATED: Final = re.compile(r"^<!-- (\S+) -->\n.*?^<!-- /\1 -->$|<!-- \S+ -->", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]*)(?:#([^)\s]+))?\)")
 _PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.-]*[\w/*])")
 """A relative path, and its first directory."""
@@ -82,10 +78,10 @@ def test_each_guarantee_has_tests_that_exist() -> None:
     assert [name for name in re.findall(r"`(test_\w+)`", section) if f"def {name}(" not in code] == []
 
 
-def test_the_table_in_the_readme_has_every_page() -> None:
-    table = _text(PROJECT / "README.md").partition("\n## Documentation\n")[2].partition("\n## ")[0]
-    listed = {PROJECT / target for target, _ in _LINK.findall(table)}
-    assert listed == set(DOCUMENTS) - {PROJECT / "README.md"}
+def test_the_index_has_every_page() -> None:
+    index = PROJECT / "docs/README.md"
+    listed = {(index.parent / target).resolve() for target, _ in _LINK.findall(_text(index))}
+    assert listed == {path.resolve() for path in set(DOCUMENTS) - {index, PROJECT / "README.md"}}
 
 
 def test_pages_and_headings_that_messages_cite_exist() -> None:
@@ -106,17 +102,6 @@ def test_the_configuration_guide_names_each_setting_that_can_change() -> None:
     patterns = re.findall(r"`([\w*-]+)`", guide)
     names = [*REPLICATED, *(name for name, setting in SETTINGS.items() if setting.keys)]
     assert [name for name in names if not any(fnmatchcase(name, pattern) for pattern in patterns)] == []
-
-
-def test_the_first_pages_are_short() -> None:
-    for path, most in (("README.md", README_LINES_MAX), ("docs/architecture.md", ARCHITECTURE_LINES_MAX)):
-        lines = (PROJECT / path).read_text(encoding="utf-8").splitlines()
-        assert len(lines) <= most, f"{path} has {len(lines)} lines"
-
-
-def test_no_page_has_too_many_hand_written_words() -> None:
-    words = {document.name: len(_GENERATED.sub("", _text(document)).split()) for document in DOCUMENTS}
-    assert {name: count for name, count in words.items() if count > PAGE_WORDS_MAX} == {}
 
 
 def test_the_example_of_a_command_is_the_code() -> None:

@@ -19,7 +19,14 @@ def page(name):
     return (generate.PROJECT / "docs" / name).read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("path", generate.PATHS, ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "path",
+    [
+        pytest.param(path, marks=pytest.mark.requires_tool("helm") if path in generate.FROM_CHART else ())
+        for path in generate.PATHS
+    ],
+    ids=lambda path: path.name,
+)
 def test_the_file_is_not_stale(path):
     assert path.read_text(encoding="utf-8") == generate.generated(path)
 

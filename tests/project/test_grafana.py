@@ -25,12 +25,15 @@ def exposed_names() -> set[str]:
     metrics.PEER_CONNECTED.labels("2").set(1)
     metrics.PEER_FAILING.labels("2", "secret").set(0)
     metrics.CERTIFICATE_EXPIRY.labels("ca_file").set(0)
+    metrics.BACKUP_AGE_SECONDS.labels("archive").set(0)
+    metrics.BACKUP_AGE_LIMIT_SECONDS.labels("archive").set(60)
     metrics.HOST_PROBLEM.labels("dns").set(0)
     metrics.WRITES_BLOCKED.labels("disk_full").set(0)
     metrics.FEATURE_LEVEL.labels("used").set(1)
     metrics.PEER_ROUND_TRIP_SECONDS.labels("2").set(0.001)
     metrics.LONG_COMMANDS_RUNNING.labels("write").set(0)
     metrics.LONG_COMMAND_AGE_SECONDS.labels("write", "eval").set(0)
+    metrics.BAD_ENTRY.labels("812", "SET", "default", "drop").set(1)
     metrics.LONG_COMMANDS.labels("write", "completed").inc(0)
     metrics.EXECUTION_SECONDS.set({"string": ([("0.001", 1.0), ("+Inf", 1.0)], 0.001)})
     for gauge in (metrics.SHARD_OWN, metrics.SHARD_SLOTS, metrics.SHARD_READY_NODES):
@@ -118,6 +121,15 @@ def test_panels_have_descriptions_and_do_not_overlap() -> None:
         assert not cells & taken, panel["title"]
         assert place["x"] + place["w"] <= 24, panel["title"]
         taken |= cells
+
+
+def test_panels_without_a_time_axis_show_only_the_present() -> None:
+    # A range query also returns series that have ended, such as that of a dead leader.
+    for panel in panels():
+        if panel["type"] != "timeseries":
+            assert all(each.get("instant") and not each.get("range") for each in panel["targets"]), panel[
+                "title"
+            ]
 
 
 def test_ids_of_panels_differ() -> None:

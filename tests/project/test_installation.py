@@ -3,12 +3,15 @@
 import re
 import subprocess
 import tomllib
+from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
 
 import kubernetes_validate  # type: ignore[import-untyped]
 import pytest
 import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from respraft.config.loader import parse
 
@@ -79,6 +82,18 @@ def test_the_image_is_built_with_each_file_that_the_package_needs() -> None:
     assert needed <= set(sent)
     assert set(" ".join(copied).split()) == set(sent)
     assert all((PROJECT / path).exists() for path in sent)
+
+
+def test_the_constraints_pin_an_allowed_version_of_each_package_of_a_node() -> None:
+    lines = (PROJECT / "constraints.txt").read_text().splitlines()
+    pinned = dict(line.split("==") for line in lines if not line.startswith("#"))
+    needed = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]["dependencies"]
+    assert all(re.match(r"[\w-]+[>=]=", each) for each in needed), "`make test-lowest` needs a lower bound"
+    while needed:
+        package = Requirement(needed.pop())
+        if package.marker is None or package.marker.evaluate({"extra": ""}):
+            assert pinned[canonicalize_name(package.name)] in package.specifier
+            needed += metadata.requires(package.name) or []
 
 
 def test_one_container_builds_the_image_and_each_announces_its_published_port() -> None:

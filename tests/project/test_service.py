@@ -1,10 +1,12 @@
-"""The systemd unit starts a node again whose address comes late, and lets it rewrite its files."""
+"""The systemd unit learns when its node has started, starts it again, and lets it rewrite its files."""
 
 import re
 import shlex
+import signal
+import socket
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +16,7 @@ from respraft.cli import main
 from respraft.exit_codes import EXIT_ADDRESS_MISSING
 from respraft.net.resolver import LookupFailed
 from respraft.node.preflight import AddressMissing, not_usable
+from respraft.server.runtime.systemd import notify_started
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
@@ -32,6 +35,28 @@ def test_a_node_without_its_address_is_started_again(
     assert not node.data.exists()
     assert str(EXIT_ADDRESS_MISSING) not in SETTINGS["RestartPreventExitStatus"].split()
     assert (SETTINGS["Restart"], SETTINGS["StartLimitIntervalSec"]) == ("on-failure", "0")
+
+
+def test_a_node_without_a_quorum_reports_its_start_and_then_survives_a_reload(tmp_path: Path) -> None:
+    assert SETTINGS["Type"] == "notify"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind("")  # The kernel chooses an abstract name.
+        systemd.settimeout(120)
+        variables = {"NOTIFY_SOCKET": "@" + systemd.getsockname()[1:].decode()}
+        with closing(Cluster(tmp_path, nodes=3, environments={1: variables})) as cluster:
+            cluster.launch(1)
+            assert systemd.recv(100) == b"READY=1"
+            node = cluster.nodes[1]
+            node.process.send_signal(signal.SIGHUP)
+            eventually(lambda: "SIGHUP: reading certificates" in node.output.read_text())
+
+
+def test_a_missing_socket_of_systemd_is_only_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "missing"))
+    notify_started()
+    assert "unset NOTIFY_SOCKET" in caplog.text
 
 
 def test_a_name_may_come_late_too() -> None:
