@@ -1,7 +1,8 @@
 # The project's commands. `make` alone lists them.
 #
 # The virtual environment .venv runs the sources of this directory. Two stamp files in it show what is installed:
-# what the server needs, and what the tests need in addition. make updates .venv when pyproject.toml has changed.
+# what the server needs, and what the tests need in addition. make updates .venv when pyproject.toml or
+# constraints.txt has changed.
 #
 # build/installed holds respraft as `pip install` makes it: with compiled modules if there is a C compiler. make
 # builds it again when a source has changed. `cluster` uses it only if it is up to date, so that the first start
@@ -14,11 +15,17 @@ BIN := $(VENV)/bin
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_APPLICATIONS := $(VENV)/.installed-applications
+INSTALLED_DOCS := $(VENV)/.installed-docs
 INSTALLED_FUZZ := $(VENV)/.installed-fuzz
 COMPILED := $(CURDIR)/build/installed
 # The installed modules come before the sources. PYTHONSAFEPATH removes the current directory, which `python -m`
 # would put before both.
 RUN_COMPILED := env PYTHONSAFEPATH=1 PYTHONPATH=$(COMPILED):$(CURDIR)
+# The lowest versions that pyproject.toml allows, and the tests that use each package.
+LOWEST := $(CURDIR)/build/lowest
+LOWEST_TESTS := tests/unit/server/runtime/test_known_answers.py tests/unit/json/test_text.py tests/unit/rdb/test_values.py \
+	tests/unit/search/test_without_numpy.py tests/unit/backup/test_archive.py tests/unit/net/test_certificates.py \
+	tests/unit/server/commands/test_config_rewrite.py tests/project/test_formats.py tests/integration/test_hung_mount.py
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
 # Where `make tools` puts the programs that Debian lacks.
@@ -36,10 +43,13 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile wheel tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
-	costly soak applications differential moving redis-suite fuzz generate clean
+	test-lowest costly soak applications differential moving redis-suite systems fuzz generate docs clean
 
-help: ## List the commands
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+help:
+	@awk -F ':.*## ' '/^## / { printf "%s%s\n", seen++ ? "\n" : "", substr($$0, 4) } \
+		/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+
+## Daily work
 
 cluster: $(INSTALLED) ## Start three nodes here; Ctrl-C stops them. ARGS="--port 7101 --dir elsewhere"
 	@if $(MAKE) --question --no-print-directory $(COMPILED)/.installed 2>/dev/null; then \
@@ -47,6 +57,26 @@ cluster: $(INSTALLED) ## Start three nodes here; Ctrl-C stops them. ARGS="--port
 	fi; \
 	echo "Running without compiled modules. \`make compile\` saves 12 to 25 % of the processor time." >&2; \
 	exec $(BIN)/python -m respraft cluster $(ARGS)
+
+test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
+	$(BIN)/python -m pytest --quick $(PARALLEL) $(ARGS)
+
+lint: $(INSTALLED_TEST) ## Check style and types
+	$(BIN)/ruff check
+	$(BIN)/ruff format --check
+	$(BIN)/mypy
+
+format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct by itself
+	$(BIN)/ruff check --fix-only --show-fixes
+	$(BIN)/ruff format
+
+generate: $(INSTALLED_TEST) ## Rewrite generated files, such as conf/respraft.toml and docs/commands.md
+	$(BIN)/python -m tools.generate
+
+docs: $(INSTALLED_DOCS) ## Build the manual as a site with search, in build/site
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --quiet
+
+## Build and install
 
 compile: export RESPRAFT_COMPILE = 1
 compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes two minutes
@@ -59,8 +89,11 @@ wheel: | $(BIN)/python ## Build a wheel in dist/, which installs at once on host
 tools: ## Install the programs without which some tests are skipped. Needs Debian, root or sudo, and micromamba
 	@.ci/tools
 
-test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
-	$(BIN)/python -m pytest --quick $(PARALLEL) $(ARGS)
+clean: ## Remove .venv, build, dist and caches, but not data/
+	rm -rf $(VENV) build dist .mypy_cache .pytest_cache .ruff_cache .hypothesis *.egg-info
+	find respraft tests benchmarks tools -name __pycache__ -type d -prune -exec rm -rf {} +
+
+## Longer checks
 
 test-all: $(INSTALLED_TEST) ## Run the quick and the slow tests. ARGS="-m slow" leaves out the quick ones
 	$(BIN)/python -m pytest $(PARALLEL) $(ARGS)
@@ -68,38 +101,29 @@ test-all: $(INSTALLED_TEST) ## Run the quick and the slow tests. ARGS="-m slow" 
 test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests on the compiled modules. ARGS="-m compiled" selects those of CI
 	$(RUN_COMPILED) $(BIN)/python -m pytest -o pythonpath= $(PARALLEL) $(ARGS)
 
-lint: $(INSTALLED_TEST) ## Check style and types
-	$(BIN)/ruff check
-	$(BIN)/ruff format --check
-	$(BIN)/mypy
-
-format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct by itself
-	$(BIN)/ruff check --fix-only --show-fixes
-	$(BIN)/ruff format
-
-bench: $(COMPILED)/.installed $(INSTALLED_TEST) ## Measure against the newest redis-server and etcd; takes half an hour. ARGS="--quick"
-	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
-
-soak: $(COMPILED)/.installed $(INSTALLED_TEST) ## Check that latency, memory and disk stay flat under a steady load. MINUTES=30
-	$(RUN_COMPILED) $(BIN)/python -m benchmarks.soak --minutes $(MINUTES) $(ARGS)
+test-lowest: $(LOWEST)/.installed ## Test with the lowest allowed versions of packages, on Python 3.11. ARGS="--quick" runs more
+	PYTHONPATH=$(LOWEST) $(BIN)/python -m pytest $(PARALLEL) $(or $(ARGS),$(LOWEST_TESTS))
 
 sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" repeats one run
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
-
-differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
-	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
-
-moving: $(COMPILED)/.installed $(INSTALLED_TEST) ## Import from busy servers, export again, and compare. ARGS="--keys 1000000 redis-server-8.8"
-	$(RUN_COMPILED) $(BIN)/python -m tests.compat.moving $(ARGS)
-
-redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis 7.4 or 8.0. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
-	$(BIN)/python -m tests.compat.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)
 
 mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put into the code; takes minutes
 	RARE_MUTATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/simulation/test_mutations.py $(ARGS)
 
 chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Inject faults into real clusters, and write a report. MINUTES=60; ARGS="--only kill,part"
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
+
+differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
+	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
+
+redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis 7.4 or 8.0. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
+	$(BIN)/python -m tests.compat.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)
+
+applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
+	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) -o faulthandler_timeout=3600 tests/compat/applications $(ARGS)
+
+moving: $(COMPILED)/.installed $(INSTALLED_TEST) ## Import from busy servers, export again, and compare. ARGS="--keys 1000000 redis-server-8.8"
+	$(RUN_COMPILED) $(BIN)/python -m tests.compat.moving $(ARGS)
 
 overload: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with requests and measure what other clients notice. ARGS="--only gets,empty"
 	$(RUN_COMPILED) $(BIN)/python -m tests.overload $(ARGS)
@@ -109,36 +133,48 @@ attack: overload
 costly: $(COMPILED)/.installed $(INSTALLED_TEST) ## Find commands that take longer than their charge. ARGS="--only zrank"
 	$(RUN_COMPILED) $(BIN)/python -m tests.costly $(ARGS)
 
-applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
-	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) -o faulthandler_timeout=3600 tests/compat/applications $(ARGS)
-
 fuzz: $(INSTALLED_FUZZ) ## Search for input that breaks a node. MINUTES=60 TARGET=frames; the default target is `requests`
 	$(BIN)/python -m tests.fuzz $(TARGET) -max_total_time=$$(($(MINUTES) * 60)) $(ARGS)
 
-generate: $(INSTALLED_TEST) ## Rewrite generated files, such as conf/respraft.toml and docs/commands.md
-	$(BIN)/python -m tools.generate
+systems: $(INSTALLED_TEST) ## Run the Helm chart under a real Kubernetes controller, and the units under systemd
+	$(BIN)/python -m tests.systems.kubernetes
+	$(BIN)/python -m tests.systems.systemd
 
-clean: ## Remove .venv, build, dist and caches, but not data/
-	rm -rf $(VENV) build dist .mypy_cache .pytest_cache .ruff_cache .hypothesis *.egg-info
-	find respraft tests benchmarks tools -name __pycache__ -type d -prune -exec rm -rf {} +
+## Measure
+
+bench: $(COMPILED)/.installed $(INSTALLED_TEST) ## Measure against the newest redis-server and etcd; takes half an hour. ARGS="--quick"
+	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
+
+soak: $(COMPILED)/.installed $(INSTALLED_TEST) ## Check that latency, memory and disk stay flat under a steady load. MINUTES=30
+	$(RUN_COMPILED) $(BIN)/python -m benchmarks.soak --minutes $(MINUTES) $(ARGS)
 
 $(BIN)/python:
 	@sh make_venv.sh $(VENV) $(PYTHON)
 
-$(INSTALLED): pyproject.toml | $(BIN)/python
-	@$(PIP) install --editable .
+$(INSTALLED): pyproject.toml constraints.txt | $(BIN)/python
+	@$(PIP) install -c constraints.txt --editable .
 	@touch $@
 
-$(INSTALLED_TEST): pyproject.toml | $(BIN)/python
-	@$(PIP) install --editable '.[test]'
+$(INSTALLED_TEST): pyproject.toml constraints.txt | $(BIN)/python
+	@$(PIP) install -c constraints.txt --editable '.[test]'
 	@touch $@ $(INSTALLED)
 
 $(INSTALLED_APPLICATIONS): $(INSTALLED_TEST)
-	@$(PIP) install --editable '.[test,applications]'
+	@$(PIP) install -c constraints.txt --editable '.[test,applications]'
+	@touch $@
+
+$(INSTALLED_DOCS): $(INSTALLED)
+	@$(PIP) install -c constraints.txt --editable '.[docs]'
 	@touch $@
 
 $(INSTALLED_FUZZ): $(INSTALLED_TEST)
-	@$(PIP) install --editable '.[test,fuzz]'
+	@$(PIP) install -c constraints.txt --editable '.[test,fuzz]'
+	@touch $@
+
+$(LOWEST)/.installed: pyproject.toml | $(INSTALLED_TEST)
+	@rm -rf $(LOWEST)
+	@$(PIP) install --no-deps --no-compile --target $(LOWEST) \
+		$$(sed -n '/^dependencies/,/^]/s/^ *"\([^>]*\)>=\([0-9.]*\).*/\1==\2/p' pyproject.toml)
 	@touch $@
 
 $(COMPILED)/.installed: setup.py build_backend.py pyproject.toml $(shell find respraft -name '*.py') | $(INSTALLED)
