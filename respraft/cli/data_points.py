@@ -29,7 +29,7 @@ from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.node.preflight import check_data_dir
 from respraft.resp.quoting import quote
 from respraft.server.runtime.known_answers import check_packages
-from respraft.storage.state_batches import hurry_until
+from respraft.storage.pacing import hurry_until
 
 COMMAND_CHARACTERS_MAX: Final = 100
 """Of a command in the table. The JSON has ten times as many."""

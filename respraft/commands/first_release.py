@@ -130,7 +130,7 @@ def replay(
                 _WRITES[name](entry, args)
             keyspace.journal.clear()
         undo(keyspace.journal)
-        keyspace.unpin()
+        keyspace.cache.unpin()
 
 
 def _require(condition: object) -> None:

@@ -240,7 +240,7 @@ class Budget:
         first_try = FIRST_TRY_TRANSACTION_WORK_MAX if is_transaction else FIRST_TRY_WORK_MAX
         self._begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX, first_try, returns_data)
         if self._rows.pinned_bytes:
-            self._keyspace.unpin()
+            self._keyspace.cache.unpin()
 
     def end_write(self, weight: int, *, has_series: bool) -> bool:
         """Charge the entry for a write. Return whether the write was heavy.
@@ -473,7 +473,7 @@ class Budget:
         written = self._keyspace.written_bytes + self._rows.stored
         if written > self._written_max:  # Much of it may be overwritten or deleted by now.
             most = COMMAND_BYTES_MAX + KEPT_BYTES_PER_ELEMENT * self.work_used
-            room = most - self._keyspace.weigh_changes()
+            room = most - self._keyspace.flusher.weigh_changes()
             if room < 0:
                 raise self.exhaust(most)
             self._written_max = written + max(room, COMMAND_BYTES_MAX // 4)

@@ -555,7 +555,7 @@ class Executor:
             How many keys were deleted or changed.
         """
         revision = self._keyspace.revisions.for_expiry(index, time_ms)  # Always: `due_ms` differs by node.
-        due_ms = self._keyspace.next_expiry()
+        due_ms = self._keyspace.next_upkeep()
         if due_ms is None or due_ms > time_ms:
             return 0
         self._keyspace.upkeep.now_ms = time_ms

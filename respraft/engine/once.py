@@ -98,7 +98,7 @@ def record_dropped(executor: Executor, revision: int, command: Args, error: Repl
     is_transaction = command[0] == TRANSACTION and len(command) > 1
     reply: Reply = error
     left = DROPPED_REQUESTS_MAX
-    keyspace.begin()
+    keyspace.flusher.begin()
     keyspace.allow_writes(allowed=True)
     try:
         for args in _may_have_requests(command) if is_transaction else [command]:

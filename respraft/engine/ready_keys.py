@@ -34,7 +34,7 @@ class ReadyKeys:
         """Read at this time from now on, and keep the row cache within its limit."""
         self._context.compat = compat
         self._context.now_ms = self._context.log_time_ms = log_time_ms
-        self._keyspace.trim()
+        self._keyspace.cache.trim()
 
     def type_of(self, database: int, key: bytes) -> int:
         """Return the type of a key (`keyspace/record.py`); 0 if there is no such key."""

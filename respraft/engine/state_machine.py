@@ -43,9 +43,11 @@ from respraft.engine.quarantine import (
 )
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.scripting import ScriptUsage
+from respraft.keyspace.cache import CACHE_BYTES_MAX
 from respraft.keyspace.first_release import prepare
+from respraft.keyspace.flusher import CHANGED_BYTES_MAX
 from respraft.keyspace.indexes import Indexes, indexes_of
-from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
+from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import META
 from respraft.keyspace.revision_clock import RevisionClock
 from respraft.keyspace.slots import Slots
@@ -144,7 +146,7 @@ class KeyspaceMachine:
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter)
-        self._quarantine = Quarantine(self._keyspace.settings, self._keyspace.meta(META_QUARANTINE))
+        self._quarantine = Quarantine(self._keyspace.settings, self._keyspace.flusher.meta(META_QUARANTINE))
         self._has_new_failures = False  # The next commit stores the quarantine.
         self._executor.use_quarantine(self._quarantine)
         self._long_reads = LongReadStarter(
@@ -174,7 +176,7 @@ class KeyspaceMachine:
     @property
     def evicted_bytes(self) -> int:
         """Return how much the row cache has dropped to stay within its limit."""
-        return self._evicted_bytes + self._keyspace.evicted_bytes
+        return self._evicted_bytes + self._keyspace.cache.evicted_bytes
 
     def use_level(self, level: int) -> None:
         """Use the switches of this feature level from the next entry on."""
@@ -188,7 +190,7 @@ class KeyspaceMachine:
 
     def set_wall_offset(self, offset_ms: int) -> None:
         """Use this offset from the next entry on."""
-        self._keyspace.begin()
+        self._keyspace.flusher.begin()
         self._keyspace.unix_time.set_offset(offset_ms)
 
     def apply(
@@ -201,7 +203,7 @@ class KeyspaceMachine:
         pipelines: Sequence[Pipeline] = (),
     ) -> list[Outcome]:
         """Run one committed batch and the reads inside it; return their outcomes in that order."""
-        self._keyspace.begin()
+        self._keyspace.flusher.begin()
         if self._compat.replays_first_release and not self._has_old_rows:
             assert self._replay is not None, "a node's state machine can replay the first release"
             self._keyspace.allow_writes(allowed=True)
@@ -244,7 +246,7 @@ class KeyspaceMachine:
 
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
-        self._keyspace.begin_flush()
+        self._keyspace.flusher.begin_flush()
         timeout_ms = timeout_of(self._keyspace, write.command)
         run = LongWriteRun(
             write,
@@ -264,7 +266,7 @@ class KeyspaceMachine:
         keyspace, scripting = self._keyspace, self._executor.scripting
         self._replace_keyspace(self._store, changed)
         self._executor.scripting.take_over(scripting)
-        self._retired.append(keyspace.release())
+        self._retired.append(keyspace.cache.release())
         return self._executor.context.effects
 
     def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
@@ -294,7 +296,7 @@ class KeyspaceMachine:
         return found
 
     def _note_failure(self, kind: str, digest: int, time_ms: int) -> None:
-        self._keyspace.begin()
+        self._keyspace.flusher.begin()
         self._quarantine.add(kind, digest, time_ms)
         self._executor.use_quarantine(self._quarantine)
         self._has_new_failures = True
@@ -316,7 +318,7 @@ class KeyspaceMachine:
 
     def begin_entry(self, apply: Callable[[Machine], Sequence[Any]], trace: Trace) -> EntryRun:
         """Begin a suspect entry in a worker (`Machine.begin_entry`)."""
-        self._keyspace.begin_flush()
+        self._keyspace.flusher.begin_flush()
         task = self._workers.start_write(self._store, partial(_run_entry, self._copier(), apply, trace))
         return SuspectRun(task, self._reopen)
 
@@ -331,7 +333,7 @@ class KeyspaceMachine:
         self.want_effects(ALL_KINDS)
         tracer.other_work()
         effects = apply(self)
-        changed = self._keyspace.changed_records()
+        changed = self._keyspace.cache.changed_records()
         self.flush()
         trace.write(None)
         return effects, changed
@@ -381,7 +383,7 @@ class KeyspaceMachine:
 
         A node that is behind gets thousands of entries at once, and each of them may copy a large value.
         """
-        return self._run_load >= 1 or self._keyspace.is_overfull()
+        return self._run_load >= 1 or self._keyspace.flusher.is_overfull()
 
     def want_effects(self, kinds: int) -> None:
         """Collect effects of these kinds (`effects.py`) from now on, and no others."""
@@ -398,11 +400,11 @@ class KeyspaceMachine:
             meta = {**meta, META_QUARANTINE: self._quarantine.encode()}
         if self._has_old_rows and self._compat.converts_old_rows:
             effects = self._executor.context.effects.take()
-            self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
+            self._keyspace.flusher.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
             self.flush()
             self.restore(self._store)
             return effects
-        self._keyspace.commit(meta)
+        self._keyspace.flusher.commit(meta)
         return self._executor.context.effects.take()
 
     def takes_more(self) -> bool:
@@ -412,19 +414,19 @@ class KeyspaceMachine:
         """
         if self._retired and not next(self._retired[0], False):
             self._retired.popleft()
-        return self._keyspace.takes_more()
+        return self._keyspace.flusher.takes_more()
 
     def has_background_work(self) -> bool:
         """Tell whether the next calls of `takes_more` have something to do."""
-        return bool(self._retired) or self._keyspace.has_background_work()
+        return bool(self._retired) or self._keyspace.flusher.has_background_work()
 
     def age_cache(self) -> None:
-        """Let the row cache forget keys that came and went (`Keyspace.age`). Call this every few seconds."""
-        self._keyspace.age()
+        """Let the row cache forget keys that came and went (`Cache.age`). Call this every few seconds."""
+        self._keyspace.cache.age()
 
     def meta(self, key: bytes) -> bytes | None:
         """Return what the last `commit` that named `key` stored under it."""
-        return self._keyspace.meta(key)
+        return self._keyspace.flusher.meta(key)
 
     def read(
         self, commands: Sequence[tuple[int, list[bytes]]], log_time_ms: int, now_ms: int
@@ -442,7 +444,7 @@ class KeyspaceMachine:
             outcomes = self._executor.read(calls, databases if any(databases) else [], log_time_ms, now_ms)
         finally:
             self.activity.end()
-            self._keyspace.trim()
+            self._keyspace.cache.trim()
         if outcomes is None:
             self.meter.inside = []  # The same transactions run again.
             return None
@@ -527,9 +529,9 @@ class KeyspaceMachine:
         """Return the nodes for which `is_disk_full` holds, also if their reports have expired."""
         return [int(name) for name in self._keyspace.shortages.names() if name.isdigit()]
 
-    def next_expiry(self) -> int | None:
-        """Return the earliest expire time in the keyspace. It may be too early, and is never too late."""
-        return self._keyspace.next_expiry()
+    def next_upkeep(self) -> int | None:
+        """Return when expiry or an index has work. It may be too early, and is never too late."""
+        return self._keyspace.next_upkeep()
 
     def sizes(self) -> dict[int, tuple[int, int]]:
         """Return, for each database that is not empty, how many keys it has and how many have a TTL."""
@@ -550,15 +552,15 @@ class KeyspaceMachine:
 
     def begin_flush(self) -> Callable[[], None]:
         """Send all ended runs to the store; the function that is returned waits until they are durable."""
-        return self._keyspace.begin_flush()
+        return self._keyspace.flusher.begin_flush()
 
     def wants_flush(self) -> bool:
-        """See `Keyspace.wants_flush`."""
-        return self._keyspace.wants_flush()
+        """See `Flusher.wants_flush`."""
+        return self._keyspace.flusher.wants_flush()
 
     def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
         """Begin to read all rows of the committed state, on any thread."""
-        return self._keyspace.begin_scan()
+        return self._keyspace.flusher.begin_scan()
 
     def restore(self, state: StateStore) -> None:
         """Go over to another store. Changes that are not written yet are dropped."""
@@ -567,11 +569,12 @@ class KeyspaceMachine:
     def _replace_keyspace(self, state: StateStore, changed: dict[int, list[bytes]] | None) -> None:
         self._evicted_bytes, earlier = self.evicted_bytes, self._keyspace
         self._open(state)
-        self._keyspace.succeed(earlier, changed)
+        self._keyspace.revisions.succeed(earlier.revisions)
+        self._keyspace.cache.succeed(earlier.cache, changed)
 
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""
-        return self._keyspace.digest()
+        return self._keyspace.flusher.digest()
 
 
 def _run_entry(

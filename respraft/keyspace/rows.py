@@ -15,7 +15,7 @@ Most maps have the same keys in memory as in the store. The records of a databas
 their key (`record.py`). To compute a place takes longer than to find a row in memory. So such a map is
 *placed*: it is used with plain keys, and puts the places in front when rows go to the store or are iterated.
 
-The keyspace writes the recent changes of all its maps to the store in one atomic step (`keyspace.py`), so
+The keyspace writes the recent changes of all its maps to the store in one atomic step (`flusher.py`), so
 that the store always has the state at the end of a log entry. `hand_over` is this class's part of that step.
 """
 

@@ -185,7 +185,7 @@ class UserMachine(Machine):
     def has_background_work(self) -> bool:
         return False
 
-    def next_expiry(self) -> int | None:
+    def next_upkeep(self) -> int | None:
         return None
 
     def flush(self) -> None:

@@ -147,5 +147,5 @@ def _records(
         for key in batch:
             if (record := ctx.find(key)) is not None:
                 yield key, record
-        keyspace.trim()
+        keyspace.cache.trim()
         advance(len(batch))

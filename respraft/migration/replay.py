@@ -41,16 +41,16 @@ class _Scratch:
     ) -> None:
         args = [arg if isinstance(arg, bytes) else b"%d" % arg for arg in command]
         self._index += 1
-        self._keyspace.begin()
+        self._keyspace.flusher.begin()
         [reply] = self._executor.apply(self._index, 0, [args], [database], [])
-        self._keyspace.commit({})
+        self._keyspace.flusher.commit({})
         if isinstance(reply, ReplyError):
             self.omissions.add_refused(database, command, str(reply))
-        if not self._keyspace.takes_more():
+        if not self._keyspace.flusher.takes_more():
             self.finish()
 
     def finish(self) -> None:
-        self._keyspace.begin_flush()()
+        self._keyspace.flusher.begin_flush()()
 
 
 def replay(files: list[Checked], result: BinaryIO, scratch: Path, advance: Advance) -> Omissions:

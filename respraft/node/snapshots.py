@@ -39,7 +39,7 @@ from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.replica import Replica
 from respraft.replica.state_machine import META_PREFIX, Machine
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.state_batches import end_rests_until
+from respraft.storage.pacing import end_rests_until
 from respraft.storage.state_directory import StateDirectories, remove_state
 from respraft.storage.state_files import ArrivingState, StateFiles
 from respraft.storage.state_interface import StateStore

@@ -120,12 +120,12 @@ class Leader:
         core = self._core
         if not core.takes_proposals or core.last_index > self._applier.index:
             return
-        expire_at = self._machine.next_expiry()
-        if expire_at is None or expire_at > core.clock.now_ms():
+        upkeep_ms = self._machine.next_upkeep()
+        if upkeep_ms is None or upkeep_ms > core.clock.now_ms():
             return
         # If keys were due at the log's time already, the last entry has reached its limit of expired keys.
         # The next entry can follow at once.
-        if expire_at <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
+        if upkeep_ms <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
             self._time_entry_ms = now_ms
             self._time_index = core.propose(TIME_PAYLOAD)
 

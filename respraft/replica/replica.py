@@ -282,10 +282,10 @@ class Replica:
         if has_work:
             return 0
         ticks = self._core.idle_ticks()
-        expire_at = self._machine.next_expiry() if ticks and self.leading.active else None
-        if expire_at is None:
+        upkeep_ms = self._machine.next_upkeep() if ticks and self.leading.active else None
+        if upkeep_ms is None:
             return ticks
-        return max(0, min(ticks, (expire_at - self._core.clock.now_ms()) // TICK_MS - 1))
+        return max(0, min(ticks, (upkeep_ms - self._core.clock.now_ms()) // TICK_MS - 1))
 
     def pass_ticks(self, count: int) -> None:
         """Note that ticks have passed which `idle_ticks` has allowed to leave out."""

@@ -354,8 +354,9 @@ class Machine(Protocol):
         """
         ...
 
-    def next_expiry(self) -> int | None:
-        """Return the earliest expire time (log time), or an earlier time; None: there is none."""
+    def next_upkeep(self) -> int | None:
+        """Return the log time at which upkeep, such as expiry, needs an entry, or an earlier one. None:
+        never."""
         ...
 
     def flush(self) -> None:

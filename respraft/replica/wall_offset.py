@@ -63,7 +63,7 @@ class WallOffset:
                 abs(error_ms) / 1000,
                 "ahead of" if error_ms > 0 else "behind",
             )
-        elif clock.now_ms() - core.log.last_time_ms >= STAMP_MS and applier.machine.next_expiry() is not None:
+        elif clock.now_ms() - core.log.last_time_ms >= STAMP_MS and applier.machine.next_upkeep() is not None:
             core.propose(TIME_PAYLOAD)
 
     def unix_ms(self) -> int | None:

@@ -33,6 +33,7 @@ import msgspec
 from rocksdict import Rdict, WriteOptions
 
 from respraft.storage.dead_rows import BULKY_BYTES, ROW_BYTES, Sample, Span, spans_of
+from respraft.storage.pacing import give_way
 from respraft.storage.reclaim_plan import (
     DEAD_BYTES_MIN,
     Plan,
@@ -43,7 +44,7 @@ from respraft.storage.reclaim_plan import (
     weight,
 )
 from respraft.storage.rocksdb import compact
-from respraft.storage.state_batches import PUTS_AT_ONCE, give_way
+from respraft.storage.state_batches import PUTS_AT_ONCE
 from respraft.storage.state_blobs import blob_bytes, blob_count, blob_files, garbage_bytes, moving_options
 from respraft.storage.state_interface import END
 from respraft.storage.state_walk import has_given_up, hasty, uncached

@@ -51,9 +51,10 @@ from respraft.config.open_files import shares
 from respraft.storage.dead_rows import Sample, Survey
 from respraft.storage.directory import make_directory, sync_directory, sync_file
 from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.pacing import give_way
 from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
-from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Pace, Step, in_pieces
+from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, in_pieces
 from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_walk import Walker, uncached
@@ -285,11 +286,17 @@ class RocksStateStore(StateStore):
 
     def _write_in_pieces(self, step: Step) -> None:
         self._half_way = True
-        pace = Pace(step)
+        pace, written = step.pace, 0
+        if pace is not None:
+            pace.begin_write()
         try:
             for keys, values, cleared in in_pieces(step, PUTS_AT_ONCE):
                 self._write(keys, values, cleared)
-                pace.rest(len(keys))
+                written += len(keys)
+                if pace is None:
+                    give_way()
+                else:
+                    pace.rest(written / step.count)
         except BaseException:
             self.reclaimer.stop()  # A compaction would flush the pieces.
             raise

@@ -8,13 +8,12 @@ applied index. The log would then apply commands twice. The mark reveals this at
 first piece sets it and the last one deletes it.
 """
 
-import select
-import time
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
+
+from respraft.storage.pacing import FlushPace
 
 HALF_WAY: Final = b"\0half"
 """The mark: a key that exists during a write in pieces. No other key begins with a zero byte."""
@@ -28,24 +27,6 @@ BYTES_AT_ONCE: Final = 256 << 10
 """Bytes in a piece. The kernel has to allocate and clear the pages of a larger batch each time
 (`server/stats/memory.py`).
 """
-
-_PAUSE_S: Final = 10e-6
-"""The kernel waits for 60 us. That is enough for another thread to wake up and take the GIL."""
-
-REST: Final = 9
-"""A write that has time rests for this multiple of the processor time that each piece has taken."""
-
-RESTED_S_MAX: Final = 8.0
-"""All rests of one write. The log is not compacted meanwhile."""
-
-_WORKED_S_MAX: Final = 0.003
-"""No more work counts for one rest, so that the write soon notices when it has no time any more."""
-
-_awaited: Final[set[Future[None]]] = set()
-"""See `hurry_until`."""
-
-_expected: Final[set[Future[Any]]] = set()
-"""See `end_rests_until`."""
 
 Block: TypeAlias = tuple[Sequence[bytes], Sequence[bytes | None]]
 """Keys, and as many values. None deletes a key."""
@@ -63,8 +44,8 @@ class Step:
     """Approximate number of rows: at least half of them."""
     size: int
     """Upper limit for the bytes of all keys and values."""
-    has_time: Callable[[float], bool] | None = None
-    """Gets the share of the rows that is written. True: the write should slow down, for clients' sake."""
+    pace: FlushPace | None = None
+    """Slows the write down for the sake of clients. None: it only gives way between its pieces."""
 
 
 Piece: TypeAlias = tuple[Sequence[bytes], Sequence[bytes | None], Sequence[tuple[bytes, bytes]]]
@@ -99,57 +80,3 @@ def _within_bytes(keys: Sequence[bytes], values: Sequence[bytes | None]) -> Iter
                 start, size = place, 0
             size += row
     yield keys[start:], values[start:], ()
-
-
-class Pace:
-    """Spreads a write over the time that it has. At full speed, it would halve the rate of commands."""
-
-    def __init__(self, step: Step) -> None:
-        self._step = step
-        self._rows = 0
-        self._rested_s = 0.0
-        self._used_s = time.thread_time()
-
-    def rest(self, rows: int) -> None:
-        """Let other threads run, after the work for so many more rows."""
-        step, used_s = self._step, time.thread_time()
-        self._rows += rows
-        may_rest = not (_awaited or _expected) and self._rested_s < RESTED_S_MAX
-        if may_rest and step.has_time is not None and step.has_time(self._rows / step.count):
-            rest_s = REST * min(used_s - self._used_s, _WORKED_S_MAX)
-            self._rested_s += rest_s
-            pause(rest_s)
-        else:
-            give_way()
-        self._used_s = used_s
-
-
-def give_way() -> None:
-    """Let other threads run between two pieces."""
-    if not _awaited:
-        pause()
-
-
-def pause(seconds: float = _PAUSE_S) -> None:
-    """Release the GIL, by default for a moment.
-
-    `time.sleep` would fail under libfaketime, with which fault injection changes clocks: it sleeps until an
-    absolute time, and raises EINVAL if that time is over. The flush would then fail, and end the node.
-    """
-    select.select((), (), (), seconds)
-
-
-def end_rests_until(done: Future[Any]) -> None:
-    """Let no write rest for a while, because somebody waits for the store. Writes still give way."""
-    _expected.add(done)
-    done.add_done_callback(_expected.discard)
-
-
-def hurry_until(done: Future[None]) -> None:
-    """Let `give_way` do nothing for a while, because all writes of clients wait for the store.
-
-    On a busy host, each pause takes milliseconds. A thread that waits for the GIL still gets it after the
-    switch interval, because this module is not compiled.
-    """
-    _awaited.add(done)
-    done.add_done_callback(_awaited.discard)

@@ -17,9 +17,10 @@ from typing import TypeVar
 
 from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
+from respraft.storage.pacing import end_rests_until
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state import RocksStateStore
-from respraft.storage.state_batches import Step, end_rests_until
+from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 
 _Result = TypeVar("_Result")

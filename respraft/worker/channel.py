@@ -11,7 +11,7 @@ import socket
 import time
 from typing import Any, Final
 
-from respraft.storage.state_batches import pause
+from respraft.storage.pacing import pause
 
 _BUFFER_BYTES: Final = 64 << 10
 

@@ -14,7 +14,8 @@ from typing import Any
 
 from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
-from respraft.storage.state_batches import Step, hurry_until
+from respraft.storage.pacing import hurry_until
+from respraft.storage.state_batches import Step
 from respraft.storage.state_copy import CopyStateStore
 from respraft.storage.state_interface import StateStore
 from respraft.worker.channel import Channel

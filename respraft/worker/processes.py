@@ -24,7 +24,8 @@ from typing import Any, Final, Generic, NoReturn
 
 from respraft.config.memory import resident_bytes
 from respraft.storage.interface import StorageFailed
-from respraft.storage.state_batches import Step, hurry_until
+from respraft.storage.pacing import hurry_until
+from respraft.storage.state_batches import Step
 from respraft.storage.state_directory import WORKERS
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore

@@ -10,7 +10,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.engine.context import Context
 from respraft.keyspace.database import Database
-from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.flusher import Flusher
 from respraft.keyspace.record import VALUES
 from respraft.node.snapshots import InstallWait
 from respraft.peer.snapshot_transfer import Chunk, Offer, SnapshotMessage, SnapshotReceiver, Write
@@ -233,11 +233,11 @@ def _index_goes_down_first() -> Sequence[Replacement]:
 
 
 def _a_flush_waits_for_nothing() -> Sequence[Replacement]:
-    def begin_flush(self: Keyspace) -> Callable[[], None]:
+    def begin_flush(self: Flusher) -> Callable[[], None]:
         self._hand_over()
         return lambda: None
 
-    return [(Keyspace, "begin_flush", begin_flush)]
+    return [(Flusher, "begin_flush", begin_flush)]
 
 
 def _random_choices_are_the_nodes_own() -> Sequence[Replacement]:

@@ -33,6 +33,7 @@ from respraft.config import (
 )
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.long import reads as long_reads
+from respraft.keyspace import flusher
 from respraft.node.replies import give
 from respraft.node.snapshots import RETRY_S, UNSURE_S
 from respraft.raft.clock import PATIENCE_MS
@@ -56,7 +57,6 @@ from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.wait_queues import CHECK_S
-from respraft.storage import state_batches
 from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.client import (
@@ -168,7 +168,7 @@ def failure_of(run: Callable[[], None], of_run: sizes.Sizes) -> str:
         # There are no other threads to give way to.
         with (
             sizes.of_a_run(of_run),
-            patch.object(state_batches, "give_way", lambda: None),
+            patch.object(flusher, "give_way", lambda: None),
             patch.object(long_reads, "error_of", lambda *_: DROPPED),
         ):
             run()

@@ -106,16 +106,16 @@ OF_INDEXES: Final[Table] = {
 """The same, for unsharded runs."""
 
 BY_NODE: Final[Table] = {
-    "keyspace.keyspace.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
-    "keyspace.keyspace.COPIED_BYTES_MAX": (4 << 20, 0),
-    "keyspace.keyspace.STALE_BYTES_MAX": (4 << 20, 0, 500),
-    "keyspace.keyspace.SORTED_ROWS_MIN": (10_000, 1),
+    "keyspace.flusher.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
+    "keyspace.flusher.COPIED_BYTES_MAX": (4 << 20, 0),
+    "keyspace.cache.STALE_BYTES_MAX": (4 << 20, 0, 500),
+    "keyspace.flusher.SORTED_ROWS_MIN": (10_000, 1),
     "keyspace.row_cache.EVICTED_AT_ONCE ABSENT_KEYS_MAX AGED_SHARE": (
         (1024, 100_000, 16),
         (1, 100_000, 1),
         (3, 20, 2),
     ),
-    "keyspace.keyspace.ROWS_AT_ONCE IDLE_MAPS_MAX": ((256, 32_000), (1, 32_000), (3, 70)),
+    "keyspace.cache.ROWS_AT_ONCE IDLE_MAPS_MAX": ((256, 32_000), (1, 32_000), (3, 70)),
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
     "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),
     "keyspace.packed_pairs._WALKED_PAIRS_MAX": (12, 0, 2),
@@ -127,10 +127,10 @@ BY_NODE: Final[Table] = {
     "server.clients.wait_queues.PORTION_MAX": (5000, 3),
     "server.runtime.effect_queue.PORTION": (500, 1),
     "keyspace.database.SORTED_KEYS_MIN": (10_000, 1),
-    "keyspace.flush_pace.BUSY_CALLS": (16, 0),
+    "storage.pacing.BUSY_CALLS": (16, 0),
 }
 
-ARGUMENTS: Final = ("keyspace.keyspace.CACHE_BYTES_MAX", "keyspace.keyspace.CHANGED_BYTES_MAX")
+ARGUMENTS: Final = ("keyspace.cache.CACHE_BYTES_MAX", "keyspace.flusher.CHANGED_BYTES_MAX")
 """Defaults of arguments. Each life of a node passes its own values (`habits.py`)."""
 
 

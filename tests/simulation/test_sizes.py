@@ -76,10 +76,7 @@ OF_THE_SHARDS: Final = sizes.names_in("keyspace.row_cache.UNSPLIT_ROWS_MAX SHARD
 """The shard of a key differs between processes, so a seed would not repeat its evictions.
 `tests/unit/keyspace/test_row_cache.py` has shards."""
 
-OF_THE_RESTS: Final = sizes.names_in("keyspace.flush_pace.FULL_AT_START FULL_AT_END QUIET_RESTS")
-"""They decide only when the store's thread sleeps, and a simulated store has no thread."""
-
-OF_THE_SERVER: Final = ("keyspace.keyspace.NEARLY_FULL",)
+OF_THE_SERVER: Final = ("keyspace.flusher.NEARLY_FULL",)
 """It decides only when a server flushes. Simulated nodes flush at any time."""
 
 TABLES: Final = {
@@ -117,7 +114,6 @@ def test_each_number_is_varied_or_a_part_of_a_format() -> None:
         *fixed,
         *OF_THE_CONVERSION,
         *OF_THE_SHARDS,
-        *OF_THE_RESTS,
         *OF_THE_SERVER,
         *sizes.ARGUMENTS,
         *(name for name in VARIED if name.startswith("keyspace.")),

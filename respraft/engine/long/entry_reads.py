@@ -24,7 +24,7 @@ class StateCopy:
     """The state in front of a command: what the store has, and the changes in memory."""
 
     def __init__(self, keyspace: Keyspace, writes_done: int) -> None:
-        self.buffered: Final[Callable[[], Step]] = keyspace.copy_changes()
+        self.buffered: Final[Callable[[], Step]] = keyspace.flusher.copy_changes()
         self.writes_done: Final = writes_done
         """It has so many writes of the entry."""
         self.written_bytes: Final = keyspace.written_bytes

@@ -14,7 +14,7 @@ from respraft.replica.ruling import NAME_LENGTH_MAX, Blame, Trace
 from respraft.worker.interface import Task, TaskState
 
 EntryResult: TypeAlias = tuple[Sequence[Any], dict[int, list[bytes]]]
-"""The effects of all kinds, and `Keyspace.changed_records`."""
+"""The effects of all kinds, and `Cache.changed_records`."""
 
 
 class SuspectRun:

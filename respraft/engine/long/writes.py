@@ -46,7 +46,7 @@ class _Result:
     effects: list[PackedEffects]
     counted: Counted
     changed: dict[int, list[bytes]]
-    """See `Keyspace.changed_records`."""
+    """See `Cache.changed_records`."""
 
 
 class LongWriteRun:
@@ -132,11 +132,11 @@ def _run(
     if isinstance(reply, ReplyError) and is_upkeep(write.command):  # If it were kept, it would come again.
         raise RuntimeError(f"upkeep has failed: {reply}")
     effects += pack(executor.context.effects.take())
-    written = executor.scripting.writes_checksum ^ keyspace.checksum_of_changes()
+    written = executor.scripting.writes_checksum ^ keyspace.flusher.checksum_of_changes()
     fingerprint = checksum([reply], write.fingerprint ^ written)
-    changed = keyspace.changed_records()
-    keyspace.commit(write.meta(fingerprint))
-    keyspace.begin_flush()()
+    changed = keyspace.cache.changed_records()
+    keyspace.flusher.commit(write.meta(fingerprint))
+    keyspace.flusher.begin_flush()()
     return _Result(
         encode_ahead(reply, is_transaction=write.command[0] == TRANSACTION) if is_large([reply]) else reply,
         outcomes[0].observations if isinstance(outcomes[0], Observed) else None,
@@ -159,7 +159,7 @@ def _begin(
     executor.budget.in_worker = True
     executor.context.want_effects(ALL_KINDS)
     counting.attach(executor, meter)
-    keyspace.begin()
+    keyspace.flusher.begin()
     return executor, meter
 
 

@@ -111,7 +111,7 @@ class Keyspace:
             self.pass_entry()
             if self.run_long_upkeep():
                 count += 1
-            elif (due_ms := self.machine.next_expiry()) is None or due_ms > self.now_ms:
+            elif (due_ms := self.machine.next_upkeep()) is None or due_ms > self.now_ms:
                 return count
         raise AssertionError("upkeep does not end")
 

@@ -34,7 +34,7 @@ class Node(Keyspace):
         """Let time pass, and apply the entries that a leader would append. Return their number."""
         self.now_ms += time_ms
         entries = 0
-        while (due_ms := self.machine.next_expiry()) is not None and due_ms <= self.now_ms:
+        while (due_ms := self.machine.next_upkeep()) is not None and due_ms <= self.now_ms:
             entries += 1
             assert entries < 100, "active expiry spins"
             self.time_entry()
@@ -115,10 +115,10 @@ def test_active_expiry_passes_each_held_key_once_also_after_a_restart() -> None:
     node("SET own 1 PX 10")
     assert node.wait(10) <= 3 and node("DBSIZE") == 2 * EXPIRED_KEYS_MAX
     node.restart()
-    assert node.wait(10) <= 1 and node.machine.next_expiry() == NOON_MS + LEASE_MS
+    assert node.wait(10) <= 1 and node.machine.next_upkeep() == NOON_MS + LEASE_MS
     assert node(f"RAFT.IMPORT END {node.id}") == OK
     node.wait()
-    assert (node("DBSIZE"), node.machine.next_expiry()) == (0, None)
+    assert (node("DBSIZE"), node.machine.next_upkeep()) == (0, None)
 
 
 def test_an_import_ends_a_minute_after_its_last_renewal() -> None:

@@ -120,10 +120,10 @@ def test_restarts_and_evictions_change_no_reply_and_no_row(seed: int) -> None:
             first_held = restless.machine._keyspace.imports.first_held()
             due = [index_expiry(key[1:]) for key, value in entries.items() if imported_at(value) < first_held]
             for node in nodes if due else ():
-                assert (node.machine.next_expiry() or min(due) + 1) <= min(due), "a key would not expire"
+                assert (node.machine.next_upkeep() or min(due) + 1) <= min(due), "a key would not expire"
             if chance.random() < 0.5:
                 restless.machine.restore(restless.store)
     assert undone and steady.machine.digest() == restless.machine.digest()
     for index in range(400, 420):
         steady.apply(index, time_ms + LEASE_MS, [], 0, False)
-    assert (steady.expiry_index(), steady.machine.next_expiry()) == ({}, None)
+    assert (steady.expiry_index(), steady.machine.next_upkeep()) == ({}, None)

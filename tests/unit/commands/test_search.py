@@ -52,7 +52,7 @@ def finish_building(keyspace):
     """Apply empty entries, and return how many."""
     entries = 0
     while keyspace("FT.INFO i")[b"indexing"]:
-        assert keyspace.machine.next_expiry() == 0
+        assert keyspace.machine.next_upkeep() == 0
         keyspace.pass_entry()
         entries += 1
     return entries
@@ -217,7 +217,7 @@ def test_an_index_is_built_over_many_entries_and_survives_restarts_meanwhile(key
     keyspace.restart()
     assert finish_building(keyspace) > 3
     assert search(keyspace, "*", "LIMIT 0 0") == [2000]
-    assert keyspace.machine.next_expiry() is None
+    assert keyspace.machine.next_upkeep() is None
     keyspace("FT.CREATE j SCHEMA t TAG")
     assert (keyspace("FT.DROPINDEX j DD"), keyspace("DBSIZE"), keys(keyspace, "*")) == (OK, 0, [])
 

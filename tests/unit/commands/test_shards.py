@@ -14,7 +14,7 @@ from respraft.config.loader import load
 from respraft.engine.effects import FOR_ALL_GROUPS, MESSAGE
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace import keyspace as keyspace_module
+from respraft.keyspace import flusher
 from respraft.keyspace.record import PLACE_BYTES, RECORDS, SLOT_INDEX
 from respraft.keyspace.shard_map import Card, GroupNode, Plan, ShardMap, SlotRange
 from respraft.keyspace.slots import by_slot, slot_of
@@ -148,7 +148,7 @@ def test_there_is_one_database_and_sort_stays_in_its_slot():
 
 @pytest.mark.parametrize("seed", range(5))
 def test_the_slot_index_has_exactly_the_keys(seed, monkeypatch):
-    monkeypatch.setattr(keyspace_module, "SORTED_ROWS_MIN", 4)
+    monkeypatch.setattr(flusher, "SORTED_ROWS_MIN", 4)
     group, rng = Group(), random.Random(seed)
     keys = [f"{{{tag}}}{number}" for tag in "bcf" for number in range(12)]
     lines = [

@@ -80,9 +80,9 @@ def test_a_failed_index_refuses_searches_until_it_is_created_again(keyspace):
 def test_a_failed_index_is_not_built(keyspace):
     keyspace.apply_all([[b"HSET", b"%d" % n, b"t", b"word"] for n in range(1000)])
     keyspace("FT.CREATE i SCHEMA t TEXT")
-    assert keyspace.machine.next_expiry() == 0
+    assert keyspace.machine.next_upkeep() == 0
     fail(keyspace, b"i")
-    assert keyspace.machine.next_expiry() is None
+    assert keyspace.machine.next_upkeep() is None
     assert keyspace("FT.INFO i")[b"indexing"] == 0
 
 
@@ -92,12 +92,12 @@ def test_expiry_pauses_when_it_has_failed(keyspace):
     end_ms = keyspace.now_ms + EXPIRY_PAUSE_MS
     keyspace.now_ms = end_ms - 1
     keyspace.pass_entry()
-    assert (keyspace("GET k"), keyspace("DBSIZE"), keyspace.machine.next_expiry()) == (None, 1, end_ms)
+    assert (keyspace("GET k"), keyspace("DBSIZE"), keyspace.machine.next_upkeep()) == (None, 1, end_ms)
     keyspace.now_ms = end_ms
     keyspace.pass_entry()
-    assert (keyspace("DBSIZE"), keyspace.machine.next_expiry()) == (1, None)
+    assert (keyspace("DBSIZE"), keyspace.machine.next_upkeep()) == (1, None)
     drop(keyspace)
-    assert (keyspace.machine.long_upkeep(), keyspace.machine.next_expiry()) == (
+    assert (keyspace.machine.long_upkeep(), keyspace.machine.next_upkeep()) == (
         None,
         end_ms + EXPIRY_PAUSE_MS,
     )
@@ -153,7 +153,7 @@ def test_rows_that_repeat_a_long_key_are_left_to_a_worker(keyspace):
 
 def test_upkeep_gets_a_worker_whatever_is_refused_to_clients(keyspace):
     begin_large_build(keyspace)
-    assert keyspace.machine.next_expiry() is None
+    assert keyspace.machine.next_upkeep() is None
     keyspace.apply([b"SHORTAGE", b"BEGIN", b"1"])
     keyspace.apply([b"ACL", b"SETUSER", b"default", b"on nopass ~*", b"-@all", b"+@search", b"-@long"])
     assert (keyspace.finish_upkeep(), found(keyspace, "w7")) == (1, [b"k"])
@@ -237,7 +237,7 @@ def test_fields_that_are_too_much_for_a_first_try_expire_in_a_worker(keyspace, m
     keyspace.pass_entry()
     assert before.items() <= keyspace.rows().items()
     assert keyspace.finish_upkeep() > 0
-    assert keyspace.machine.next_expiry() is None and keyspace("HLEN h") == 1
+    assert keyspace.machine.next_upkeep() is None and keyspace("HLEN h") == 1
 
 
 @pytest.mark.parametrize("level", [4, 5])

@@ -162,7 +162,7 @@ def transcript(level: int) -> Iterator[str]:
         charges = entry_left(machine._executor.budget), machine._keyspace.written_bytes
         machine.expire(index, time_ms)
         results = encode_all(replies, RESP2), encode_all(replies, RESP3), machine.commit({})
-        rows = machine.digest().hex() if index % 20 == 0 else machine._keyspace.checksum_of_changes()
+        rows = machine.digest().hex() if index % 20 == 0 else machine._keyspace.flusher.checksum_of_changes()
         whole = hashlib.sha1(repr(results).encode()).hexdigest()
         yield f"{b' '.join(commands[0])[:80]!r} {results[0][:60]!r} {whole} {charges} {rows}"
     yield f"{machine.meter.internal_errors} internal errors"

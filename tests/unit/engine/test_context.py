@@ -50,8 +50,8 @@ class Session:
 
     def commit(self) -> None:
         self.keyspace.journal.clear()
-        self.keyspace.commit({})
-        self.keyspace.begin_flush()()
+        self.keyspace.flusher.commit({})
+        self.keyspace.flusher.begin_flush()()
 
 
 @pytest.fixture

@@ -17,7 +17,8 @@ from respraft.engine.long.packed_effects import PACK_EFFECTS
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import Observed
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.keyspace import STALE_BYTES_MAX, Keyspace
+from respraft.keyspace.cache import STALE_BYTES_MAX
+from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
@@ -170,7 +171,7 @@ def test_an_earlier_keyspace_is_freed_in_steps() -> None:
     keyspace = Keyspace(MemoryStateStore())
     records = keyspace.databases[0].records
     records.replace_many({b"%d" % number: b"" for number in range(5 * EVICTED_AT_ONCE)})
-    assert len(list(keyspace.release())) >= 5
+    assert len(list(keyspace.cache.release())) >= 5
     assert recount_changes(records) == 0
 
 

@@ -122,7 +122,7 @@ def node(store: StateStore) -> Node:
 
 def test_it_is_a_machine_of_the_replica(store: StateStore) -> None:
     machine: Machine = KeyspaceMachine(store, lookup=lookup)
-    assert machine.next_expiry() is None
+    assert machine.next_upkeep() is None
 
 
 # Runs: what apply does, who sees it, and when.
@@ -430,7 +430,7 @@ def test_a_command_that_raises_changes_nothing(
     assert node.read("GET a", "GET late", "KEYS *") == twin.read("GET a", "GET late", "KEYS *")
     assert node.read("GET other", "DBSIZE", database=1) == [b"1", 1]
     node.restart()
-    assert node.machine.next_expiry() == NOON + 5000
+    assert node.machine.next_upkeep() == NOON + 5000
 
 
 def test_a_read_that_raises_is_an_error_reply(store: StateStore) -> None:
@@ -571,7 +571,7 @@ def test_a_crash_at_any_entry_and_the_replay_give_the_same_state(
     node.crash()
     replay(node, first=int(node.machine.meta(b"applied") or b"0"))
     assert node.machine.digest() == undisturbed.machine.digest()
-    assert node.machine.next_expiry() == undisturbed.machine.next_expiry()
+    assert node.machine.next_upkeep() == undisturbed.machine.next_upkeep()
     lines = ("KEYS *", "DBSIZE", "MGET a b c d e f g h i")
     assert node.read(*lines) == undisturbed.read(*lines)
 
@@ -596,16 +596,16 @@ def test_what_is_fetched_stays_within_its_limit_and_nothing_is_forgotten_that_co
     node.run("SET elsewhere " + "x" * 50_000, database=3)
     node.restart()
     assert node.read(*(f"STRLEN k{at}" for at in range(3000)), "DBSIZE") == [100] * 3000 + [3000]
-    assert node.machine._keyspace.read_bytes <= limit
+    assert node.machine._keyspace.cache.read_bytes <= limit
     node.read(*(f"STRLEN k{at}" for at in range(100)))
-    assert 100 * 110 < node.machine._keyspace.read_bytes <= limit
+    assert 100 * 110 < node.machine._keyspace.cache.read_bytes <= limit
     assert node.read("GETRANGE elsewhere 49998 -1", "DBSIZE", database=3) == [b"xx", 1]
-    assert node.machine._keyspace.read_bytes <= limit
+    assert node.machine._keyspace.cache.read_bytes <= limit
     node.run("APPEND elsewhere y", database=3)
     node.run("STRLEN k1", "APPEND k2 y")
-    assert node.machine._keyspace.read_bytes <= limit
+    assert node.machine._keyspace.cache.read_bytes <= limit
     node.run("FLUSHALL")
-    assert node.machine._keyspace.read_bytes <= 3 * MAP_BYTES
+    assert node.machine._keyspace.cache.read_bytes <= 3 * MAP_BYTES
     assert node.read(*(f"GET k{at}" for at in range(3000)), "DBSIZE") == [None] * 3000 + [0]
 
 
@@ -633,23 +633,23 @@ def test_writes_take_an_expired_key_for_missing(node: Node) -> None:
     assert node.machine.expire(node.index, node.time_ms) == 1
     node.machine.commit({})
     assert node.read("MGET a b c d", "TTL a", "TTL d", "DBSIZE") == [[b"1", None, b"7", b"x"], -1, -1, 3]
-    assert node.machine.next_expiry() is None
+    assert node.machine.next_upkeep() is None
 
 
 def test_next_expiry_is_never_late(node: Node) -> None:
-    assert node.machine.next_expiry() is None
+    assert node.machine.next_upkeep() is None
     node.run("PSETEX a 100 1", "PSETEX b 50 1")
     node.run("PSETEX c 70 1", database=5)
-    assert node.machine.next_expiry() == NOON + 50
+    assert node.machine.next_upkeep() == NOON + 50
     node.run("SET b 1")
-    first = node.machine.next_expiry()
+    first = node.machine.next_upkeep()
     assert first is not None and first <= NOON + 70
     node.restart()
-    assert node.machine.next_expiry() == NOON + 70
+    assert node.machine.next_upkeep() == NOON + 70
     node.run("FLUSHDB", database=5)
-    assert node.machine.next_expiry() == NOON + 100
+    assert node.machine.next_upkeep() == NOON + 100
     node.run("FLUSHALL")
-    assert node.machine.next_expiry() is None
+    assert node.machine.next_upkeep() is None
 
 
 def test_expire_removes_what_is_due_in_every_database_and_nothing_else(node: Node) -> None:
@@ -661,7 +661,7 @@ def test_expire_removes_what_is_due_in_every_database_and_nothing_else(node: Nod
     assert node.machine.expire(node.index, NOON + 99) == 0
     assert node.machine.expire(node.index, NOON + 100) == 2
     node.machine.commit({})
-    assert node.machine.next_expiry() == NOON + 101
+    assert node.machine.next_upkeep() == NOON + 101
     for database in (0, 9):
         assert node.read("MGET due later stays kept", "DBSIZE", database=database) == [
             [None, b"1", b"1", b"1"],
@@ -669,7 +669,7 @@ def test_expire_removes_what_is_due_in_every_database_and_nothing_else(node: Nod
         ]
     assert node.machine.expire(node.index, NOON + 10_000) == 2
     node.machine.commit({})
-    assert node.machine.next_expiry() is None
+    assert node.machine.next_upkeep() is None
     assert list(node.store.keys(b"x", b"y")) == []
 
 
@@ -677,7 +677,7 @@ def test_expire_sees_what_the_run_changed(node: Node) -> None:
     node.run("PSETEX moved 10 1", "PSETEX kept 10 1")
     node.apply("PSETEX new 10 1", "PEXPIRE moved 20", "SET kept 1", "PSETEX gone 10 1", "DEL gone")
     assert node.machine.expire(node.index, NOON + 10) == 1
-    assert node.machine.next_expiry() == NOON + 20
+    assert node.machine.next_upkeep() == NOON + 20
     node.machine.commit({})
     assert node.read("DBSIZE", "GET new") == [2, None]
 
@@ -690,11 +690,11 @@ def test_expire_is_bounded_and_goes_on_where_it_stopped(node: Node) -> None:
     assert node.machine.expire(node.index, NOON + 10_000) == beside_one
     assert node.machine.expire(node.index + 1, NOON + 10_000) == EXPIRED_KEYS_MAX, "an entry without commands"
     node.machine.commit({})
-    assert node.machine.next_expiry() == NOON + 1, "the other database waits"
+    assert node.machine.next_upkeep() == NOON + 1, "the other database waits"
     node.run("PSETEX before-what-is-left 1 1")
     assert node.machine.expire(node.index, NOON + 10_000) == 12
     node.machine.commit({})
-    assert node.machine.next_expiry() is None
+    assert node.machine.next_upkeep() is None
     assert node.read("DBSIZE", "KEYS *") == [0, []]
 
 

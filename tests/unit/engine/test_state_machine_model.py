@@ -256,7 +256,7 @@ def check_rows(disk: MemoryStateStore) -> None:
 
 def check(machine: KeyspaceMachine, model: Model, now: int) -> None:
     expiries = [expire_at for _, expire_at in model.live.values() if expire_at]
-    first = machine.next_expiry()
+    first = machine.next_upkeep()
     assert (first is None) <= (not expiries)
     assert first is None or not expiries or first <= min(expiries)
     for database in DATABASES:

@@ -42,7 +42,7 @@ class CollectionMachine(RuleBasedStateMachine, Generic[_Value, _Model]):
         self.begin_command()
 
     def begin_command(self) -> None:
-        self.keyspace.begin()
+        self.keyspace.flusher.begin()
         self.before = copy(self.model)
         self.ours = self.kind(self.keyspace.databases[0], self.collection, self.value)
 
@@ -64,5 +64,5 @@ class CollectionMachine(RuleBasedStateMachine, Generic[_Value, _Model]):
     @rule()
     def write_to_the_store(self) -> None:
         self.end_command()
-        self.keyspace.commit({})
-        self.keyspace.begin_flush()()
+        self.keyspace.flusher.commit({})
+        self.keyspace.flusher.begin_flush()()

@@ -65,10 +65,10 @@ class Node:
 def test_deleted_collections_give_their_memory_back():
     node = Node()
     node.run(f"RPUSH list {LARGE}", "LPOP list")
-    before = node.keyspace.read_bytes
+    before = node.keyspace.cache.read_bytes
     for _ in range(50):
         node.run(f"RPUSH list {LARGE}", "LPOP list")
-    assert node.keyspace.read_bytes == before
+    assert node.keyspace.cache.read_bytes == before
 
 
 def test_flushall_gives_the_memory_of_the_read_cache_back():
@@ -76,9 +76,9 @@ def test_flushall_gives_the_memory_of_the_read_cache_back():
     node.run(f"RPUSH list {LARGE}", "SET string 1")
     node.restart()
     node.run("LINDEX list 0", "GET string")
-    assert node.keyspace.read_bytes > len(LARGE)
+    assert node.keyspace.cache.read_bytes > len(LARGE)
     node.run("FLUSHALL")
-    assert node.keyspace.read_bytes < 1000
+    assert node.keyspace.cache.read_bytes < 1000
 
 
 def test_an_undone_creation_leaves_no_map():
@@ -109,7 +109,7 @@ def test_a_deleted_collection_is_not_kept_for_its_last_write():
     for _ in range(3):
         node.run("SET string 1")
         node.machine.flush()
-    assert list(node.keyspace._written) == [node.keyspace.databases[0].records]
+    assert list(node.keyspace.cache._written) == [node.keyspace.databases[0].records]
 
 
 @pytest.mark.parametrize(

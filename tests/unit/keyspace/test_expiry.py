@@ -49,7 +49,7 @@ class ExpiryMachine(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.keyspace = Keyspace(MemoryStateStore())
-        self.keyspace.begin()
+        self.keyspace.flusher.begin()
         self.database = self.keyspace.databases[0]
         self.now_ms = 1000
         self.model: dict[bytes, tuple[int, dict[bytes, int]]] = {}
@@ -129,7 +129,7 @@ TestExpiry.settings = settings(max_examples=150, stateful_step_count=30, deadlin
 
 def test_many_fields_are_removed_in_steps() -> None:
     keyspace = Keyspace(MemoryStateStore())
-    keyspace.begin()
+    keyspace.flusher.begin()
     database = keyspace.databases[0]
     fields = Hash(database, 0, b"")
     for number in range(1000):

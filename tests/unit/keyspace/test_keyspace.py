@@ -12,12 +12,13 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.flush_pace import QUIET_RESTS
-from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN, Keyspace
+from respraft.keyspace.flusher import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN
+from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import DATABASES, EXPIRY, RECORDS, index_expiry, index_placed, placed, prefix_of
 from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
+from respraft.storage.pacing import QUIET_RESTS
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
@@ -146,7 +147,7 @@ def test_many_records_reach_the_store_in_its_order() -> None:
     records = keyspace.databases[0].records
     records.replace_many({name: name for name in names})
     records.delete(b"deleted")
-    keyspace.begin_flush()()
+    keyspace.flusher.begin_flush()()
     expected = {b"deleted": None, **{name: name for name in names}}
     assert written == sorted((prefix + placed(key), value) for key, value in expected.items())
 
@@ -167,7 +168,7 @@ def test_many_rows_of_another_map_reach_the_store_in_sorted_runs(sampled) -> Non
     expected = {b"%05d" % number: b"%d" % number if number % 3 else None for number in numbers}
     for key, value in expected.items():
         rows.put(key, value)
-    keyspace.begin_flush()()
+    keyspace.flusher.begin_flush()()
     assert sorted(written) == sorted((prefix + key, value) for key, value in expected.items())
 
 
@@ -177,7 +178,7 @@ def test_keys_that_come_and_go_do_not_fill_the_read_cache() -> None:
         layered.read("EXISTS " + " ".join(f"{number}:{each}" for each in range(200)))
         layered.machine.age_cache()
         layered.machine.takes_more()
-        sizes.append(layered.machine._keyspace.read_bytes)
+        sizes.append(layered.machine._keyspace.cache.read_bytes)
     assert max(sizes) < 20 * 200 * RECORD_BYTES and layered.machine.evicted_bytes == 0
 
 
@@ -271,7 +272,7 @@ def test_a_series_of_locks_that_expire_between_two_writes_leaves_nothing_to_writ
 
 def test_a_write_has_time_while_clients_fill_the_buffer_more_slowly_than_it_proceeds() -> None:
     layered = Layered(records_max=100)
-    has_time = layered.machine._keyspace._pace.has_time
+    has_time = layered.machine._keyspace.flusher._pace.has_time
     assert not has_time(0.5), "nobody writes"
     layered.run(*[f"SET {key} 1" for key in range(30)])
     assert (has_time(0.1), has_time(0.5)) == (False, True)
@@ -402,9 +403,9 @@ def test_changes_are_not_weighed_again_while_they_wait_for_the_store() -> None:
     layered.machine.begin_flush()
     layered.run(*[f"SET {number} 1" for number in range(105)])
     keyspace = layered.machine._keyspace
-    weighed = keyspace.changed_bytes
+    weighed = keyspace.flusher.changed_bytes
     layered.run("SET 0 2")
-    assert keyspace.changed_bytes > weighed, "the overwritten value still counts"
+    assert keyspace.flusher.changed_bytes > weighed, "the overwritten value still counts"
 
 
 def test_a_write_that_fails_is_told_to_the_next_run_and_to_a_flush_and_nothing_older_is_shown() -> None:

@@ -24,12 +24,12 @@ class Requests:
 
     def add(self, client: bytes, sequence: int, reply: bytes | None, *, fails: bool = False) -> None:
         """Execute a request."""
-        self.keyspace.begin()
+        self.keyspace.flusher.begin()
         self.executed.add(client, sequence, reply, revision=sequence)
         if fails:
             undo(self.keyspace.journal)
         self.keyspace.journal.clear()
-        self.keyspace.commit({})
+        self.keyspace.flusher.commit({})
 
 
 CLIENTS: Final = (b"a", b"b", b"c", b"d", b"e", b"f")
@@ -51,11 +51,11 @@ def test_a_reply_is_the_right_one_or_gone(history: list[tuple[bytes, bytes | Non
             last[client] = (sequence, reply)
             assert first.executed.reply(client, sequence) == reply
         if flushes:
-            first.keyspace.begin_flush()()
+            first.keyspace.flusher.begin_flush()()
         for name, (number, expected) in last.items():
             assert first.executed.last(name) == number
             assert first.executed.reply(name, number) in (expected, None)
-    assert first.keyspace.digest() == second.keyspace.digest()
+    assert first.keyspace.flusher.digest() == second.keyspace.flusher.digest()
 
 
 def test_the_replies_to_the_clients_that_were_active_last_are_kept() -> None:

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.keyspace import keyspace as keyspace_module
+from respraft.keyspace import cache as cache_module
 from respraft.keyspace import row_cache
-from respraft.keyspace.keyspace import ROWS_AT_ONCE, Keyspace
+from respraft.keyspace.cache import ROWS_AT_ONCE
+from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.row_cache import ABSENT_KEYS_MAX, EVICTED_AT_ONCE, SHARDS, UNSPLIT_ROWS_MAX, RowCache
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.keyspace.write_buffer import UNKNOWN
@@ -125,14 +126,14 @@ def test_written_rows_return_to_the_cache_and_do_not_age():
 
 def test_written_rows_return_within_the_limit():
     node = with_written_keys(read_bytes_max=2000 * ROW_BYTES)
-    assert 0 < node.keyspace.read_bytes <= 2000 * ROW_BYTES
+    assert 0 < node.keyspace.cache.read_bytes <= 2000 * ROW_BYTES
 
 
 def test_maps_with_changes_do_not_end_an_eviction():
     node = with_written_keys(read_bytes_max=10 * ROW_BYTES)
     node.run("SETEX key 100 v", f"SET large {LARGE}")
     node.machine.read([(0, [b"MGET", *KEYS])], 0, 0)
-    assert node.keyspace.read_bytes <= 10 * ROW_BYTES
+    assert node.keyspace.cache.read_bytes <= 10 * ROW_BYTES
 
 
 def test_written_rows_return_in_steps_that_keep_up_with_new_changes():
@@ -158,7 +159,7 @@ def test_deleted_and_expired_keys_leave_the_cache():
     for _ in range(2):
         node.machine.flush()
         turns(node)
-    assert node.keyspace.read_bytes < 10 * ROW_BYTES
+    assert node.keyspace.cache.read_bytes < 10 * ROW_BYTES
 
 
 @pytest.mark.parametrize(
@@ -166,13 +167,13 @@ def test_deleted_and_expired_keys_leave_the_cache():
 )
 def test_a_dropped_cache_counts_until_it_is_freed_in_steps(drop):
     node = with_written_keys()
-    full = node.keyspace.read_bytes
+    full = node.keyspace.cache.read_bytes
     drop(node)
     assert not cached_keys(node)
     turns(node, 1)
-    assert full // 4 < node.keyspace.read_bytes < full
+    assert full // 4 < node.keyspace.cache.read_bytes < full
     turns(node)
-    assert node.keyspace.read_bytes < 10 * ROW_BYTES
+    assert node.keyspace.cache.read_bytes < 10 * ROW_BYTES
 
 
 def test_a_dropped_cache_makes_room_before_a_row_is_evicted():
@@ -180,7 +181,7 @@ def test_a_dropped_cache_makes_room_before_a_row_is_evicted():
     node.restart()
     node.machine.read([(0, [b"MGET", *KEYS])], 0, 0)
     assert cached_keys(node) == KEYS
-    assert node.keyspace.read_bytes <= len(KEYS) * ROW_BYTES
+    assert node.keyspace.cache.read_bytes <= len(KEYS) * ROW_BYTES
 
 
 def test_the_map_of_a_collection_ages_unless_it_has_cached_rows():
@@ -198,11 +199,11 @@ def test_the_map_of_a_collection_ages_unless_it_has_cached_rows():
 
 @pytest.mark.interpreted("it lowers the limit")
 def test_idle_maps_have_a_limit_of_their_own(monkeypatch):
-    monkeypatch.setattr(keyspace_module, "IDLE_MAPS_MAX", 100)
+    monkeypatch.setattr(cache_module, "IDLE_MAPS_MAX", 100)
     keyspace = Keyspace(MemoryStateStore())
     for number in range(1, 300):
         keyspace.databases[0].rows(number)
-    keyspace.trim()
+    keyspace.cache.trim()
     check_tally(keyspace)
     assert len(keyspace.databases[0].collections) == 100
-    assert keyspace.evicted_bytes == 0, "more memory would not have kept them"
+    assert keyspace.cache.evicted_bytes == 0, "more memory would not have kept them"

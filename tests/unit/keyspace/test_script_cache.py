@@ -70,14 +70,14 @@ def test_deleted_scripts_are_gone_while_the_store_still_has_them() -> None:
     keyspace = Keyspace(store)
     keyspace.scripts.load(b"loaded", b"text", 1)
     keyspace.scripts.note(b"sent", b"text", 2)
-    keyspace.begin_flush()()
+    keyspace.flusher.begin_flush()()
     store.held = []
     keyspace.scripts.clear()
-    keyspace.begin_flush()
+    keyspace.flusher.begin_flush()
     assert keyspace.scripts.get(b"loaded") is None
     assert keyspace.scripts.get(b"sent") is None
     keyspace.scripts.note(b"sent", b"text", 3)
-    keyspace.begin_flush()
+    keyspace.flusher.begin_flush()
     held, store.held = store.held, None
     for build, done in held:
         store.write_down(build())

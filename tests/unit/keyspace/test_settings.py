@@ -9,11 +9,11 @@ from respraft.storage.state_memory import MemoryStateStore
 def test_a_state_keeps_what_was_changed() -> None:
     store = MemoryStateStore()
     keyspace = Keyspace(store)
-    keyspace.begin()
+    keyspace.flusher.begin()
     keyspace.databases[0].settings.change("list-max-listpack-size", -5)
     keyspace.databases[1].settings.change("set-max-intset-entries", 3)
-    keyspace.commit({})
-    keyspace.begin_flush()()
+    keyspace.flusher.commit({})
+    keyspace.flusher.begin_flush()()
     assert Keyspace(store).settings.values() == DEFAULTS | {
         "list-max-listpack-size": -5,
         "set-max-intset-entries": 3,
@@ -22,11 +22,11 @@ def test_a_state_keeps_what_was_changed() -> None:
 
 def test_a_digest_covers_the_settings() -> None:
     keyspace = Keyspace(MemoryStateStore())
-    before = keyspace.digest()
+    before = keyspace.flusher.digest()
     keyspace.settings.change("set-max-intset-entries", 3)
-    changed = keyspace.digest()
+    changed = keyspace.flusher.digest()
     keyspace.settings.change("set-max-intset-entries", 512)
-    assert changed != before == keyspace.digest()
+    assert changed != before == keyspace.flusher.digest()
 
 
 def test_undo_takes_changes_back() -> None:

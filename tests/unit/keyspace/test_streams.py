@@ -207,7 +207,7 @@ class StreamMachine(RuleBasedStateMachine):
     @rule()
     def write_to_store(self) -> None:
         self.keyspace.journal.clear()
-        self.keyspace.begin_flush()()
+        self.keyspace.flusher.begin_flush()()
         self.reopen()
 
     @rule(words=WORDS)

@@ -12,7 +12,7 @@ import pytest
 from respraft.node.snapshots import StateThread
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, NodeId
-from respraft.storage import state_batches
+from respraft.storage import pacing
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
@@ -182,14 +182,14 @@ def test_a_transfer_ends_when_the_peer_has_installed_the_snapshot(tmp_path: Path
 
 @pytest.mark.parametrize("waiter", ["stop", "received snapshot"])
 def test_a_flush_does_not_rest_while_something_waits_behind_it(tmp_path, monkeypatch, waiter) -> None:
-    monkeypatch.setattr(state_batches, "_expected", set())
+    monkeypatch.setattr(pacing, "_expected", set())
     hurried: list[bool] = []
 
     def resting_flush() -> None:
         end_s = time.monotonic() + 5
-        while not state_batches._expected and time.monotonic() < end_s:
+        while not pacing._expected and time.monotonic() < end_s:
             time.sleep(0.001)
-        hurried.append(bool(state_batches._expected))
+        hurried.append(bool(pacing._expected))
 
     async def test(states: StateThread, surroundings: Surroundings) -> None:
         states.flush(resting_flush)
@@ -198,4 +198,4 @@ def test_a_flush_does_not_rest_while_something_waits_behind_it(tmp_path, monkeyp
             assert hurried == [True]
 
     asyncio.run(with_states(tmp_path, test))
-    assert hurried == [True] and not state_batches._expected
+    assert hurried == [True] and not pacing._expected

@@ -10,7 +10,7 @@ from respraft.engine.catalog.definition import Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import NeedsLog
 from respraft.keyspace import sorted_sets
-from respraft.keyspace.keyspace import COPIED_BYTES_MAX
+from respraft.keyspace.flusher import COPIED_BYTES_MAX
 from respraft.raft.message import ReadIndexResponse
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.gate import FOLLOWERS_MS_MIN

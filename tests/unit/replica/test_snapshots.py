@@ -230,6 +230,6 @@ def test_a_snapshot_contains_the_logs_time_and_the_expire_times() -> None:
     cluster = Cluster()
     follower = left_behind(cluster, "SET brief x PX 60000", "SET key new")
     catch_up(cluster)
-    assert follower.machine.next_expiry() == cluster.leader().machine.next_expiry()
+    assert follower.machine.next_upkeep() == cluster.leader().machine.next_upkeep()
     cluster.advance(60_000)
     assert cluster.ask(follower.id, "GET brief") == [None]

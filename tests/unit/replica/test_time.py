@@ -83,7 +83,7 @@ def test_a_leader_without_commands_appends_one_entry_for_an_expired_key() -> Non
     assert time_entries(cluster.leader()) == 0
     cluster.advance(20)
     assert time_entries(cluster.leader()) == 1
-    assert {node.machine.next_expiry() for node in cluster.live()} == {None}
+    assert {node.machine.next_upkeep() for node in cluster.live()} == {None}
     cluster.advance(1000)
     assert time_entries(cluster.leader()) == 1
 

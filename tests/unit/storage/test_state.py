@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from respraft.storage import state_batches
+from respraft.storage import pacing, state_batches
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Block, Step
@@ -200,20 +200,20 @@ def test_write_down_makes_all_writes_durable(disk: Disk) -> None:
 @pytest.mark.parametrize("awaited", [False, True])
 def test_a_write_rests_while_it_has_time_and_nothing_waits_behind_it(tmp_path, monkeypatch, awaited):
     rests, queued = [], threading.Event()
-    monkeypatch.setattr(state_batches, "pause", lambda *seconds: rests.extend(seconds))
-    monkeypatch.setattr(state_batches, "_expected", set())
+    monkeypatch.setattr(pacing, "pause", lambda *seconds: rests.extend(seconds))
+    monkeypatch.setattr(pacing, "_expected", set())
     store = ThreadedStateStore(
         RocksStateStore(tmp_path, write_buffer_bytes=64 << 20, block_cache_bytes=1 << 20)
     )
     step = step_of({b"%05d" % number: b"1" for number in range(10 * state_batches.PUTS_AT_ONCE)})
-    step.has_time = lambda written: written < 0.45
+    step.pace = pacing.FlushPace(lambda: 53, buffer_bytes=100)  # The write is ahead from 55 % of its rows.
     written = store.begin_write_down(lambda: queued.wait() and step)
     if awaited:
         store.begin_checkpoint(tmp_path / "copy")
     queued.set()
     written.result()
     store.close()
-    assert len(rests) == (0 if awaited else 5), "after the mark and four pieces"
+    assert len(rests) == (0 if awaited else 6), "after the last five pieces and the end of the mark"
 
 
 def breaking() -> Iterator[Block]:
