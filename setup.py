@@ -134,7 +134,7 @@ MODULES: Final = (
     "respraft/replica/applier.py",
     "respraft/replica/batch.py",
     "respraft/replica/columns.py",
-    "respraft/replica/command_group.py",
+    "respraft/replica/bundle.py",
     "respraft/replica/compaction.py",
     "respraft/replica/fingerprints.py",
     "respraft/replica/forwarding.py",

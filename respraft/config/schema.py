@@ -315,7 +315,7 @@ class ClientConfig:
     """
 
     group_commands_max: int = limit(1024, 1, 65_536)
-    """Maximum number of commands of one connection that are executed as one group. Between the parts of a
+    """Maximum number of commands of one connection that are executed together. Between the parts of a
     longer pipeline, the node executes commands of other connections.
     """
 

@@ -26,7 +26,7 @@ from respraft.library.errors import (
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError
 
 
@@ -42,10 +42,10 @@ class Call:
 
     def submit(self, args: list[bytes], *, write: bool, stale: bool) -> None:
         """Give the command to the node. Raises NotExecuted."""
-        group = CommandGroup(
+        bundle = Bundle(
             self, 0, [args] if write else [], [] if write else [(0, args)], self.size, stale=stale
         )
-        refusal = self.node.submit(group)
+        refusal = self.node.submit(bundle)
         if refusal is not None:
             raise error_of(refusal, self.node)
 

@@ -422,7 +422,7 @@ def page_of(server: Server) -> StatusPage:
         peers=server.node.network.status,
         ready=server.replica.readiness.check,
         writes=lambda: server.replica.counters.commands_applied,
-        admits=Visitors(server.accounts, server.gate, server.limited_log.warn).admits,
+        admits=Visitors(server.accounts, server.login_check, server.limited_log.warn).admits,
         shard_map=lambda: server.slots.map if server.slots is not None else None,
         wall_ms=server.stats.wall_ms,
     )

@@ -50,7 +50,7 @@ from respraft.raft.message import (
 from respraft.raft.ready import LogWrite
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.health import REPORT_MS
 from respraft.replica.message import HealthReport
 from respraft.replica.replica import Replica
@@ -200,18 +200,18 @@ class Driver:
                 self._scheduled = True
                 self._loop.call_soon(self._next_pass)
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        """Give a client's group of commands to the replica.
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        """Give a client's bundle of commands to the replica.
 
         Schedules a turn, unless the replica is still collecting writes for a batch. Then a turn would do
         nothing: with fifty clients, each pass of the loop brings the commands of a few of them.
         """
         replica = self._replica
-        if not group.writes or not replica.gathers:
+        if not bundle.writes or not replica.gathers:
             self.wake()  # Before `submit`, so that a new batch gets the current time.
-        refusal = replica.submit(group)
+        refusal = replica.submit(bundle)
         if not replica.gathers:
-            self.wake()  # With this group the batch is complete or full.
+            self.wake()  # With this bundle the batch is complete or full.
         return refusal
 
     def reserve_barrier(self) -> int:

@@ -7,7 +7,7 @@
     await node.stop()                        end all that, and flush the state
     node.close()                             close the files
 
-The Redis server (`server/`) and the library (`library/`) are built on this class. They pass groups of
+The Redis server (`server/`) and the library (`library/`) are built on this class. They pass bundles of
 commands to `submit`, each with a `NodeClient` that gets the answer. This package knows no Redis commands.
 
 The process may be killed at any moment. The next start then replays the log entries after the last flush.
@@ -47,7 +47,7 @@ from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.conf_change import Action
 from respraft.replica.message import BusMessage
 from respraft.replica.state_machine import Effect, Machine
@@ -233,9 +233,9 @@ class ConsensusNode(Generic[M]):
 
     # -- Commands ------------------------------------------------------------------------------------
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        """Take a client's group of commands. Its client is a `NodeClient`. See `Replica.submit`."""
-        return self.driver.submit(group)
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        """Take a client's bundle of commands. Its client is a `NodeClient`. See `Replica.submit`."""
+        return self.driver.submit(bundle)
 
     def transfer_leadership(self, to: NodeId, client: NodeClient) -> None:
         """Transfer leadership from this node to another one. See `Replica.transfer_leadership`."""

@@ -10,10 +10,10 @@ _log: Final = logging.getLogger("respraft.node")
 
 
 class NodeClient(Protocol):
-    """Gives commands to a node and gets the answers. It waits for one group of commands at a time."""
+    """Gives commands to a node and gets the answers. It waits for one bundle of commands at a time."""
 
     def answer(self, answer: Answer) -> None:
-        """Take the replies to the group, or its refusal."""
+        """Take the replies to the bundle, or its refusal."""
         ...
 
     def abort(self) -> None:

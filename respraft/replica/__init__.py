@@ -6,7 +6,7 @@
 
     reads    client ──> read_barrier ──> reads ──> answer
 
-* `command_group`, `batch`, `payload`: the commands of one client, of one log entry, and their encoding
+* `bundle`, `batch`, `payload`: the commands of one client, of one log entry, and their encoding
 * `session`: each batch is applied exactly once, however often it is sent
 * `proposer`: collects batches on the client's node, and sends them until they are applied
 * `window`, `group_commit`: when the next batch or read barrier leaves

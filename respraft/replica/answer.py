@@ -1,4 +1,4 @@
-"""What a client receives for its group of commands: the replies, or a refusal."""
+"""What a client receives for its bundle of commands: the replies, or a refusal."""
 
 import enum
 from collections.abc import Iterable, Sequence
@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from respraft.raft.message import Index
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.state_machine import Command, Reply
 
 
 class Refusal(enum.Enum):
-    """Why a group gets an error instead of replies. Each reason says whether its writes were executed."""
+    """Why a bundle gets an error instead of replies. Each reason says whether its writes were executed."""
 
     NO_LEADER = enum.auto()
     """No leader was found in time: not executed."""
@@ -32,20 +32,20 @@ class Refusal(enum.Enum):
     OUTCOME_UNKNOWN = enum.auto()
     """Sent to a leader, but not applied in time: executed once or never."""
     READ_UNCONFIRMED = enum.auto()
-    """The leader was not confirmed in time: the group has only reads, and none was executed."""
+    """The leader was not confirmed in time: the bundle has only reads, and none was executed."""
     NOT_HANDED_OVER = enum.auto()
     """The wanted node did not become leader in time."""
 
 
 class Answer(msgspec.Struct, frozen=True, gc=False):
-    """The replies to a client's group of commands, in order, or its refusal."""
+    """The replies to a client's bundle of commands, in order, or its refusal."""
 
     client: Client
     count: int  # Number of commands; the same as len(replies) unless refused.
     replies: Sequence[Reply]  # If refused: to the commands that had run before, which are the first ones.
     refusal: Refusal | None = None
     unrun: Sequence[Command] = ()  # Reads that did not fit into the turn. The client submits them again.
-    index: Index = 0  # The log entry with the group's writes; 0 if it has none.
+    index: Index = 0  # The log entry with the bundle's writes; 0 if it has none.
     position: int = 0  # The position of the first write in that entry.
 
     def check(self, commands: int) -> None:
@@ -56,19 +56,22 @@ class Answer(msgspec.Struct, frozen=True, gc=False):
         missing = self.count - len(self.replies)
         if self.count + len(self.unrun) != commands or missing < 0 or (missing and self.refusal is None):
             raise AssertionError(
-                f"a group of {commands} commands has got {len(self.replies)} of {self.count} replies, and "
+                f"a bundle of {commands} commands has got {len(self.replies)} of {self.count} replies, and "
                 f"{len(self.unrun)} reads to submit again. This is a defect of respraft: report it"
             )
 
 
-def answer_of(group: CommandGroup, replies: Sequence[Reply], index: Index = 0, position: int = 0) -> Answer:
-    """Return the answer to a group from the replies to its commands, or to the first ones of its reads."""
-    unrun = [command for _, command in group.reads[len(replies) :]] if len(replies) < group.count else ()
-    if group.replies:
-        replies = [*group.replies, *replies]
-    return Answer(group.client, len(replies), replies, None, unrun, index, position)
+def answer_of(bundle: Bundle, replies: Sequence[Reply], index: Index = 0, position: int = 0) -> Answer:
+    """Return the answer to a bundle from the replies to its commands, or to the first ones of its reads."""
+    unrun = [command for _, command in bundle.reads[len(replies) :]] if len(replies) < bundle.count else ()
+    if bundle.replies:
+        replies = [*bundle.replies, *replies]
+    return Answer(bundle.client, len(replies), replies, None, unrun, index, position)
 
 
-def refuse(groups: Iterable[CommandGroup], reason: Refusal) -> list[Answer]:
-    """Return an answer for each group that gives its client `reason` instead of the missing replies."""
-    return [Answer(group.client, len(group.replies) + group.count, group.replies, reason) for group in groups]
+def refuse(bundles: Iterable[Bundle], reason: Refusal) -> list[Answer]:
+    """Return an answer for each bundle that gives its client `reason` instead of the missing replies."""
+    return [
+        Answer(bundle.client, len(bundle.replies) + bundle.count, bundle.replies, reason)
+        for bundle in bundles
+    ]

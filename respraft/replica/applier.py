@@ -14,7 +14,7 @@ from respraft.compat import FEATURE_LEVEL, FIRST_RELEASE, at_level, is_first_rel
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.feature_level import UnsupportedLevel, check_level, decode_level
 from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
@@ -104,8 +104,8 @@ class Applier:
         self.compare: Callable[[Index], None] | None = None
         """Called with the index of each entry after which all nodes compare their states. The state machine
         has applied the entries up to it, and no more."""
-        self.note_long_reads: Callable[[CommandGroup, Sequence[Reply], float], None] | None = None
-        """Gets each group of an entry that has left reads, with its replies (`LongReads.note`)."""
+        self.note_long_reads: Callable[[Bundle, Sequence[Reply], float], None] | None = None
+        """Gets each bundle of an entry that has left reads, with its replies (`LongReads.note`)."""
         self.fingerprints: Final = Fingerprints(VERSION)
         self.clock_step = 0, 0
         """How far the last change of the offset has moved the cluster's Unix time, and its log time."""
@@ -302,12 +302,12 @@ class Applier:
         samples.batch_ms.append(now_ms - batch.created_ms)
         samples.batch_commands.append(len(commands))
         reads = batch.attached_reads()
-        replies, is_too_long = self._run(entry, commands, databases, reads, batch.groups)
+        replies, is_too_long = self._run(entry, commands, databases, reads, batch.bundles)
         if reads and self.note_long_reads is not None and not _PLACEHOLDERS.isdisjoint(map(type, replies)):
             start = 0
-            for group in batch.groups:
-                self.note_long_reads(group, replies[start : start + group.count], now_ms)
-                start += group.count
+            for bundle in batch.bundles:
+                self.note_long_reads(bundle, replies[start : start + bundle.count], now_ms)
+                start += bundle.count
         if len(replies) < len(commands) + len(reads):
             rest, begun = batch.take_rest(replies)
             if is_too_long and (begun or rest):
@@ -322,14 +322,14 @@ class Applier:
         commands: Sequence[Command],
         databases: list[int],
         reads: Sequence[AttachedRead],
-        groups: Sequence[CommandGroup],
+        bundles: Sequence[Bundle],
     ) -> tuple[list[Reply], bool]:
         """Run the commands of a batch, and add what its writes have produced to the fingerprint.
 
         Returns:
             The replies, and whether the entry has ended in front of a write that is too long.
         """
-        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads, groups)
+        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads, bundles)
         is_too_long = bool(replies) and isinstance(replies[-1], TooLong)
         if is_too_long:
             replies.pop()
@@ -416,9 +416,9 @@ class Applier:
         self._counters.own_batches += 1
         self._counters.own_commands += 1
         replies = [reply]
-        if batch.groups:  # Otherwise its client has been refused.
-            batch.groups[0].is_long = False
-            if batch.groups[0].count > 1:
+        if batch.bundles:  # Otherwise its client has been refused.
+            batch.bundles[0].is_long = False
+            if batch.bundles[0].count > 1:
                 self._proposer.submit_rest(*batch.take_rest(replies), now_ms)
         return batch.answers(replies, entry.index)
 

@@ -27,7 +27,7 @@ from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
-from respraft.replica.command_group import Client
+from respraft.replica.bundle import Client
 from respraft.replica.message import WorkerReport
 from respraft.replica.payload import (
     KIND_VERDICT,

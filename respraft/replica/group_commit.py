@@ -1,7 +1,7 @@
 """Group commit: hold a batch back for a few milliseconds, so that it gets the commands of more clients.
 
 When a batch is answered, its clients send their next commands, but not all at the same moment. If the first
-commands left at once, the clients would split into two groups with a batch each. That is twice the entries,
+commands left at once, the clients would split into two sets with a batch each. That is twice the entries,
 fsyncs and messages for the same commands. So the next batch waits for the clients that were just answered:
 
 * It waits until about as many clients have sent a command as were answered or were waiting already, but not

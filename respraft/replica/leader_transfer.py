@@ -16,7 +16,7 @@ from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import NotLeader, Role, TransferRefused
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import Client
+from respraft.replica.bundle import Client
 from respraft.replica.message import TransferRequest
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from respraft.replica.answer import Answer, Refusal, refuse
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.state_machine import FAILURES, Command, InWorker, ReadRun, Reply, RunLater, Verdict
 from respraft.replica.status import LongReadStatus
 from respraft.worker.interface import TaskState
@@ -30,10 +30,10 @@ class _Job:
 
 
 class _Held:
-    """The group of a client, of which some replies are placeholders."""
+    """The bundle of a client, of which some replies are placeholders."""
 
-    def __init__(self, group: CommandGroup, now_ms: float) -> None:
-        self.group = group
+    def __init__(self, bundle: Bundle, now_ms: float) -> None:
+        self.bundle = bundle
         self.jobs: dict[ReadRun, _Job] = {}
         self.later: list[Command] = []  # Its last reads, which have not run.
         self.answer: Answer | None = None  # None: some of its writes have not run yet.
@@ -43,8 +43,8 @@ class _Held:
 
 
 class LongReads:
-    def __init__(self, at_entry: Callable[[CommandGroup], Refusal | None]) -> None:
-        """Begin without reads. `at_entry` accepts a group that needs a log entry, or refuses it."""
+    def __init__(self, at_entry: Callable[[Bundle], Refusal | None]) -> None:
+        """Begin without reads. `at_entry` accepts a bundle that needs a log entry, or refuses it."""
         self._at_entry = at_entry
         self._jobs: dict[ReadRun, _Job] = {}  # Those that have not ended.
         self._held: dict[int, _Held] = {}  # By the identity of the client.
@@ -55,13 +55,13 @@ class LongReads:
         """Whether answers wait for workers, so that each tick needs a turn."""
         return bool(self._held)
 
-    def note(self, group: CommandGroup, replies: Sequence[Reply], now_ms: float) -> None:
-        """Hold back the next answer to a group if there are placeholders among these replies of it."""
+    def note(self, bundle: Bundle, replies: Sequence[Reply], now_ms: float) -> None:
+        """Hold back the next answer to a bundle if there are placeholders among these replies of it."""
         for reply in replies:
             if isinstance(reply, (InWorker, RunLater)):
-                held = self._held.get(id(group.client))
+                held = self._held.get(id(bundle.client))
                 if held is None:
-                    held = self._held[id(group.client)] = _Held(group, now_ms)
+                    held = self._held[id(bundle.client)] = _Held(bundle, now_ms)
                 if isinstance(reply, RunLater):
                     held.later.append(reply.command)
                     continue
@@ -100,7 +100,7 @@ class LongReads:
 
     def clients(self) -> list[Client]:
         """Return the clients whose reads have taken their place in the order, and have no answer yet."""
-        return [held.group.client for held in self._held.values()]
+        return [held.bundle.client for held in self._held.values()]
 
     def waited_ms(self, client: Client) -> float:
         """Return how long a client has waited for a worker, without the turn in which that began."""
@@ -151,13 +151,13 @@ class LongReads:
         del self._jobs[job.run]
 
     def _completed(self, held: _Held, answer: Answer) -> list[Answer]:
-        """Return an answer with replies in place of its placeholders. Nothing: its group runs again."""
+        """Return an answer with replies in place of its placeholders. Nothing: its bundle runs again."""
         replies: list[Reply] = []
         for reply in answer.replies[: len(answer.replies) - len(held.later)]:
             if isinstance(reply, InWorker):
                 results = held.jobs[reply.run].replies
                 if results is None:
-                    return self._run_at_entry(held.group, replies)
+                    return self._run_at_entry(held.bundle, replies)
                 reply = results[reply.number]  # noqa: PLW2901
             replies.append(reply)
         return [
@@ -169,10 +169,10 @@ class LongReads:
             )
         ]
 
-    def _run_at_entry(self, group: CommandGroup, earlier: list[Reply]) -> list[Answer]:
-        """Submit a group of reads again from its long read on, which has met a key that is expiring."""
-        kept = len(group.replies)
-        group.replies = earlier[:kept]  # The same ones, without placeholders.
-        group.keep(earlier[kept:])
-        refusal = self._at_entry(group)
-        return [] if refusal is None else refuse([group], refusal)
+    def _run_at_entry(self, bundle: Bundle, earlier: list[Reply]) -> list[Answer]:
+        """Submit a bundle of reads again from its long read on, which has met a key that is expiring."""
+        kept = len(bundle.replies)
+        bundle.replies = earlier[:kept]  # The same ones, without placeholders.
+        bundle.keep(earlier[kept:])
+        refusal = self._at_entry(bundle)
+        return [] if refusal is None else refuse([bundle], refusal)

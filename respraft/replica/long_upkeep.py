@@ -3,7 +3,7 @@
 from typing import Final
 
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.proposer import Proposer
 from respraft.replica.state_machine import Machine
 
@@ -26,9 +26,9 @@ class LongUpkeep:
         due = None if self.is_waiting or now_ms < self._next_ms else self._machine.long_upkeep()
         if due is not None:
             database, command = due
-            group = CommandGroup(self, database, [command], [], sum(map(len, command)))
-            self._sent_ms = group.arrived_ms = now_ms
-            self.is_waiting = self._proposer.submit(group, now_ms) is None
+            bundle = Bundle(self, database, [command], [], sum(map(len, command)))
+            self._sent_ms = bundle.arrived_ms = now_ms
+            self.is_waiting = self._proposer.submit(bundle, now_ms) is None
 
     def take_answer(self, answers: list[Answer], now_ms: float) -> list[Answer]:
         """Return the answers for other clients. Whatever its own one says, the state tells what is left."""

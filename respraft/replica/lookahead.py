@@ -8,7 +8,7 @@ from typing import Final
 
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import LogWrite
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.payload import KIND_BATCH, UnknownPayload, parse_foreign, size_of
 from respraft.replica.state_machine import Command, Machine
 
@@ -16,7 +16,7 @@ DECODED_BYTES_MAX: Final = 2 << 20
 """Of the entries of one log write. They are decoded again when they are applied."""
 
 COMMANDS_MAX: Final = 4096
-"""No further entry or group of a turn is shown after so many writes, or so many reads."""
+"""No further entry or bundle of a turn is shown after so many writes, or so many reads."""
 
 
 class Lookahead:
@@ -27,11 +27,11 @@ class Lookahead:
         self._reads: list[Command] = []
         self._databases: list[int] = []
 
-    def note(self, group: CommandGroup) -> None:
-        """Keep the reads of a new group for `show`. Call this only while `is_on`."""
+    def note(self, bundle: Bundle) -> None:
+        """Keep the reads of a new bundle for `show`. Call this only while `is_on`."""
         if len(self._reads) < COMMANDS_MAX:
-            self._reads += [command for _, command in group.reads]
-            self._databases += [group.database] * len(group.reads)
+            self._reads += [command for _, command in bundle.reads]
+            self._databases += [bundle.database] * len(bundle.reads)
 
     def show(self, write: LogWrite | None) -> None:
         """Show the reads of this turn, and the entries of its log write. Call this once in each turn."""

@@ -41,7 +41,7 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role, Rollback
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check_peer
-from respraft.replica.command_group import Client
+from respraft.replica.bundle import Client
 from respraft.replica.conf_change import Action
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
 from respraft.replica.reconfiguration import Asker, Reconfigurator

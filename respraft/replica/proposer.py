@@ -11,7 +11,7 @@ Commands are collected in batches. A batch goes through these states:
 * A numbered batch stays outstanding until it is applied, because a session has no gaps. If that takes too
   long, the clients are told that the outcome is unknown. The batch is then sent again without commands.
 * New commands wait in the open batch until `window.py` lets it leave. So under load, batches grow instead of
-  becoming more. A full batch does not wait. A client has one group in flight, so none overtakes its own.
+  becoming more. A full batch does not wait. A client has one bundle in flight, so none overtakes its own.
 * All outstanding batches are sent again to a new leader, when the link to the leader comes back, and when a
   batch was skipped. If the leader refuses a batch, it says which sequence it expects. If nothing happens for
   an election timeout, it is asked.
@@ -32,7 +32,7 @@ from respraft.config import ClientConfig, RaftConfig
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.batch import Batch
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.payload import open_payload
 from respraft.replica.session import Session
 from respraft.replica.state_machine import Command
@@ -112,7 +112,7 @@ class Proposer:
 
         Another command for this batch needs no turn.
         """
-        gathered = len(self._open.groups)
+        gathered = len(self._open.bundles)
         if not gathered or self._waiting:
             return False
         return self.window.is_shut(len(self._outstanding), gathered)
@@ -120,7 +120,7 @@ class Proposer:
     @property
     def can_go(self) -> bool:
         """Return whether the open batch has commands and can leave in the next turn, if there is a leader."""
-        gathered = len(self._open.groups)
+        gathered = len(self._open.bundles)
         return gathered > 0 and not self.gathers
 
     @property
@@ -134,67 +134,67 @@ class Proposer:
     def long_writes(self) -> list[Command]:
         """Return the writes that need a long entry, and are not applied."""
         batches = (*self._outstanding, *self._waiting)
-        return [batch.groups[0].writes[0] for batch in batches if batch.is_long]
+        return [batch.bundles[0].writes[0] for batch in batches if batch.is_long]
 
-    def submit(self, group: CommandGroup, now_ms: float) -> Refusal | None:
-        """Add a client's group to the open batch.
+    def submit(self, bundle: Bundle, now_ms: float) -> Refusal | None:
+        """Add a client's bundle to the open batch.
 
         Args:
-            group: The client has no other group in flight. If the group has no writes, its reads need a log
-                entry.
+            bundle: The client has no other bundle in flight. If the bundle has no writes, its reads need a
+                log entry.
             now_ms: Monotonic.
 
         Returns:
-            None, or a refusal: the group was not and will not be executed.
+            None, or a refusal: the bundle was not and will not be executed.
         """
-        size = group.request_bytes
+        size = bundle.request_bytes
         if self._bytes + size > self._client.in_flight_bytes_hard_max and self._bytes:
             return Refusal.BUSY
-        self._add(group, now_ms)
+        self._add(bundle, now_ms)
         return None
 
-    def submit_rest(self, rest: list[CommandGroup], begun: list[CommandGroup], now_ms: float) -> None:
-        """Put groups into a batch again, because their log entry has ended early.
+    def submit_rest(self, rest: list[Bundle], begun: list[Bundle], now_ms: float) -> None:
+        """Put bundles into a batch again, because their log entry has ended early.
 
         Args:
-            rest: These groups come before all others, so nobody starves.
+            rest: These bundles come before all others, so nobody starves.
             begun: This one comes last, so a client with much work does not keep others waiting.
             now_ms: Monotonic.
         """
         newcomers, self._open = self._open, Batch(now_ms)
         self._bytes -= newcomers.bytes_total
-        for group in (*rest, *newcomers.groups, *begun):
-            self._add(group, now_ms)
-        self.window.gathered(len(self._open.groups))
+        for bundle in (*rest, *newcomers.bundles, *begun):
+            self._add(bundle, now_ms)
+        self.window.gathered(len(self._open.bundles))
 
-    def _add(self, group: CommandGroup, now_ms: float) -> None:
-        size = group.request_bytes
+    def _add(self, bundle: Bundle, now_ms: float) -> None:
+        size = bundle.request_bytes
         batch = self._open
-        if group.is_long:
+        if bundle.is_long:
             batch = Batch(now_ms)
             self._waiting.append(batch)
-        elif not batch.groups:
+        elif not batch.bundles:
             batch.created_ms = now_ms
         elif (
-            batch.writes_total + len(group.writes) > self._raft.batch_commands_max
+            batch.writes_total + len(bundle.writes) > self._raft.batch_commands_max
             or batch.bytes_total + size > self._raft.batch_bytes_max
         ):
             self._waiting.append(batch)
             batch = self._open = Batch(now_ms)
-        batch.add(group)
+        batch.add(bundle)
         self._bytes += size
 
     def withdraw(self, client: Client) -> bool:
-        """Remove the group of `client` if its batch has no sequence yet. The client then gets no answer.
+        """Remove the bundle of `client` if its batch has no sequence yet. The client then gets no answer.
 
         Returns:
             Whether it was removed. If not, it may be executed.
         """
         for batch in (self._open, *self._waiting):
-            group = batch.withdraw(client)
-            if group is not None:
-                self._bytes -= group.request_bytes
-                if not batch.groups and batch is not self._open:
+            bundle = batch.withdraw(client)
+            if bundle is not None:
+                self._bytes -= bundle.request_bytes
+                if not batch.bundles and batch is not self._open:
                     self._waiting.remove(batch)
                 return True
         return False
@@ -260,7 +260,7 @@ class Proposer:
             return
         if unreadable:
             place = expected - self._applied - 1
-            if 0 <= place < len(self._outstanding) and self._outstanding[place].groups:
+            if 0 <= place < len(self._outstanding) and self._outstanding[place].bundles:
                 self._given_up += self._refuse(self._outstanding[place], Refusal.OUTCOME_UNKNOWN)
         elif offered and (offered < expected or expected == self._gap_at):
             return
@@ -281,7 +281,7 @@ class Proposer:
         while self._outstanding:
             batch = self._outstanding.pop()
             batch.sequence = 0
-            if batch.groups:  # Otherwise its clients have been refused.
+            if batch.bundles:  # Otherwise its clients have been refused.
                 self._waiting.appendleft(batch)
 
     def applied(self, sequence: int, now_ms: float) -> Batch:
@@ -292,23 +292,23 @@ class Proposer:
         self._sent = max(self._sent, sequence)
         self._moved_ms = now_ms
         self._bytes -= batch.bytes_total
-        gathered = len(self._open.groups)
+        gathered = len(self._open.bundles)
         self.window.took(now_ms - batch.handed_ms)
-        self.window.answered(len(batch.groups), gathered, now_ms)
+        self.window.answered(len(batch.bundles), gathered, now_ms)
         if gathered:
             self.window.gathered(gathered)
         return batch
 
     def take_back(self, sequence: int) -> None:
-        """Let the groups of an outstanding batch wait for a new sequence, because its entry runs nothing."""
+        """Let the bundles of an outstanding batch wait for a new sequence, because its entry runs nothing."""
         batch = self._outstanding[sequence - self._applied - 1]
-        if batch.groups:
+        if batch.bundles:
             earlier = sum([each.created_ms <= batch.created_ms for each in self._waiting])
-            self._waiting.insert(earlier, batch.move_groups())
+            self._waiting.insert(earlier, batch.move_bundles())
 
     def installed(
         self, session: Session | None, now_ms: float, *, all_begun: bool
-    ) -> tuple[list[Answer], list[CommandGroup]]:
+    ) -> tuple[list[Answer], list[Bundle]]:
         """Continue after a snapshot was installed. It may contain batches of this node.
 
         The snapshot has this node's session. Batches up to its sequence were applied, and their replies are
@@ -321,7 +321,7 @@ class Proposer:
             all_begun: In each batch that this node has skipped by the snapshot, the first write has run.
 
         Returns:
-            Answers, and the groups without writes, which can be read again.
+            Answers, and the bundles without writes, which can be read again.
         """
         same = session is not None and session.nonce == self._nonce
         if same and session is not None and session.number == self._session:
@@ -333,12 +333,10 @@ class Proposer:
         self._gap_at, self._resent_after, self._moved_ms = 0, -1, 0.0
         return answers, []
 
-    def _jump_to(
-        self, sequence: int, now_ms: float, *, all_begun: bool
-    ) -> tuple[list[Answer], list[CommandGroup]]:
+    def _jump_to(self, sequence: int, now_ms: float, *, all_begun: bool) -> tuple[list[Answer], list[Bundle]]:
         assert sequence >= self._applied, "a snapshot is newer than the state that it replaces"
         answers: list[Answer] = []
-        repeatable: list[CommandGroup] = []
+        repeatable: list[Bundle] = []
         while self._outstanding and self._outstanding[0].sequence <= sequence:
             batch = self._outstanding.popleft()
             self._bytes -= batch.bytes_total
@@ -378,7 +376,7 @@ class Proposer:
         if self.gate_is_closed and leader != NOBODY:
             self._gated_ms = now_ms
         given_up, self._given_up = self._given_up, []
-        if not (self._outstanding or self._waiting or self._open.groups):
+        if not (self._outstanding or self._waiting or self._open.bundles):
             return given_up
         return [*given_up, *self._give_up_outstanding(now_ms), *self._give_up_waiting(now_ms)]
 
@@ -390,7 +388,7 @@ class Proposer:
     def refuse_outstanding(self, reason: Refusal) -> list[Answer]:
         """Refuse the clients of all outstanding batches. The batches stay, without commands."""
         return [
-            answer for batch in self._outstanding if batch.groups for answer in self._refuse(batch, reason)
+            answer for batch in self._outstanding if batch.bundles for answer in self._refuse(batch, reason)
         ]
 
     def refuse_waiting(self, reason: Refusal) -> list[Answer]:
@@ -406,11 +404,11 @@ class Proposer:
         return self.awaits_verdict or (bool(self._outstanding) and self._outstanding[-1].is_long)
 
     def _slice(self, now_ms: float) -> None:
-        if self._open.groups and now_ms - self._open.created_ms >= PARKED_SLICE_MS:
+        if self._open.bundles and now_ms - self._open.created_ms >= PARKED_SLICE_MS:
             self._close_open(now_ms)
 
     def _close_open(self, now_ms: float) -> None:
-        if self._open.groups:
+        if self._open.bundles:
             self._waiting.append(self._open)
             self._open = Batch(now_ms)
 
@@ -440,11 +438,11 @@ class Proposer:
 
     def _number(self, now_ms: float) -> Iterator[Batch]:
         """Yield the batches that can leave now, with their sequences. A full batch can always leave."""
-        while self._waiting or self._open.groups:
+        while self._waiting or self._open.bundles:
             if self._is_behind_long:
                 return
             if not self._waiting:
-                if not self.window.opens(len(self._outstanding), len(self._open.groups), now_ms):
+                if not self.window.opens(len(self._outstanding), len(self._open.bundles), now_ms):
                     return
                 self._close_open(now_ms)
             batch = self._before_long(now_ms) if self._waiting[0].is_long else self._waiting[0]
@@ -469,7 +467,7 @@ class Proposer:
         for batch in self._outstanding:
             if max(batch.handed_ms, self._gated_ms) > limit:
                 return
-            if batch.groups:
+            if batch.bundles:
                 yield from self._refuse(batch, Refusal.OUTCOME_UNKNOWN)
 
     def _give_up_waiting(self, now_ms: float) -> Iterator[Answer]:
@@ -477,7 +475,7 @@ class Proposer:
         client = self._client
         has_leader = self._target[0] != NOBODY
         limit = now_ms - (client.request_timeout_ms if has_leader or self.gate_is_closed else client.park_ms)
-        if self._open.groups and self._open.created_ms <= limit:
+        if self._open.bundles and self._open.created_ms <= limit:
             self._close_open(now_ms)
         while self._waiting and self._waiting[0].created_ms <= limit:
             batch = self._waiting.popleft()

@@ -15,7 +15,7 @@ linearizable.
 * A leader may name an entry that the next leader lacks (`raft/vouching.py`). So in a new term, reads are
   asked for again unless their entry is known to be committed.
 * Reads that wait behind other commands of their client *reserve* a request when they arrive
-  (`reservations.py`). Their group later joins that request, or runs at once if it has passed.
+  (`reservations.py`). Their bundle later joins that request, or runs at once if it has passed.
 
 A *stale* read (READONLY) runs at once if the state is recent enough: if the request of the last passed
 barrier was sent at most `max_stale_ms` ago. Then the state contains every write that was acknowledged before
@@ -30,7 +30,7 @@ from typing import Final
 from respraft.config import ClientConfig, RaftConfig
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal, refuse
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.window import Window
 
 LATE_ANSWERS_MAX: Final = 6
@@ -40,12 +40,12 @@ five nodes it needs two round trips, so on a slow network no read would ever pas
 
 
 class _Request:
-    __slots__ = ("asked_ms", "groups", "index", "number")
+    __slots__ = ("asked_ms", "bundles", "index", "number")
 
-    def __init__(self, number: int, asked_ms: float, groups: list[CommandGroup]) -> None:
+    def __init__(self, number: int, asked_ms: float, bundles: list[Bundle]) -> None:
         self.number = number
         self.asked_ms = asked_ms
-        self.groups = groups  # In the order of their `arrived_ms`.
+        self.bundles = bundles  # In the order of their `arrived_ms`.
         self.index: Index = 0  # 0: not confirmed.
 
 
@@ -59,11 +59,11 @@ class ReadBarrier:
         """
         self._client = client
         self._raft = raft
-        self._gathering: list[CommandGroup] = []
+        self._gathering: list[Bundle] = []
         self._asked: deque[_Request] = deque()
         self._confirmed: deque[_Request] = deque()
-        self._cleared: list[CommandGroup] = []  # Those of this turn whose reserved request has passed.
-        self._stale: list[CommandGroup] = []  # Those of this turn.
+        self._cleared: list[Bundle] = []  # Those of this turn whose reserved request has passed.
+        self._stale: list[Bundle] = []  # Those of this turn.
         self.passed = 0  # The number of the last request whose index is applied.
         self.fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
         self._refresh = False  # Stale reads need a new barrier soon.
@@ -92,30 +92,30 @@ class ReadBarrier:
         self._is_wanted = True
         return self._number + 1
 
-    def submit(self, group: CommandGroup) -> None:
+    def submit(self, bundle: Bundle) -> None:
         """Let a client's reads wait for the request that they have reserved, or else for the next one."""
-        if not group.barrier:
-            self._gathering.append(group)
-        elif group.barrier <= self.passed:
-            self._cleared.append(group)
+        if not bundle.barrier:
+            self._gathering.append(bundle)
+        elif bundle.barrier <= self.passed:
+            self._cleared.append(bundle)
         else:
-            sent = [each for each in (*self._confirmed, *self._asked) if each.number >= group.barrier]
-            (sent[0].groups if sent else self._gathering).append(group)
+            sent = [each for each in (*self._confirmed, *self._asked) if each.number >= bundle.barrier]
+            (sent[0].bundles if sent else self._gathering).append(bundle)
 
-    def submit_stale(self, group: CommandGroup) -> None:
+    def submit_stale(self, bundle: Bundle) -> None:
         """Let a client's reads run in this turn if the state is recent enough; see `take_stale`."""
-        self._stale.append(group)
+        self._stale.append(bundle)
 
-    def take_stale(self, now_ms: float) -> list[CommandGroup]:
+    def take_stale(self, now_ms: float) -> list[Bundle]:
         """Return the stale reads if they can run now. Otherwise they wait for the next request."""
-        groups, self._stale = self._stale, []
-        if not groups:
+        bundles, self._stale = self._stale, []
+        if not bundles:
             return []
         age_ms = now_ms - self.fresh_ms
         self._refresh = age_ms > self._client.max_stale_ms / 2
         if age_ms <= self._client.max_stale_ms:
-            return groups
-        self._gathering += groups
+            return bundles
+        self._gathering += bundles
         return []
 
     def ask(self, leader: NodeId, term: Term, commit_index: Index, now_ms: float) -> int | None:
@@ -167,19 +167,19 @@ class ReadBarrier:
         self.window.took(took_ms)
         return took_ms
 
-    def due(self, applied_index: Index, now_ms: float) -> list[CommandGroup]:
-        """Return the groups whose index has been applied. The caller answers them."""
-        groups, self._cleared = self._cleared, []
+    def due(self, applied_index: Index, now_ms: float) -> list[Bundle]:
+        """Return the bundles whose index has been applied. The caller answers them."""
+        bundles, self._cleared = self._cleared, []
         while self._confirmed and self._confirmed[0].index <= applied_index:
             request = self._confirmed.popleft()
             self.passed, self.fresh_ms = request.number, request.asked_ms
-            groups += request.groups
-        if groups:
-            self.window.answered(len(groups), len(self._gathering), now_ms)
-        return groups
+            bundles += request.bundles
+        if bundles:
+            self.window.answered(len(bundles), len(self._gathering), now_ms)
+        return bundles
 
     def tick(self, now_ms: float) -> list[Answer]:
-        """Refuse groups that have waited too long."""
+        """Refuse bundles that have waited too long."""
         if not self.is_waiting:
             return []
         leaderless = self._target[0] == NOBODY
@@ -189,46 +189,46 @@ class ReadBarrier:
         limit = now_ms - patience
         late = list(self._split(self._gathering, limit))
         for request in self._asked:
-            late += self._split(request.groups, limit)
+            late += self._split(request.bundles, limit)
         for request in self._confirmed:
-            late += self._split(request.groups, now_ms - client.request_timeout_ms)
+            late += self._split(request.bundles, now_ms - client.request_timeout_ms)
         return refuse(late, reason)
 
     def refuse_all(self, reason: Refusal) -> list[Answer]:
-        """Refuse all groups, except those that wait until their index is applied."""
+        """Refuse all bundles, except those that wait until their index is applied."""
         self._ask_again()
-        groups = [*self._gathering, *self._stale, *self._cleared]
+        bundles = [*self._gathering, *self._stale, *self._cleared]
         self._gathering, self._stale, self._cleared = [], [], []
-        return refuse(groups, reason)
+        return refuse(bundles, reason)
 
     def refuse_confirmed(self, reason: Refusal) -> list[Answer]:
-        """Refuse all groups that wait until their index is applied."""
-        groups = [group for request in self._confirmed for group in request.groups]
+        """Refuse all bundles that wait until their index is applied."""
+        bundles = [bundle for request in self._confirmed for bundle in request.bundles]
         self._confirmed.clear()
-        return refuse(groups, reason)
+        return refuse(bundles, reason)
 
     def _patience_ms(self) -> int:
         """Return when a request counts as lost. One without reads must not hold those that arrive."""
-        holds_others = self._gathering and not self._asked[0].groups and not self.window.overlaps
+        holds_others = self._gathering and not self._asked[0].bundles and not self.window.overlaps
         if self._late_answers >= LATE_ANSWERS_MAX and not holds_others:
             return SLOW_PATIENCE * self._raft.election_timeout_ms
         return self._raft.heartbeat_ms if holds_others else self._raft.election_timeout_ms
 
     def _ask_again(self) -> None:
-        groups = [group for request in self._asked for group in request.groups]
-        self._gathering = sorted([*groups, *self._gathering], key=_arrived_ms)
+        bundles = [bundle for request in self._asked for bundle in request.bundles]
+        self._gathering = sorted([*bundles, *self._gathering], key=_arrived_ms)
         self._asked.clear()
 
     @staticmethod
-    def _split(groups: list[CommandGroup], limit: float) -> Iterator[CommandGroup]:
-        """Remove the groups that arrived at or before `limit` from `groups`, and return them."""
+    def _split(bundles: list[Bundle], limit: float) -> Iterator[Bundle]:
+        """Remove the bundles that arrived at or before `limit` from `bundles`, and return them."""
         count = 0
-        while count < len(groups) and groups[count].arrived_ms <= limit:
+        while count < len(bundles) and bundles[count].arrived_ms <= limit:
             count += 1
-        late = groups[:count]
-        del groups[:count]
+        late = bundles[:count]
+        del bundles[:count]
         return iter(late)
 
 
-def _arrived_ms(group: CommandGroup) -> float:
-    return group.arrived_ms
+def _arrived_ms(bundle: Bundle) -> float:
+    return bundle.arrived_ms

@@ -18,7 +18,7 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.long_reads import LongReads
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.state_machine import ContinueLater, InWorker, Machine, Reply
@@ -35,7 +35,7 @@ class Reads:
         machine: Machine,
         applier: Applier,
         long_reads: LongReads,
-        at_entry: Callable[[CommandGroup], Refusal | None],
+        at_entry: Callable[[Bundle], Refusal | None],
         send: Callable[[NodeId, ReplicaMessage], None],
         counters: ReplicaCounters,
         samples: Samples,
@@ -49,7 +49,7 @@ class Reads:
             machine: Has the state.
             applier: Knows the last applied entry.
             long_reads: Holds back the answers that wait for a worker.
-            at_entry: Accepts a group that needs a log entry, or refuses it.
+            at_entry: Accepts a bundle that needs a log entry, or refuses it.
             send: Sends a message to another node.
             counters: Increased here.
             samples: Gets the duration of barriers.
@@ -66,8 +66,8 @@ class Reads:
         self._send = send
         self._counters = counters
         self._samples = samples
-        self._stale: list[CommandGroup] = []  # Run at the end of this turn.
-        self._left: list[CommandGroup] = []  # Were too much work for the last turn.
+        self._stale: list[Bundle] = []  # Run at the end of this turn.
+        self._left: list[Bundle] = []  # Were too much work for the last turn.
         self._oldest_first = True  # In the next turn.
         self._leads = False  # In the last turn.
         self._led_ms = -math.inf  # The last turn in which this node led, or stopped leading.
@@ -111,7 +111,7 @@ class Reads:
 
     def forget(self, client: Client) -> None:
         """Drop the reads of a client that has disconnected, if they wait for the next turn."""
-        self._left = [group for group in self._left if group.client is not client]
+        self._left = [bundle for bundle in self._left if bundle.client is not client]
 
     def refuse_left(self, reason: Refusal) -> list[Answer]:
         """Refuse the reads that wait for the next turn."""
@@ -127,90 +127,90 @@ class Reads:
             answers += self._answer_stale(stale)
         return answers
 
-    def _answer_due(self, due: list[CommandGroup]) -> list[Answer]:
+    def _answer_due(self, due: list[Bundle]) -> list[Answer]:
         """Run the reads that were left over, and the new ones."""
         self.again = False
-        groups = _in_turn(self._left, due, oldest_first=self._oldest_first) if self._left else due
+        bundles = _in_turn(self._left, due, oldest_first=self._oldest_first) if self._left else due
         self._oldest_first = not self._oldest_first
         self._left = []
-        if not groups:
+        if not bundles:
             return []
         log_time_ms = self._applier.log_time_ms
         now_ms = max(log_time_ms, self._core.clock.now_ms())
-        replies = self._read(groups, log_time_ms, now_ms)
+        replies = self._read(bundles, log_time_ms, now_ms)
         if replies is None:
-            return self._answer_one_by_one(groups, log_time_ms, now_ms)
-        return self._share(groups, replies)
+            return self._answer_one_by_one(bundles, log_time_ms, now_ms)
+        return self._share(bundles, replies)
 
-    def _answer_stale(self, groups: list[CommandGroup]) -> list[Answer]:
+    def _answer_stale(self, bundles: list[Bundle]) -> list[Answer]:
         """Run stale reads at the time of the last applied entry."""
-        self._counters.reads_stale += sum([group.count for group in groups])
+        self._counters.reads_stale += sum([bundle.count for bundle in bundles])
         log_time_ms = self._applier.log_time_ms
-        replies = self._read(groups, log_time_ms, log_time_ms)
+        replies = self._read(bundles, log_time_ms, log_time_ms)
         assert replies is not None, "at the log's time, reads need no log entry"
-        return self._share(groups, replies)
+        return self._share(bundles, replies)
 
-    def _read(self, groups: list[CommandGroup], log_time_ms: int, now_ms: int) -> list[Reply] | None:
-        """Return the replies of the first reads. A read that needs more turns is replaced in its group."""
-        commands = [pair for group in groups for pair in group.database_reads()]
+    def _read(self, bundles: list[Bundle], log_time_ms: int, now_ms: int) -> list[Reply] | None:
+        """Return the replies of the first reads. A read that needs more turns is replaced in its bundle."""
+        commands = [pair for bundle in bundles for pair in bundle.database_reads()]
         replies = self._machine.read(commands, log_time_ms, now_ms)
         if replies and isinstance(replies[-1], ContinueLater):
             later, place = replies.pop(), len(replies)
-            for group in groups:
-                if place < group.count:
-                    group.reads[place] = 0, later.command
+            for bundle in bundles:
+                if place < bundle.count:
+                    bundle.reads[place] = 0, later.command
                     break
-                place -= group.count
+                place -= bundle.count
         return replies
 
-    def _share(self, groups: list[CommandGroup], replies: Sequence[Reply]) -> list[Answer]:
-        """Divide replies among the groups. Groups without replies run in the next turn.
+    def _share(self, bundles: list[Bundle], replies: Sequence[Reply]) -> list[Answer]:
+        """Divide replies among the bundles. Bundles without replies run in the next turn.
 
-        If the replies end within a group, its client gets those that there are, and submits the other reads
+        If the replies end within a bundle, its client gets those that there are, and submits the other reads
         again."""
         self._counters.reads_answered += len(replies)
         answers: list[Answer] = []
         start = 0
         has_long = bool(replies) and isinstance(replies[-1], InWorker)
-        for place, group in enumerate(groups):
-            count = group.count
+        for place, bundle in enumerate(bundles):
+            count = bundle.count
             part = replies[start : start + count]
             if has_long:
-                self._long_reads.note(group, part[-1:], self._now_ms)
+                self._long_reads.note(bundle, part[-1:], self._now_ms)
             if count and not part:
-                self._leave(groups[place:])
+                self._leave(bundles[place:])
                 break
-            answers.append(answer_of(group, part))
+            answers.append(answer_of(bundle, part))
             start += count
         return answers
 
-    def _answer_one_by_one(self, groups: list[CommandGroup], log_time_ms: int, now_ms: int) -> list[Answer]:
-        """Run each group by itself, because some of them need a log entry."""
+    def _answer_one_by_one(self, bundles: list[Bundle], log_time_ms: int, now_ms: int) -> list[Answer]:
+        """Run each bundle by itself, because some of them need a log entry."""
         answers: list[Answer] = []
-        for place, group in enumerate(groups):
-            replies = self._read([group], log_time_ms, now_ms)
+        for place, bundle in enumerate(bundles):
+            replies = self._read([bundle], log_time_ms, now_ms)
             if replies is None:
-                answers += self._read_at_entry(group)
+                answers += self._read_at_entry(bundle)
                 continue
-            answers += self._share([group], replies)
-            if len(replies) < group.count:
-                self._leave(groups[place + 1 :])
+            answers += self._share([bundle], replies)
+            if len(replies) < bundle.count:
+                self._leave(bundles[place + 1 :])
                 break
         return answers
 
-    def _read_at_entry(self, group: CommandGroup) -> list[Answer]:
-        refusal = self._at_entry(group)
-        return [] if refusal is None else refuse([group], refusal)
+    def _read_at_entry(self, bundle: Bundle) -> list[Answer]:
+        refusal = self._at_entry(bundle)
+        return [] if refusal is None else refuse([bundle], refusal)
 
-    def _leave(self, groups: list[CommandGroup]) -> None:
-        self._left += groups
+    def _leave(self, bundles: list[Bundle]) -> None:
+        self._left += bundles
         self.again = True
 
 
-def _in_turn(left: list[CommandGroup], due: list[CommandGroup], *, oldest_first: bool) -> list[CommandGroup]:
-    """Return groups in the order in which they run when there are too many for one turn.
+def _in_turn(left: list[Bundle], due: list[Bundle], *, oldest_first: bool) -> list[Bundle]:
+    """Return bundles in the order in which they run when there are too many for one turn.
 
-    Small groups come first, so that they do not wait for large ones. The oldest group comes before them in
+    Small bundles come first, so that they do not wait for large ones. The oldest bundle comes before them in
     every other turn, so that it does not starve. It must not come first in each turn: a sliced read ends the
     turn each time, and needs many of them.
     """
@@ -218,5 +218,5 @@ def _in_turn(left: list[CommandGroup], due: list[CommandGroup], *, oldest_first:
     return [left[0], *others] if oldest_first else [*others, left[0]]
 
 
-def _count(group: CommandGroup) -> int:
-    return group.count
+def _count(bundle: Bundle) -> int:
+    return bundle.count

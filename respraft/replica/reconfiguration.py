@@ -42,7 +42,7 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.command_group import Client
+from respraft.replica.bundle import Client
 from respraft.replica.conf_change import (
     Action,
     AddMember,

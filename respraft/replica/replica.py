@@ -47,7 +47,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applied_log import AppliedLog
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.feature_level import LevelRaiser, LevelWait
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
@@ -291,26 +291,26 @@ class Replica:
         """Note that ticks have passed which `idle_ticks` has allowed to leave out."""
         self._core.pass_ticks(count)
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        """Accept a client's group. The client has nothing else in flight.
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        """Accept a client's bundle. The client has nothing else in flight.
 
         Returns:
-            None, or a refusal: the group was not and will not be executed.
+            None, or a refusal: the bundle was not and will not be executed.
         """
         refusal = self._closed()
         if refusal is not None:
             return refusal
-        if self.health.refuses_writes and (group.writes or self.health.refuses_reads):
+        if self.health.refuses_writes and (bundle.writes or self.health.refuses_reads):
             return Refusal.STALLED
-        group.arrived_ms = self._now_ms
+        bundle.arrived_ms = self._now_ms
         if self._lookahead.is_on:
-            self._lookahead.note(group)
-        if group.writes:
-            return self._proposer.submit(group, self._now_ms)
-        if group.stale:
-            self._barrier.submit_stale(group)
+            self._lookahead.note(bundle)
+        if bundle.writes:
+            return self._proposer.submit(bundle, self._now_ms)
+        if bundle.stale:
+            self._barrier.submit_stale(bundle)
         else:
-            self._barrier.submit(group)
+            self._barrier.submit(bundle)
         return None
 
     @property
@@ -319,12 +319,12 @@ class Replica:
         return self._barrier.window.overlaps
 
     def reserve_barrier(self) -> int:
-        """Request a read barrier for a later group. Return the value for `CommandGroup.barrier`."""
+        """Request a read barrier for a later bundle. Return the value for `Bundle.barrier`."""
         return self._barrier.reserve()
 
     @property
     def passed_barrier(self) -> int:
-        """Return the last read barrier for which no group has to wait."""
+        """Return the last read barrier for which no bundle has to wait."""
         return self._barrier.passed
 
     def follows_since(self, since_ms: float) -> bool:
@@ -346,7 +346,7 @@ class Replica:
         return self._proposer.gathers
 
     def withdraw(self, client: Client) -> bool:
-        """Remove a client's group if that is still possible; see `Proposer.withdraw`."""
+        """Remove a client's bundle if that is still possible; see `Proposer.withdraw`."""
         return self._proposer.withdraw(client)
 
     def client_gone(self, client: Client) -> None:
@@ -737,15 +737,15 @@ class Replica:
         If they contain batches of this node's clients, their replies are lost, and the clients are told so.
         Reads that wait for an index need no special care."""
         applier = self._applier
-        answers, groups = self._proposer.installed(
+        answers, bundles = self._proposer.installed(
             applier.sessions.of(self.identity.node_id),
             self._now_ms,
             all_begun=applier.unexecuted_index <= applied_before and not applier.machine.redirects(),
         )
         self.counters.replies_lost += len(answers)
         self._answers += answers
-        for group in groups:
-            self._barrier.submit(group)
+        for bundle in bundles:
+            self._barrier.submit(bundle)
         self._loading = self._core.commit_index - self._applier.index > LOADING_ENTRIES
 
     def _apply(self, entries: list[Entry]) -> None:
@@ -834,10 +834,10 @@ class Replica:
             )
             self._wait_for_state()
 
-    def _read_at_entry(self, group: CommandGroup) -> Refusal | None:
+    def _read_at_entry(self, bundle: Bundle) -> Refusal | None:
         self._again = True
-        self.counters.reads_at_entry += group.count
-        return self._proposer.submit(group, self._now_ms)
+        self.counters.reads_at_entry += bundle.count
+        return self._proposer.submit(bundle, self._now_ms)
 
 
 def _before_long(entries: list[Entry]) -> int:

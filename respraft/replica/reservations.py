@@ -1,7 +1,7 @@
-"""The read barriers that one client has reserved, for reads that wait behind its group in flight.
+"""The read barriers that one client has reserved, for reads that wait behind its bundle in flight.
 
-A client has one group in flight, so its commands run in order. But a read only needs a barrier that was
-requested after it arrived. So it reserves one at once, and its group joins that barrier when its turn comes.
+A client has one bundle in flight, so its commands run in order. But a read only needs a barrier that was
+requested after it arrived. So it reserves one at once, and its bundle joins that barrier when its turn comes.
 
 The client's commands are numbered from 1, in the order of their arrival.
 """
@@ -26,10 +26,10 @@ class Reservations:
         """Let all commands get their barrier when they are submitted."""
         self._marks.clear()
 
-    def for_group(self, first: int, passed: int) -> tuple[int, int]:
-        """Return the last command and the barrier of a group that begins with `first`; zeros if it has none.
+    def for_bundle(self, first: int, passed: int) -> tuple[int, int]:
+        """Return the last command and the barrier of a bundle that begins with `first`; zeros if it has none.
 
-        The group has all commands that need not wait longer than the first one. Barriers up to `passed` let
+        The bundle has all commands that need not wait longer than the first one. Barriers up to `passed` let
         nothing wait.
         """
         marks = self._marks

@@ -86,7 +86,7 @@ class ReplicaCounters(msgspec.Struct):
     reads_at_entry: int = 0  # Reads that needed a log entry because a key had expired.
     flushes: int = 0  # Completed flushes of the state.
     snapshots_installed: int = 0
-    replies_lost: int = 0  # Groups of this node's clients that a snapshot contained.
+    replies_lost: int = 0  # Bundles of this node's clients that a snapshot contained.
 
 
 class Samples(msgspec.Struct):

@@ -41,7 +41,7 @@ from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.command_group import Client
+from respraft.replica.bundle import Client
 from respraft.replica.gate import ATTEMPTS_MAX, REPORT_MS, RETRY_MS_MAX, retry_pause_ms
 from respraft.replica.message import SuspectReport
 from respraft.replica.payload import KIND_RULING, parse_ruling, ruling_payload

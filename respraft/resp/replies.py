@@ -25,7 +25,7 @@
 A command returns these values, and does not need to know the protocol of the client. `str` is not possible;
 use bytes or `SimpleString`.
 
-`encode_all` is called for each group of commands, so it must be fast. It checks for the most frequent types
+`encode_all` is called for each bundle of commands, so it must be fast. It checks for the most frequent types
 first. A large value is copied only once, by the final join. `encode_strings` is for collections with many
 small elements.
 """

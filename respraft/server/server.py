@@ -28,7 +28,7 @@ from respraft.node.node import ConsensusNode
 from respraft.node.replies import give
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal, refuse
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.state_machine import Command
 from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
@@ -196,7 +196,7 @@ class Server:
             wall_ms=self.stats.wall_ms,
             log_max=lambda: self.config.client.acl_log_max,
         )
-        self.gate = LoginCheck(self.config.client, self.table, self.accounts)
+        self.login_check = LoginCheck(self.config.client, self.table, self.accounts)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.draining = Draining(lambda: self.slots, self._other_leader, self.table.check)
         self.stats.meter.running_function = self.busy.running_function
@@ -416,7 +416,7 @@ class Server:
         """See `Driver.now_ms`."""
         return self._driver.now_ms
 
-    def submit(self, commands: CommandGroup, /) -> Refusal | None:
+    def submit(self, commands: Bundle, /) -> Refusal | None:
         """Give a client's commands to the node."""
         standing = self.groups.standing()
         if standing is not Standing.SERVING and commands.count and not self.replica.membership.closed:
@@ -440,7 +440,7 @@ class Server:
         """See `Replica.reserve_barrier`."""
         return self._driver.reserve_barrier()
 
-    def _release(self, commands: CommandGroup) -> None:
+    def _release(self, commands: Bundle) -> None:
         """Submit or refuse parked commands. Their connection may have been closed for an outdated login."""
         client = commands.client
         refusal: Refusal | None
@@ -593,7 +593,7 @@ def _revoked(answer: Answer) -> Answer:
     return Answer(answer.client, answer.count + len(answer.unrun), (), Refusal.OUTCOME_UNKNOWN)
 
 
-def _only_flushes(commands: CommandGroup) -> bool:
+def _only_flushes(commands: Bundle) -> bool:
     """Tell whether this is FLUSHALL. `shard repair` takes an emptied group only without keys."""
     return not commands.reads and all(write[0].upper() == b"FLUSHALL" for write in commands.writes)
 

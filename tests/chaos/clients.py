@@ -1,4 +1,4 @@
-"""Clients on real sockets. They send groups of commands to any node, and record each reply.
+"""Clients on real sockets. They send bundles of commands to any node, and record each reply.
 
 After some hundred commands, clients change to new keys, so that the history of each key is short enough for
 the check. One counter, and a pair of keys that only MSET writes, stay for the whole round.
@@ -114,7 +114,7 @@ class Connection:
 
 
 class Client(threading.Thread):
-    """Sends groups until told to stop; after an error it goes to another node."""
+    """Sends bundles until told to stop; after an error it goes to another node."""
 
     reply_s = REPLY_S
 
@@ -130,10 +130,10 @@ class Client(threading.Thread):
         self._node: NodeProcess | None = None
         self._well = 0  # What `disturbances` said when the connection was known to stand.
         self._values = 0
-        self._late_group_s = 0.0
+        self._late_bundle_s = 0.0
 
     def stop(self) -> None:
-        """End behind the group under way."""
+        """End behind the bundle under way."""
         self._stopping.set()
 
     def run(self) -> None:
@@ -150,7 +150,7 @@ class Client(threading.Thread):
             if self._connection is None or self._rng.random() < 0.02:
                 self._connect()
             if self._connection is not None:
-                self._group(self._connection)
+                self._bundle(self._connection)
 
     def _connect(self) -> None:
         self._close()
@@ -169,7 +169,7 @@ class Client(threading.Thread):
             self._connection.close()
         self._connection = None
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         """Send some commands and account for each reply."""
         commands = [self._command() for _ in range(self._rng.choice((1, 1, 1, 2, 5)))]
         last: dict[bytes, Operation] = {}
@@ -221,8 +221,8 @@ class Client(threading.Thread):
         waited_s = min(now_s - sent_s, self._places.well_for_s())
         after = self._places.last_fault
         self._record.waits_s[after] = max(waited_s, self._record.waits_s[after])
-        if waited_s > self._record.stall_s and self._late_group_s != sent_s:
-            self._late_group_s = sent_s  # The other replies of the group are as late.
+        if waited_s > self._record.stall_s and self._late_bundle_s != sent_s:
+            self._late_bundle_s = sent_s  # The other replies of the bundle are as late.
             self._record.late.append(
                 f"{time.strftime('%T')} {self.name} at node {self._node and self._node.node_id}: "
                 f"{command[0].decode()} waited {waited_s:.1f} s while all was well, after {after}"
@@ -269,7 +269,7 @@ class Client(threading.Thread):
         self._record.operations.extend(each for each in parts if each.command[0] != b"GET")
 
     def _operations(self, command: Command, last: dict[bytes, Operation]) -> list[Operation]:
-        """What a command does, key by key. `last` has what its group did before.
+        """What a command does, key by key. `last` has what its bundle did before.
 
         Keys that last are judged otherwise.
         """

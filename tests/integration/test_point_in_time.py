@@ -367,7 +367,7 @@ def test_seeded_points_have_the_rows_that_the_cluster_had_there(tmp_path, store)
                 client.response_callbacks.clear()
                 pipeline = client.pipeline(transaction=False)
                 pipeline.execute_command("JSON.SET", f"json:{number % 7}", "$", f'{{"n": {number}}}')
-                for command in [*churn.draw_group(rng, 0), *churn.draw_group(rng, 0)]:
+                for command in [*churn.draw_bundle(rng, 0), *churn.draw_bundle(rng, 0)]:
                     pipeline.execute_command(*command)
                 pipeline.execute(raise_on_error=False)
                 if number == 50:

@@ -42,7 +42,7 @@ from respraft.replica.payload import (
 )
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.status import ReplicaMessage
-from tests.simulation.client import STRINGS_DATABASES, Group, Outcome
+from tests.simulation.client import STRINGS_DATABASES, Outcome, SentBundle
 from tests.simulation.linearizability import NEVER, Operation, Verdict, check, shortest_violation
 from tests.simulation.model import Reply
 from tests.simulation.node import SimulatedNode
@@ -198,7 +198,7 @@ class SameFingerprints:
 class Durability:
     """Committed entries are on disk on a majority, and a node applies only what is on its own disk.
 
-    A joint configuration needs a majority of both groups of voters. Entries that a disk no longer has in its
+    A joint configuration needs a majority of both sets of voters. Entries that a disk no longer has in its
     log, but in its state, count as being on disk.
     """
 
@@ -246,10 +246,10 @@ class Durability:
         """
         term = node.core.log.term(index)
         incarnations = {member.id: member.incarnation for member in configuration.members}
-        groups = [[member.id for member in configuration.members if member.voter]]
+        halves = [[member.id for member in configuration.members if member.voter]]
         if configuration.old_voters:
-            groups.append(list(configuration.old_voters))
-        for voters in groups:
+            halves.append(list(configuration.old_voters))
+        for voters in halves:
             disks = [(voter, incarnations[voter]) for voter in voters]
             holders = [disk for disk in disks if self._term_at(disk, index) == term]
             assert 2 * len(holders) > len(disks), (
@@ -525,10 +525,10 @@ class NothingLost:
         """`applied` has the values of all committed commands. It grows during the run."""
         self._applied = applied
 
-    def ended(self, group: Group) -> None:
-        """A client has the final result of its group."""
-        if group.outcome is Outcome.ANSWERED or group.reply_lost:
-            for operation in group.operations:
+    def ended(self, bundle: SentBundle) -> None:
+        """A client has the final result of its bundle."""
+        if bundle.outcome is Outcome.ANSWERED or bundle.reply_lost:
+            for operation in bundle.operations:
                 lost = len(operation.command) > 2 and operation.command[2] not in self._applied
                 assert not lost, f"{operation.command!r} was confirmed, but not applied"
 
@@ -580,14 +580,14 @@ class ExactlyOnce:
         for node_id in [each for each in self._sessions if each not in self._members]:
             del self._sessions[node_id]
 
-    def ended(self, group: Group) -> None:
-        """A client has the final result of its group."""
-        for place, operation in enumerate(group.operations):
+    def ended(self, bundle: SentBundle) -> None:
+        """A client has the final result of its bundle."""
+        for place, operation in enumerate(bundle.operations):
             name, value = operation.command[0], b"".join(operation.command[2:3])
-            if (group.outcome is Outcome.REFUSED or place in group.unexecuted) and value:
+            if (bundle.outcome is Outcome.REFUSED or place in bundle.unexecuted) and value:
                 assert value not in self.applied, f"{operation.command!r} was refused, but applied"
                 self._refused.add(value)
-            elif group.outcome is Outcome.ANSWERED and name == b"INCR":
+            elif bundle.outcome is Outcome.ANSWERED and name == b"INCR":
                 replies = self._increments.setdefault(operation.key, set())
                 assert operation.reply not in replies, (
                     f"{operation.key!r}: two INCR got the reply {operation.reply!r}"
@@ -692,12 +692,12 @@ class Linearizability:
         self.operations: dict[bytes, list[Operation]] = {}
         self.undecided: list[bytes] = []
 
-    def ended(self, group: Group) -> None:
-        """A client has the final result of its group."""
-        if group.outcome is Outcome.REFUSED or group.stale:
+    def ended(self, bundle: SentBundle) -> None:
+        """A client has the final result of its bundle."""
+        if bundle.outcome is Outcome.REFUSED or bundle.stale:
             return
-        for operation in group.operations:
-            if group.outcome is Outcome.ANSWERED or operation.command[0] != b"GET":
+        for operation in bundle.operations:
+            if bundle.outcome is Outcome.ANSWERED or operation.command[0] != b"GET":
                 self.operations.setdefault(operation.key, []).append(operation)
 
     def finish(self, log_places: Mapping[bytes, int]) -> None:
@@ -770,11 +770,11 @@ class Liveness:
         """Every client must have an answer by now."""
         assert not waiting, f"without an answer: {waiting}"
 
-    def served(self, groups: Sequence[Group]) -> None:
-        """A healthy cluster must answer these groups."""
-        for group in groups:
-            answered = group.outcome is Outcome.ANSWERED
-            assert answered, f"n{group.node_id}: {group.outcome.name} for {group}"
+    def served(self, bundles: Sequence[SentBundle]) -> None:
+        """A healthy cluster must answer these bundles."""
+        for bundle in bundles:
+            answered = bundle.outcome is Outcome.ANSWERED
+            assert answered, f"n{bundle.node_id}: {bundle.outcome.name} for {bundle}"
 
     def agreed(self, nodes: Sequence[SimulatedNode]) -> None:
         """All nodes must have applied the same entries by now."""

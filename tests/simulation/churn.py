@@ -95,7 +95,7 @@ XINFO STREAM %b FULL / XPENDING %b g / DUMP %b / DUMP %b / DUMP %b
 READS: Final = [tuple(read.encode().split()) for read in _READS.replace("\n", "/").split("/") if read]
 
 
-def draw_group(rng: random.Random, database: int) -> list[Command]:
+def draw_bundle(rng: random.Random, database: int) -> list[Command]:
     """Return commands that a client sends together."""
     kind = rng.random()
     if database == LONELY:

@@ -1,4 +1,4 @@
-"""Simulated clients. Each sends groups of pipelined commands to any node, one group at a time.
+"""Simulated clients. Each sends bundles of pipelined commands to any node, one bundle at a time.
 
 Each value is used in only one command. So a value in the log or in a reply identifies the command that wrote
 it. DEL gets such a value as a second key. INCR has no value, so increments are counted.
@@ -23,7 +23,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.reservations import Reservations
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types, churn, queues, workers
@@ -48,7 +48,7 @@ NOT_EXECUTED: Final = (
     Refusal.LOADING,
     Refusal.STALLED,
 )
-"""Refusals that promise that no command of the group was or will be executed."""
+"""Refusals that promise that no command of the bundle was or will be executed."""
 
 STRINGS_DATABASES: Final = (0, 1)
 """Their commands are on strings, with the keys above."""
@@ -58,19 +58,19 @@ ACCOUNTS_DATABASE: Final = 5
 """Its operations are those of `Accounts`."""
 
 PRODUCING: Final = 0.3
-"""Share of groups that fill job queues, if the run has workers."""
+"""Share of bundles that fill job queues, if the run has workers."""
 
 COSTLY_PAUSES: Final = 3
-"""After a group on large collections or job queues, a client pauses so many times as long."""
+"""After a bundle on large collections or job queues, a client pauses so many times as long."""
 
 TEXT_MAX: Final = 1000
-"""The trace has this much of a group's commands and of their replies."""
+"""The trace has this much of a bundle's commands and of their replies."""
 
 Command = tuple[bytes, ...]
 
 
 class Outcome(Enum):
-    """What the client knows about its group."""
+    """What the client knows about its bundle."""
 
     WAITING = auto()
     ANSWERED = auto()
@@ -78,7 +78,7 @@ class Outcome(Enum):
     UNKNOWN = auto()
 
 
-class Group:
+class SentBundle:
     """Commands that one client sent together."""
 
     def __init__(
@@ -100,7 +100,7 @@ class Group:
         self.stale = False  # It only reads, and an older state is sufficient.
         self.earlier: Sequence[Any] = ()  # Replies to its first commands, if the others were submitted again.
         self.reply_lost = False  # The client was told that the only write was executed.
-        self.submitted: CommandGroup | None = None
+        self.submitted: Bundle | None = None
         self.behind: ReadsBehind | None = None
         self.unexecuted: Sequence[int] = ()  # The places of the commands that are known not to have run.
         self.on_accounts = on_accounts
@@ -120,7 +120,7 @@ class Group:
         return f"{commands[:TEXT_MAX].decode(errors='replace')} @{self.database}"
 
     def answered(self, answer: Answer) -> None:
-        """The node has answered the group."""
+        """The node has answered the bundle."""
         self.client.answered(self, answer)
 
     def writes(self) -> list[Command]:
@@ -149,7 +149,7 @@ def is_write(command: Command) -> bool:
 
 
 class History(Protocol):
-    """Receives the groups whose results are final."""
+    """Receives the bundles whose results are final."""
 
     elements: Elements
     accounts: Accounts
@@ -160,18 +160,18 @@ class History(Protocol):
     def stamp(self) -> int:
         """Return the next number in the order of all events."""
 
-    def ended(self, group: Group) -> None:
-        """A group has ended. `group.outcome` has the result."""
+    def ended(self, bundle: SentBundle) -> None:
+        """A bundle has ended. `bundle.outcome` has the result."""
 
 
 class ReadsBehind:
-    """Reads that arrive while their connection has a group in flight. They reserve barriers."""
+    """Reads that arrive while their connection has a bundle in flight. They reserve barriers."""
 
-    def __init__(self, first: Group, node: SimulatedNode) -> None:
+    def __init__(self, first: SentBundle, node: SimulatedNode) -> None:
         self.history = first.client.history
         self._node, self._life, self._database = node, first.life, first.database
-        self._in_flight: Group | None = first
-        self._waiting: deque[Group] = deque()
+        self._in_flight: SentBundle | None = first
+        self._waiting: deque[SentBundle] = deque()
         self._arrived = 0
         self._reservations = Reservations()
         self._last = {operation.key: operation for operation in first.operations}
@@ -179,39 +179,39 @@ class ReadsBehind:
     def arrive(self, key: bytes) -> None:
         """Send GET, if something is still in flight."""
         if self._in_flight is not None and self._is_connected():
-            group = Group(self, self._node, self._database, [(b"GET", key)])
-            [read] = group.operations
+            bundle = SentBundle(self, self._node, self._database, [(b"GET", key)])
+            [read] = bundle.operations
             read.before, self._last[read.key] = self._last.get(read.key), read
-            self._node.give(lambda: self._reserve(group))
+            self._node.give(lambda: self._reserve(bundle))
 
-    def ended(self, group: Group) -> None:
-        """Continue behind a group. After a refusal, the client closes the connection."""
-        self._in_flight = self._waiting[0] if self._waiting and group.outcome is Outcome.ANSWERED else None
+    def ended(self, bundle: SentBundle) -> None:
+        """Continue behind a bundle. After a refusal, the client closes the connection."""
+        self._in_flight = self._waiting[0] if self._waiting and bundle.outcome is Outcome.ANSWERED else None
         if self._in_flight is not None and self._is_connected():
             self._node.give(self._submit)
 
-    def answered(self, group: Group, answer: Answer) -> None:
+    def answered(self, bundle: SentBundle, answer: Answer) -> None:
         if answer.refusal is None and not answer.unrun and not is_dropped(answer.replies[0]):
-            group.outcome = Outcome.ANSWERED
-            group.operations[0].reply = as_sent(answer.replies[0])
-            group.operations[0].returned = self.history.stamp()
-            self.history.ended(group)
-        self.ended(group)
+            bundle.outcome = Outcome.ANSWERED
+            bundle.operations[0].reply = as_sent(answer.replies[0])
+            bundle.operations[0].returned = self.history.stamp()
+            self.history.ended(bundle)
+        self.ended(bundle)
 
     def _is_connected(self) -> bool:
         return self._node.up and self._node.lives == self._life
 
-    def _reserve(self, group: Group) -> None:
-        self._waiting.append(group)
+    def _reserve(self, bundle: SentBundle) -> None:
+        self._waiting.append(bundle)
         self._arrived += 1
         self._reservations.add(self._arrived, self._node.driver.reserve_barrier())
 
     def _submit(self) -> None:
-        number, group = self._arrived - len(self._waiting) + 1, self._waiting.popleft()
-        group.submitted = CommandGroup(group, group.database, [], [(0, list(group.commands[0]))], 0)
-        group.submitted.barrier = self._reservations.for_group(number, self._node.replica.passed_barrier)[1]
-        if self._node.room.submit(group.submitted) is not None:
-            self.ended(group)
+        number, bundle = self._arrived - len(self._waiting) + 1, self._waiting.popleft()
+        bundle.submitted = Bundle(bundle, bundle.database, [], [(0, list(bundle.commands[0]))], 0)
+        bundle.submitted.barrier = self._reservations.for_bundle(number, self._node.replica.passed_barrier)[1]
+        if self._node.room.submit(bundle.submitted) is not None:
+            self.ended(bundle)
 
 
 class Client:
@@ -227,7 +227,7 @@ class Client:
     ) -> None:
         self.number = number
         self.history = history
-        self.group: Group | None = None
+        self.bundle: SentBundle | None = None
         self._world = world
         self._nodes = nodes
         self._rng = random.Random(seed)
@@ -240,11 +240,11 @@ class Client:
         self._stopped = False
 
     def start(self) -> None:
-        """Start to send groups."""
+        """Start to send bundles."""
         self._think()
 
     def stop(self) -> None:
-        """Send no more groups after the present one."""
+        """Send no more bundles after the present one."""
         self._stopped = True
 
     def ask(
@@ -255,45 +255,45 @@ class Client:
         on_accounts: Sequence[AccountOperation] = (),
         *,
         stale: bool = False,
-    ) -> Group:
-        """Send a group now. The node must be up."""
-        group = self.group = Group(self, node, database, commands, on_accounts)
+    ) -> SentBundle:
+        """Send a bundle now. The node must be up."""
+        bundle = self.bundle = SentBundle(self, node, database, commands, on_accounts)
         self._was_costly = database in (*churn.DATABASES, queues.DATABASE)
-        group.asked_us = self._world.schedule.now_us
-        group.stale = stale and not group.writes()
-        self._world.say(f"client {self.number} -> n{node.id} {group}")
-        node.give(lambda: self._submit(node, group))
-        return group
+        bundle.asked_us = self._world.schedule.now_us
+        bundle.stale = stale and not bundle.writes()
+        self._world.say(f"client {self.number} -> n{node.id} {bundle}")
+        node.give(lambda: self._submit(node, bundle))
+        return bundle
 
-    def answered(self, group: Group, answer: Answer) -> None:
-        """The present group is answered."""
-        answer.check(len(group.commands) - len(group.earlier))
-        if group.outcome is not Outcome.WAITING:
+    def answered(self, bundle: SentBundle, answer: Answer) -> None:
+        """The present bundle is answered."""
+        answer.check(len(bundle.commands) - len(bundle.earlier))
+        if bundle.outcome is not Outcome.WAITING:
             return  # The client has closed the connection.
-        if group.earlier:
-            replies = [*group.earlier, *answer.replies]
-            answer = structs.replace(answer, count=len(group.earlier) + answer.count, replies=replies)
+        if bundle.earlier:
+            replies = [*bundle.earlier, *answer.replies]
+            answer = structs.replace(answer, count=len(bundle.earlier) + answer.count, replies=replies)
         if answer.unrun:  # The last reads, behind a long one. The server submits them again, too.
-            group.earlier, node = answer.replies, self._nodes[group.node_id]
-            self._world.schedule.after(0, lambda: node.give(lambda: self._submit(node, group)))
+            bundle.earlier, node = answer.replies, self._nodes[bundle.node_id]
+            self._world.schedule.after(0, lambda: node.give(lambda: self._submit(node, bundle)))
             return
-        group.unexecuted = [place for place, reply in enumerate(answer.replies) if is_dropped(reply)]
-        if group.unexecuted and group.on_accounts:
-            self._dropped(group.on_accounts[0], answer.replies[0], self._nodes[group.node_id])
+        bundle.unexecuted = [place for place, reply in enumerate(answer.replies) if is_dropped(reply)]
+        if bundle.unexecuted and bundle.on_accounts:
+            self._dropped(bundle.on_accounts[0], answer.replies[0], self._nodes[bundle.node_id])
         if answer.refusal in NOT_EXECUTED:
-            group.unexecuted += range(len(answer.replies), answer.count)
-        if len(group.unexecuted) == answer.count:
-            self._end(group, Outcome.REFUSED)
+            bundle.unexecuted += range(len(answer.replies), answer.count)
+        if len(bundle.unexecuted) == answer.count:
+            self._end(bundle, Outcome.REFUSED)
             return
-        if group.unexecuted or (answer.refusal is not None and answer.replies):  # Only a part has run.
-            self._end(group, Outcome.UNKNOWN)
+        if bundle.unexecuted or (answer.refusal is not None and answer.replies):  # Only a part has run.
+            self._end(bundle, Outcome.UNKNOWN)
             return
-        group.reply_lost = answer.refusal is Refusal.REPLY_LOST
+        bundle.reply_lost = answer.refusal is Refusal.REPLY_LOST
         if answer.refusal is not None:
-            self._refused(group, answer.refusal)
+            self._refused(bundle, answer.refusal)
             return
-        for operation, reply in zip(group.operations, answer.replies, strict=True):
-            may_fail = group.database in (
+        for operation, reply in zip(bundle.operations, answer.replies, strict=True):
+            may_fail = bundle.database in (
                 *all_types.DATABASES,
                 *churn.DATABASES,
                 queues.DATABASE,
@@ -302,10 +302,10 @@ class Client:
             assert may_fail or not isinstance(reply, ReplyError), f"{operation.command!r} got {reply}"
             operation.returned = self.history.stamp()
             operation.reply = as_sent(reply)
-        for command, reply in zip(group.commands, answer.replies, strict=True):
+        for command, reply in zip(bundle.commands, answer.replies, strict=True):
             if command == all_types.BEGIN_IMPORT and isinstance(reply, int):
                 self.history.workload.import_id = reply
-        self._end(group, Outcome.ANSWERED)
+        self._end(bundle, Outcome.ANSWERED)
 
     def _dropped(self, operation: AccountOperation, reply: Any, node: SimulatedNode) -> None:
         """Follow docs/retries.md: the error of RAFT.ONCE is final, but that of an EXEC around it is not."""
@@ -314,52 +314,52 @@ class Client:
 
     def node_died(self, node_id: NodeId) -> None:
         """A node has died, and its connections with it."""
-        group = self.group
-        if group is not None and group.node_id == node_id:
-            self._end(group, Outcome.UNKNOWN)
+        bundle = self.bundle
+        if bundle is not None and bundle.node_id == node_id:
+            self._end(bundle, Outcome.UNKNOWN)
 
-    def _submit(self, node: SimulatedNode, group: Group) -> None:
-        if group.life != node.lives:
+    def _submit(self, node: SimulatedNode, bundle: SentBundle) -> None:
+        if bundle.life != node.lives:
             return
         writes: list[list[bytes]] = []
         reads: list[tuple[int, list[bytes]]] = []
-        for command in group.commands[len(group.earlier) :]:
+        for command in bundle.commands[len(bundle.earlier) :]:
             if is_write(command):
                 writes.append(list(command))
             else:
                 reads.append((len(writes), list(command)))
-        size = sum(len(word) for command in group.commands for word in command)
-        group.submitted = CommandGroup(group, group.database, writes, reads, size, stale=group.stale)
-        refusal = node.room.submit(group.submitted)
+        size = sum(len(word) for command in bundle.commands for word in command)
+        bundle.submitted = Bundle(bundle, bundle.database, writes, reads, size, stale=bundle.stale)
+        refusal = node.room.submit(bundle.submitted)
         if refusal is not None:
-            self.answered(group, Answer(group, len(writes) + len(reads), (), refusal))
+            self.answered(bundle, Answer(bundle, len(writes) + len(reads), (), refusal))
 
-    def _refused(self, group: Group, refusal: Refusal) -> None:
+    def _refused(self, bundle: SentBundle, refusal: Refusal) -> None:
         if refusal is Refusal.READ_UNCONFIRMED:
-            assert not group.writes(), "a group with writes got a refusal for reads"
-            self._end(group, Outcome.REFUSED)
+            assert not bundle.writes(), "a bundle with writes got a refusal for reads"
+            self._end(bundle, Outcome.REFUSED)
         else:
-            self._end(group, Outcome.REFUSED if refusal in NOT_EXECUTED else Outcome.UNKNOWN)
+            self._end(bundle, Outcome.REFUSED if refusal in NOT_EXECUTED else Outcome.UNKNOWN)
 
-    def _end(self, group: Group, outcome: Outcome) -> None:
-        group.outcome = outcome
-        replies = [each.reply for each in group.operations]
-        self._world.say(f"client {self.number} <- n{group.node_id} {outcome.name} {replies!s:.{TEXT_MAX}}")
-        self.group = None
-        self._tell_customer(group)
-        self.history.ended(group)
-        if group.behind is not None:
-            group.behind.ended(group)
+    def _end(self, bundle: SentBundle, outcome: Outcome) -> None:
+        bundle.outcome = outcome
+        replies = [each.reply for each in bundle.operations]
+        self._world.say(f"client {self.number} <- n{bundle.node_id} {outcome.name} {replies!s:.{TEXT_MAX}}")
+        self.bundle = None
+        self._tell_customer(bundle)
+        self.history.ended(bundle)
+        if bundle.behind is not None:
+            bundle.behind.ended(bundle)
         if outcome is not Outcome.ANSWERED:
             self._node_id = self._choose()
         self._think()
 
-    def _tell_customer(self, group: Group) -> None:
-        for operation, result in zip(group.on_accounts, group.operations, strict=bool(group.on_accounts)):
-            if group.outcome is Outcome.ANSWERED:
+    def _tell_customer(self, bundle: SentBundle) -> None:
+        for operation, result in zip(bundle.on_accounts, bundle.operations, strict=bool(bundle.on_accounts)):
+            if bundle.outcome is Outcome.ANSWERED:
                 replies: Any = result.reply if operation.atomic else [result.reply]
                 self._customer.answered(operation, replies, self.history.stamp())
-            elif group.outcome is Outcome.REFUSED:
+            elif bundle.outcome is Outcome.REFUSED:
                 self._customer.refused(operation)
 
     def _choose(self) -> NodeId:
@@ -376,7 +376,7 @@ class Client:
             self._world.schedule.after(self._rng.randint(0, most_us), self._next)
 
     def _next(self) -> None:
-        if self._stopped or self.group is not None:
+        if self._stopped or self.bundle is not None:
             return
         if self._rng.random() < 0.1 or not self._nodes[self._node_id].up:
             self._node_id = self._choose()
@@ -384,45 +384,45 @@ class Client:
         if not node.up:
             self._think()
             return
-        count = self._rng.randint(1, self._world.faults.group_max)
+        count = self._rng.randint(1, self._world.faults.bundle_max)
         if self._world.faults.workers and self._rng.random() < PRODUCING:
-            group = self.ask(node, queues.DATABASE, workers.draw_group(self._rng, self.history.jobs))
+            bundle = self.ask(node, queues.DATABASE, workers.draw_bundle(self._rng, self.history.jobs))
         elif self._world.faults.churn and self._rng.random() < self._world.faults.churn:
             database = self._rng.choice(churn.DATABASES)
-            group = self.ask(node, database, churn.draw_group(self._rng, database))
+            bundle = self.ask(node, database, churn.draw_bundle(self._rng, database))
         elif self._world.faults.accounts and self._rng.random() < self._world.faults.accounts:
             operations = self._customer.draw(count, self.history.stamp)
-            group = self.ask(node, ACCOUNTS_DATABASE, list(map(_as_command, operations)), operations)
+            bundle = self.ask(node, ACCOUNTS_DATABASE, list(map(_as_command, operations)), operations)
         elif self._world.faults.all_types and self._rng.random() < self._world.faults.all_types:
-            group = self._ask_of_all_types(node, count)
+            bundle = self._ask_of_all_types(node, count)
         else:
             only_reads = self._reads_only or self._rng.random() < 0.4
             commands = [self._command(only_reads) for _ in range(count)]
             stale = self._rng.random() < self._world.faults.stale
-            group = self.ask(node, self._rng.choice((0, 0, 0, 1)), commands, stale=stale)
+            bundle = self.ask(node, self._rng.choice((0, 0, 0, 1)), commands, stale=stale)
             if self._world.faults.followed and not stale and self._rng.random() < self._world.faults.followed:
-                self._follow(group, node)
+                self._follow(bundle, node)
         if self._rng.random() < self._world.faults.impatient:
             patience_us = self._rng.randint(0, 100_000)
-            self._world.schedule.after(patience_us, lambda: self._hang_up(group))
+            self._world.schedule.after(patience_us, lambda: self._hang_up(bundle))
 
-    def _follow(self, group: Group, node: SimulatedNode) -> None:
-        group.behind = ReadsBehind(group, node)
+    def _follow(self, bundle: SentBundle, node: SimulatedNode) -> None:
+        bundle.behind = ReadsBehind(bundle, node)
         for _ in range(self._rng.randint(1, 3)):
-            key = self._rng.choice((group.commands[-1][1], self._rng.choice(KEYS)))
+            key = self._rng.choice((bundle.commands[-1][1], self._rng.choice(KEYS)))
             delay_us = self._rng.randint(1, 4 * self._world.faults.delay_us)
-            self._world.schedule.after(delay_us, partial(group.behind.arrive, key))
+            self._world.schedule.after(delay_us, partial(bundle.behind.arrive, key))
 
-    def _ask_of_all_types(self, node: SimulatedNode, count: int) -> Group:
+    def _ask_of_all_types(self, node: SimulatedNode, count: int) -> SentBundle:
         rng = self._rng
         if rng.random() < 0.15:
             return self.ask(node, ELEMENTS_DATABASE, [self.history.elements.draw(rng) for _ in range(count)])
         commands = [self.history.workload.draw() for _ in range(count)]
         return self.ask(node, rng.choice(all_types.DATABASES), commands)
 
-    def _hang_up(self, group: Group) -> None:
-        if group.outcome is Outcome.WAITING:
-            self._end(group, Outcome.UNKNOWN)
+    def _hang_up(self, bundle: SentBundle) -> None:
+        if bundle.outcome is Outcome.WAITING:
+            self._end(bundle, Outcome.UNKNOWN)
 
     def _command(self, only_read: bool) -> Command:
         rng = self._rng

@@ -154,17 +154,17 @@ class Faults:
     # Clients.
     clients: int
     crowd: float  # Share of clients that always use the same node.
-    think_ms: int  # Longest pause between two groups.
-    group_max: int  # Most commands in a group.
-    all_types: float  # Share of groups on values of all types. The others are on strings.
-    accounts: float  # Share of groups with transactions and scripts.
-    churn: float  # Share of groups that create and delete large collections.
+    think_ms: int  # Longest pause between two bundles.
+    bundle_max: int  # Most commands in a bundle.
+    all_types: float  # Share of bundles on values of all types. The others are on strings.
+    accounts: float  # Share of bundles with transactions and scripts.
+    churn: float  # Share of bundles that create and delete large collections.
     workers: int  # Clients that block on job queues. The other clients then fill these.
-    followed: float  # Share of groups on strings behind which reads arrive, and reserve their barriers.
+    followed: float  # Share of bundles on strings behind which reads arrive, and reserve their barriers.
     readers: float  # Share of clients that only read.
-    stale: float  # Share of groups of reads that accept an older state.
+    stale: float  # Share of bundles of reads that accept an older state.
     max_stale_ms: int  # The greatest age of that state.
-    impatient: float  # Share of groups whose client closes the connection early.
+    impatient: float  # Share of bundles whose client closes the connection early.
 
 
 def draw(rng: random.Random) -> Faults:
@@ -220,7 +220,7 @@ def draw(rng: random.Random) -> Faults:
         clients=rng.choice((2, 5, 10)),
         crowd=some(0.5, 1.0),
         think_ms=rng.choice((20, 60, 200)),
-        group_max=rng.choice((1, 4, 8)),
+        bundle_max=rng.choice((1, 4, 8)),
         impatient=some(0.1, absent=0.7),
         stale=some(0.2, 1.0, absent=0.6),
         max_stale_ms=rng.choice((20, 100, 1000)),

@@ -10,7 +10,7 @@ operations that the log does not have. This only makes the search shorter. Any o
 is a valid proof.
 
 An operation with an unknown outcome never returns: it may take effect at any time after it began, or never.
-Operations of the same pipelined group on the same key keep their order.
+Operations of the same pipelined bundle on the same key keep their order.
 """
 
 from collections.abc import Iterator, Sequence
@@ -32,7 +32,7 @@ class Operation:
 
     command: tuple[bytes, ...]
     invoked: int
-    before: "Operation | None" = None  # The previous operation of the same group on this key.
+    before: "Operation | None" = None  # The previous operation of the same bundle on this key.
     returned: int | None = None  # None: the outcome is unknown.
     reply: Reply = None
     log_place: int = NEVER  # Position in the log, if known. It only guides the search.
@@ -116,7 +116,7 @@ class _Search:
 
 
 def _places_before(ordered: Sequence[Operation]) -> list[int]:
-    """Return for each operation the position of the previous one in its group, or -1."""
+    """Return for each operation the position of the previous one in its bundle, or -1."""
     number = {id(operation): place for place, operation in enumerate(ordered)}
     places = []
     for each in ordered:

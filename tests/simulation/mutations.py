@@ -40,7 +40,7 @@ from respraft.replica import membership as replica_membership
 from respraft.replica.answer import Refusal
 from respraft.replica.batch import Batch
 from respraft.replica.bootstrap import Objection, PeerIdentity
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
@@ -155,7 +155,7 @@ def _two_votes_per_term() -> Sequence[Replacement]:
 
 def _half_is_a_majority() -> Sequence[Replacement]:
     def has_quorum(self: Quorum, ids: Sequence[NodeId]) -> bool:
-        return all(2 * sum([voter in ids for voter in group]) >= len(group) for group in self._groups)
+        return all(2 * sum([voter in ids for voter in bundle]) >= len(bundle) for bundle in self._bundles)
 
     return [(Quorum, "has_quorum", has_quorum)]
 
@@ -382,7 +382,7 @@ def _read_without_a_round() -> Sequence[Replacement]:
 
 
 def _stale_reads_of_any_age() -> Sequence[Replacement]:
-    def take_stale(self: ReadBarrier, now_ms: float) -> list[CommandGroup]:
+    def take_stale(self: ReadBarrier, now_ms: float) -> list[Bundle]:
         self.fresh_ms = now_ms
         return original(self, now_ms)
 
@@ -429,7 +429,7 @@ def _handover_keeps_the_lease() -> Sequence[Replacement]:
 
 
 def _read_before_applied() -> Sequence[Replacement]:
-    def due(self: ReadBarrier, applied_index: Index, now_ms: float) -> list[CommandGroup]:
+    def due(self: ReadBarrier, applied_index: Index, now_ms: float) -> list[Bundle]:
         return original(self, 1 << 60, now_ms)
 
     original = ReadBarrier.due
@@ -510,8 +510,8 @@ def _never_sent_again() -> Sequence[Replacement]:
 
 def _replies_change_places() -> Sequence[Replacement]:
     def answers(self: Batch, replies: Sequence[Any], index: int) -> list[Any]:
-        if len(self.groups) > 1 and len({group.count for group in self.groups}) == 1:
-            self.groups.reverse()
+        if len(self.bundles) > 1 and len({bundle.count for bundle in self.bundles}) == 1:
+            self.bundles.reverse()
         return original(self, replies, index)
 
     original = Batch.answers
@@ -568,7 +568,7 @@ def _quorum_of_the_old_alone() -> Sequence[Replacement]:
     def prepare(self: Quorum, configuration: Configuration | None) -> None:
         original(self, configuration)
         if configuration is not None and configuration.old_voters:
-            self._groups[:] = [configuration.old_voters]
+            self._bundles[:] = [configuration.old_voters]
 
     original = Quorum.__init__
     return [(Quorum, "__init__", prepare)]
@@ -717,7 +717,7 @@ _LONG_LOSERS: Final = {
     "clients": 5,
     "crowd": 1.0,
     "think_ms": 20,
-    "group_max": 1,
+    "bundle_max": 1,
 }
 # Like `_LONG_LOSERS`, but these leaders return before the others have written as much.
 _LONGER_LOSERS: Final = {**_LONG_LOSERS, "partitions": 5.0, "down_ms": 300}
@@ -794,7 +794,7 @@ _BRIEF_DEATHS: Final = {
     "readers": 0.9,
     "clients": 60,
     "think_ms": 2000,
-    "group_max": 8,
+    "bundle_max": 8,
     "stale": 0.0,
 }
 # Like `_BRIEF_DEATHS`, and each restart may change the settings.

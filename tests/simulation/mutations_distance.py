@@ -17,7 +17,7 @@ APART = {
     "delay_tail": 0.1,
     "clients": 10,
     "think_ms": 20,
-    "group_max": 1,
+    "bundle_max": 1,
     "crowd": 0.0,
     "stale": 0.0,
 }
@@ -69,8 +69,8 @@ def _reserves_the_last_request():
 
 
 def _reads_do_not_wait_their_turn():
-    def reserve(self, group, right=ReadsBehind._reserve):
-        right(self, group)
+    def reserve(self, bundle, right=ReadsBehind._reserve):
+        right(self, bundle)
         self._submit()
 
     return [(ReadsBehind, "_reserve", reserve)]

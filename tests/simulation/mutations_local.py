@@ -17,7 +17,7 @@ from respraft.keyspace.rows import Rows
 from respraft.lua.interpreter import Interpreter
 from respraft.lua.state import ADDRESSES, State
 from respraft.replica import applier
-from respraft.replica.command_group import Client
+from respraft.replica.bundle import Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY
 from respraft.server.clients.blocked_client import BlockedClient, Name, WaitState
@@ -119,7 +119,7 @@ def _undone_deletions_are_remembered() -> Sequence[Replacement]:
     return [(Rows, "undo_change", undo_change)]
 
 
-def _groups_are_overlooked_after_a_start() -> Sequence[Replacement]:
+def _bundles_are_overlooked_after_a_start() -> Sequence[Replacement]:
     """A database knows whether it has large values, but does not count the rows of consumer groups."""
     has_references: dict[int, bool] = {}
 
@@ -246,7 +246,7 @@ LOCAL_MUTATIONS: Final = (
     Mutation(
         "SETs leave the rows of a consumer group",
         60,
-        _groups_are_overlooked_after_a_start,
+        _bundles_are_overlooked_after_a_start,
         _RESTARTS,
         first=10,
         shows="in the row b.o",

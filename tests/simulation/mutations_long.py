@@ -13,7 +13,7 @@ from respraft.replica import reads
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_SESSIONS, Applier
 from respraft.replica.batch import Batch
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.gate import Gate
 from respraft.replica.proposer import Proposer
 from respraft.replica.state_machine import LongWrite, Verdict
@@ -98,9 +98,9 @@ def _a_lost_reply_means_executed() -> Sequence[Replacement]:
 
 
 def _reads_forget_earlier_replies() -> Sequence[Replacement]:
-    def answer_of(group: CommandGroup, replies: Sequence[Reply]) -> Answer:
-        group.replies = ()
-        return original(group, replies)
+    def answer_of(bundle: Bundle, replies: Sequence[Reply]) -> Answer:
+        bundle.replies = ()
+        return original(bundle, replies)
 
     original = reads.answer_of
     return [(reads, "answer_of", answer_of)]
@@ -128,7 +128,7 @@ REPLY_MUTATIONS: Final = (
         20,
         _reads_forget_earlier_replies,
         LONG,
-        shows="a group of",
+        shows="a bundle of",
         first=1,
     ),
     Mutation(
@@ -187,7 +187,7 @@ LONG_MUTATIONS: Final = (
         "a snapshot says that a write was executed which was too long",
         200,
         _a_lost_reply_means_executed,
-        {**LONG, "clients": 2, "group_max": 1, "long_faults": 0.3},
+        {**LONG, "clients": 2, "bundle_max": 1, "long_faults": 0.3},
         first=19,
         shows="was confirmed, but not applied",
     ),

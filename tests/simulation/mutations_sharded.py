@@ -19,7 +19,7 @@ from respraft.keyspace.once_replies import OnceReplies
 from respraft.keyspace.shard_map import Phase, ShardMap
 from respraft.keyspace.slots import Slots, slot_of
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError
 from respraft.sharding.mover import Mover
 from tests.simulation.move_checks import is_in
@@ -89,14 +89,14 @@ class _OneSlot(MovingSimulation):
 
 
 def _check_before_log() -> Sequence[Replacement]:
-    def submit(self: Room, group: CommandGroup) -> Refusal | None:
+    def submit(self: Room, bundle: Bundle) -> Refusal | None:
         slots = self._node.machine.slots
-        text = b" ".join([word for write in group.writes if write[0] != b"SHARD" for word in write])
+        text = b" ".join([word for write in bundle.writes if write[0] != b"SHARD" for word in write])
         for tag in [tag for tag in TAGS if tag in text]:
             if error := moved(slots, slot_of(tag), True) if slots else slot_check.HELD:
-                group.client.answered(Answer(group.client, group.count, [error] * group.count, None))
+                bundle.client.answered(Answer(bundle.client, bundle.count, [error] * bundle.count, None))
                 return None
-        return original(self, group)
+        return original(self, bundle)
 
     original, moved = Room.submit, slot_check._moved
     return [

@@ -96,7 +96,7 @@ _TRANSFERS: Final = {
 _ALL_TYPES: Final = {**_CUTS, "all_types": 0.9, "looks": 1.0}
 
 # Like `_TRANSFERS`, with few writes, so that two snapshots often have the same size.
-_ALIKE: Final = {**_TRANSFERS, "clients": 3, "think_ms": 100, "group_max": 1}
+_ALIKE: Final = {**_TRANSFERS, "clients": 3, "think_ms": 100, "bundle_max": 1}
 
 
 def _state_without_sessions() -> Sequence[Replacement]:

@@ -26,7 +26,7 @@ from respraft.keyspace.slots import Slots
 from respraft.net.client import Server, ServerFailed
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.cluster.groups import NO_ANSWER, Groups, _Request, _Route
@@ -167,7 +167,7 @@ class Site:
 
     # -- Owner ---------------------------------------------------------------------------------------
 
-    def submit(self, commands: CommandGroup) -> Refusal | None:
+    def submit(self, commands: Bundle) -> Refusal | None:
         def run() -> None:
             replies = [self.execute(each) for each in (*commands.writes, *[r for _, r in commands.reads])]
             give(

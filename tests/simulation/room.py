@@ -9,7 +9,7 @@ from respraft.commands.registry import lookup
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.replica.answer import Refusal
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, BlockedClients
 from respraft.server.clients.wait_queues import SERVE_S_MAX
@@ -79,11 +79,11 @@ class Room:
             if effects:
                 self.effects.on_effects(effects)
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        """Give the group of any client to the node."""
-        refusal = self._node.driver.submit(group)
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        """Give the bundle of any client to the node."""
+        refusal = self._node.driver.submit(bundle)
         if refusal is None:
-            self.waiting.queues.submitted(group)
+            self.waiting.queues.submitted(bundle)
         return refusal
 
     def withdraw(self, client: Client) -> bool:

@@ -47,13 +47,13 @@ from respraft.keyspace.slots import META_SLOTS, Slots, by_slot, slot_at, slot_of
 from respraft.raft.message import KIND_NORMAL, Entry, Index, NodeId
 from respraft.raft.ready import HardState
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.payload import UnknownPayload, has_commands, parse_commands
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.resp.errors import ReplyError
 from respraft.sharding.directory import SHARED, VERSIONS
 from tests.simulation import checkers, move_checks, sizes
-from tests.simulation.client import Client, Command, Group, is_write
+from tests.simulation.client import Client, Command, SentBundle, is_write
 from tests.simulation.clock import Schedule
 from tests.simulation.faults import Faults
 from tests.simulation.linearizability import Operation
@@ -142,7 +142,7 @@ class RaftGroup(Simulation):
     """One group."""
 
     def __init__(self, cluster: "ShardedSimulation", number: int, overrides: Mapping[str, Any]) -> None:
-        overrides = {**cluster.draw_group(), **overrides, **OF_EACH_GROUP}
+        overrides = {**cluster.draw_bundle(), **overrides, **OF_EACH_GROUP}
         super().__init__(10 * cluster.seed + number, overrides=overrides, schedule=cluster.schedule)
         self.cluster = cluster
         self.number = number
@@ -171,7 +171,7 @@ class RaftGroup(Simulation):
         size = sum(len(word) for command in commands for word in command)
 
         def arrive(client: _Submitted) -> None:
-            refusal = node.room.submit(CommandGroup(client, 0, writes, reads, size))
+            refusal = node.room.submit(Bundle(client, 0, writes, reads, size))
             if refusal is not None:
                 client.answered(Answer(client, len(commands), (), refusal))
 
@@ -232,7 +232,7 @@ class RaftGroup(Simulation):
             self.submitted.remove(each)
             each.resume(None)
 
-    def ended(self, group: Group) -> None:
+    def ended(self, bundle: SentBundle) -> None:
         """Ignore the result of `_ask`."""
 
     def compare(self, node: SimulatedNode) -> None:
@@ -339,7 +339,7 @@ class RaftGroup(Simulation):
         """Return what has no answer yet. Later calls are left out, because the directory never stops."""
         return [*super()._waiting(), *[each for each in self.submitted if each.since_us < self._calm_us]]
 
-    def _ask(self, node: SimulatedNode, database: int) -> Group:
+    def _ask(self, node: SimulatedNode, database: int) -> SentBundle:
         """Send a write and a read that need no slot."""
         client = Client(0, self, self.nodes, self, 0)
         client.stop()
@@ -433,7 +433,7 @@ class ShardedSimulation:
         for group in self.groups.values():  # The sizes are constants of modules.
             group.sizes, group.switch = of_run, self._first.switch
 
-    def draw_group(self) -> dict[str, Any]:
+    def draw_bundle(self) -> dict[str, Any]:
         """Return the fields of `Faults` that replace those that a group draws."""
         kept = self.rng.choice((0.2, 0.5, 1.0))
         milder = {name: 0.0 for name in THINNED if self.rng.random() >= kept}
@@ -687,7 +687,7 @@ class MovingSimulation(ShardedSimulation):
     think_us = (30_000, 80_000)
     pipelines = (1, 3)
 
-    def draw_group(self) -> dict[str, Any]:
+    def draw_bundle(self) -> dict[str, Any]:
         rng = self.rng
         return {
             **{name: 0.0 for name in THINNED if rng.random() >= 0.05},

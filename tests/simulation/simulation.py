@@ -66,8 +66,8 @@ from tests.simulation.client import (
     STRINGS_DATABASES,
     Client,
     Command,
-    Group,
     Outcome,
+    SentBundle,
 )
 from tests.simulation.clock import NodeClock, Schedule
 from tests.simulation.faults import Faults
@@ -398,7 +398,7 @@ class Simulation:
         """No worker may stay blocked while there is a job for it. Then push jobs until all have one."""
         self.wait(most_ms, self._no_job_waits)
         for worker in self.workers:
-            feeding: list[Group] = []
+            feeding: list[SentBundle] = []
             self.wait(len(self.workers) * most_ms, partial(self._fed, worker, feeding))
         self._pass_ms(1)
         for node in self.members():
@@ -418,10 +418,10 @@ class Simulation:
                     f"n{connection.node.id} blocks {command}, which would get {reply!s:.200}"
                 )
 
-    def _fed(self, worker: Worker, feeding: list[Group]) -> None:
+    def _fed(self, worker: Worker, feeding: list[SentBundle]) -> None:
         """Push a job for a worker that is blocked, unless the last push is under way."""
         connection = worker.connection
-        if connection is not None and all(group.outcome is not Outcome.WAITING for group in feeding):
+        if connection is not None and all(bundle.outcome is not Outcome.WAITING for bundle in feeding):
             client = Client(0, self, self.nodes, self, 0)
             client.stop()
             commands = feed(connection.call.command, b"j%d" % next(self.jobs))
@@ -477,10 +477,10 @@ class Simulation:
         return [node for node in self.members() if node.id in node.core.quorum.voters]
 
     def _waiting(self) -> list[object]:
-        groups = [client.group for client in self.clients if client.group is not None]
-        return [*groups, *self.operator.waiting]
+        bundles = [client.bundle for client in self.clients if client.bundle is not None]
+        return [*bundles, *self.operator.waiting]
 
-    def _ask(self, node: SimulatedNode, database: int) -> Group:
+    def _ask(self, node: SimulatedNode, database: int) -> SentBundle:
         """Send a write, and reads of all keys."""
         client = Client(100 * node.id + database, self, self.nodes, self, 0)
         client.stop()
@@ -488,17 +488,17 @@ class Simulation:
         value = b"<last.%d>" % self._asked
         return client.ask(node, database, [(b"SET", KEYS[0], value), *((b"GET", key) for key in KEYS)])
 
-    def _served(self, groups: list[Group]) -> None:
-        """Repeat groups without an answer. A late answer is no error if the next one arrives in time.
+    def _served(self, bundles: list[SentBundle]) -> None:
+        """Repeat bundles without an answer. A late answer is no error if the next one arrives in time.
 
         The members are read again each time, because a removed node does not have to answer.
         """
         members = [node.id for node in self.members()]
-        groups[:] = [group for group in groups if group.node_id in members]
-        for place, group in enumerate(groups):
-            if group.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
-                groups[place] = self._ask(self.nodes[group.node_id], group.database)
-        self.liveness.served(groups)
+        bundles[:] = [bundle for bundle in bundles if bundle.node_id in members]
+        for place, bundle in enumerate(bundles):
+            if bundle.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
+                bundles[place] = self._ask(self.nodes[bundle.node_id], bundle.database)
+        self.liveness.served(bundles)
 
     def _check_state(self, node: SimulatedNode) -> None:
         """Check a node's state at the end. Its counters must contain the number of applied increments."""
@@ -521,21 +521,21 @@ class Simulation:
         self._stamp += 1
         return self._stamp
 
-    def ended(self, group: Group) -> None:
-        """A client has the final result of its group."""
-        if group.database in STRINGS_DATABASES:
-            self.nothing_lost.ended(group)
-            self.exactly_once.ended(group)
-            self.linearizability.ended(group)
-        elif group.database == ELEMENTS_DATABASE:
-            self._elements_ended(group)
-        self._commands += sum(each.returned is not None for each in group.operations)
+    def ended(self, bundle: SentBundle) -> None:
+        """A client has the final result of its bundle."""
+        if bundle.database in STRINGS_DATABASES:
+            self.nothing_lost.ended(bundle)
+            self.exactly_once.ended(bundle)
+            self.linearizability.ended(bundle)
+        elif bundle.database == ELEMENTS_DATABASE:
+            self._elements_ended(bundle)
+        self._commands += sum(each.returned is not None for each in bundle.operations)
 
-    def _elements_ended(self, group: Group) -> None:
-        for operation, command in zip(group.operations, group.commands, strict=True):
-            if group.outcome is Outcome.ANSWERED:
+    def _elements_ended(self, bundle: SentBundle) -> None:
+        for operation, command in zip(bundle.operations, bundle.commands, strict=True):
+            if bundle.outcome is Outcome.ANSWERED:
                 self.elements.acknowledged(command, operation.reply)
-            elif group.outcome is Outcome.REFUSED:
+            elif bundle.outcome is Outcome.REFUSED:
                 self.elements.refused(command)
             else:
                 self.elements.unknown(command)
@@ -569,9 +569,9 @@ class Simulation:
             self.chaos.cut_handover(node.id, to)
 
     def _has_replies(self, node: SimulatedNode) -> bool:
-        """Tell whether a client waits for the last reads of a group whose writes have run on this node."""
-        groups = [client.group for client in self.clients if client.group is not None]
-        submitted = [group.submitted for group in groups if group.node_id == node.id]
+        """Tell whether a client waits for the last reads of a bundle whose writes have run on this node."""
+        bundles = [client.bundle for client in self.clients if client.bundle is not None]
+        submitted = [bundle.submitted for bundle in bundles if bundle.node_id == node.id]
         return any(each is not None and each.replies and not each.writes for each in submitted)
 
     def reach(self, node: SimulatedNode, to: NodeId) -> SimulatedNode | None:
@@ -589,19 +589,19 @@ class Simulation:
 
     def answered(self, node: SimulatedNode, answer: Answer) -> None:
         """Check an answer and pass it to its client."""
-        group = answer.client
-        if isinstance(group, Request):  # A try whose blocked clients have left.
+        bundle = answer.client
+        if isinstance(bundle, Request):  # A try whose blocked clients have left.
             give([answer])
             return
-        if isinstance(group, Group) and answer.refusal is None:
+        if isinstance(bundle, SentBundle) and answer.refusal is None:
             index = node.replica.status().applied_index
-            if group.stale:
+            if bundle.stale:
                 self.stale_reads.answered(
-                    self.schedule.now_us, group.asked_us, index, self.faults.max_stale_ms
+                    self.schedule.now_us, bundle.asked_us, index, self.faults.max_stale_ms
                 )
-            elif node.workers.read_us < group.asked_us:  # A long read answers from an earlier state.
+            elif node.workers.read_us < bundle.asked_us:  # A long read answers from an earlier state.
                 self.stale_reads.told(self.schedule.now_us, index)
-        group.answered(answer)
+        bundle.answered(answer)
 
     def add_node(self, replaces: NodeId = NOBODY) -> SimulatedNode:
         """Add and start a node. Tell joining nodes about it, because it may soon be the leader."""

@@ -10,7 +10,7 @@ from tests.simulation.client import as_sent
 from tests.support.accounts import Accounts, Customer, Operation
 from tests.unit.commands.keyspace import Keyspace
 
-GROUPS = 300
+BUNDLES = 300
 """In them every kind of operation runs, and is refused."""
 
 
@@ -24,7 +24,7 @@ class Bank:
         self.customers = [Customer(self.accounts, b"%d" % seed, random.Random(seed)) for seed in range(3)]
 
     def work(self) -> None:
-        for number in range(GROUPS):
+        for number in range(BUNDLES):
             customer = self.customers[number % len(self.customers)]
             for operation in customer.draw(4, self.stamps.__next__):
                 customer.answered(operation, self.run(operation), next(self.stamps))

@@ -62,7 +62,7 @@ def test_no_order_is_found(operations: list[Operation]) -> None:
     assert check(operations) is Verdict.VIOLATED
 
 
-def test_operations_of_one_group_keep_their_order() -> None:
+def test_operations_of_one_bundle_keep_their_order() -> None:
     write = Operation(SET_A, 1, None, 10, b"OK")
     assert check([write, Operation(GET, 2, None, 9, None)]) is Verdict.LINEARIZABLE
     assert check([write, Operation(GET, 2, write, 9, None)]) is Verdict.VIOLATED

@@ -35,7 +35,7 @@ _NOT_EXECUTED: Final = (
 _NEW_GROUP: Final = (b"XGROUP", b"CREATE", STREAM, b"g", b"$", b"MKSTREAM")
 
 
-def draw_group(rng: random.Random, numbers: Iterator[int]) -> list[Command]:
+def draw_bundle(rng: random.Random, numbers: Iterator[int]) -> list[Command]:
     """Return commands that push jobs, take them away, or remove a queue. `numbers` makes each job unique."""
     commands = [each for _ in range(rng.choice((1, 1, 2, 3))) for each in _produce(rng, numbers)]
     if rng.random() < 0.2:

@@ -38,7 +38,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import Observed, Outcome
 from respraft.engine.scripts.observations import LOGGED_BYTES_MAX
 from respraft.node.interface import EffectReceiver
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError, quoted, wrong_password
 from respraft.resp.replies import Reply
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -413,17 +413,17 @@ def _needs_repair(user: User, definition: Definition) -> bool:
 
 
 def still_allowed(
-    group: CommandGroup,
+    bundle: Bundle,
     replies: Sequence[Reply],
     check: Callable[[Args], Definition | ReplyError],
     on_refused: Callable[[Args], None],
 ) -> list[Reply]:
-    """Return replies to a group without those to reads that the rules forbid by now.
+    """Return replies to a bundle without those to reads that the rules forbid by now.
 
     Writes, and the commands of transactions, were checked when they ran.
     """
     allowed = list(replies)
-    for number, (position, args) in enumerate(group.reads, len(group.replies)):
+    for number, (position, args) in enumerate(bundle.reads, len(bundle.replies)):
         refusal = None if args[0] == TRANSACTION else check(original(args))
         if isinstance(refusal, ReplyError) and position + number < len(allowed):
             allowed[position + number] = refusal

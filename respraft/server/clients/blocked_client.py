@@ -12,7 +12,7 @@ from respraft.engine.ready_keys import ReadyKeys
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.slots import Slots
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.runtime.deferred import Deferred
@@ -186,10 +186,10 @@ class Owner(Protocol):
     @property
     def slots(self) -> Slots | None: ...
 
-    def submit(self, commands: CommandGroup, /) -> Refusal | None: ...
+    def submit(self, commands: Bundle, /) -> Refusal | None: ...
 
     def withdraw(self, client: Client) -> bool:
-        """Drop the group of a client, unless it may have been executed. Tell whether writes were dropped."""
+        """Drop the bundle of a client, unless it may have been executed. Tell whether writes were dropped."""
         ...
 
     def holds_writes(self) -> bool:

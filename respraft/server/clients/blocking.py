@@ -48,7 +48,7 @@ from respraft.engine.slot_check import MOVED
 from respraft.keyspace.record import LIST, STREAM
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import Held, ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
 from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, Request, WaitState
@@ -356,7 +356,7 @@ class BlockedClients:
 
     def _submit(self, request: Request, writes: list[Args], reads: list[tuple[int, Args]]) -> None:
         size = sum([len(arg) for args in (*writes, *[args for _, args in reads]) for arg in args])
-        refusal = self._owner.submit(CommandGroup(request, request.clients[0].database, writes, reads, size))
+        refusal = self._owner.submit(Bundle(request, request.clients[0].database, writes, reads, size))
         if refusal is not None:
             self._loop.call_soon(partial(give, [Answer(request, 1, (), refusal)]))
 

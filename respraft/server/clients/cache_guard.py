@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.server.clients.tracking import TrackingTable
 
 TICKS_MAX: Final = 3
@@ -20,8 +20,8 @@ TICKS_MAX: Final = 3
 class CacheGuard:
     """Implements `NodeClient`."""
 
-    def __init__(self, tracking: TrackingTable, submit: Callable[[CommandGroup], Refusal | None]) -> None:
-        """Guard the clients of `tracking`. `submit` gives a group of commands to the node."""
+    def __init__(self, tracking: TrackingTable, submit: Callable[[Bundle], Refusal | None]) -> None:
+        """Guard the clients of `tracking`. `submit` gives a bundle of commands to the node."""
         self._tracking = tracking
         self._submit = submit
         self._asks = False  # A barrier is under way.
@@ -37,7 +37,7 @@ class CacheGuard:
             self._ticks = 0
             self._tracking.on_effects_missed()
         if not self._asks:
-            self._asks = self._submit(CommandGroup(self, 0, [], [], 0)) is None
+            self._asks = self._submit(Bundle(self, 0, [], [], 0)) is None
 
     def answer(self, answer: Answer) -> None:
         """Note that the barrier was confirmed or refused."""

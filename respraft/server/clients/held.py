@@ -69,7 +69,7 @@ class Hold:
 
 
 def first_held(replies: Sequence[Reply], reads: Sequence[tuple[int, Command]]) -> int:
-    """Return the position from which a group can be sent again, because a command is held; or -1."""
+    """Return the position from which a bundle can be sent again, because a command is held; or -1."""
     for first, reply in enumerate(replies):
         if isinstance(reply, Held):
             of_reads = {before + number for number, (before, _) in enumerate(reads)}

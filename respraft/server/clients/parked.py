@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 
 POLL_S: Final = 0.01
 
@@ -15,16 +15,16 @@ class ParkedCommands:
         loop: asyncio.AbstractEventLoop,
         *,
         must_wait: Callable[[], bool],
-        release: Callable[[CommandGroup], None],
+        release: Callable[[Bundle], None],
     ) -> None:
         """`release` gets the commands of each client when the wait is over, or has taken too long."""
         self._loop = loop
         self._must_wait = must_wait
         self._release = release
-        self._parked: dict[Client, tuple[float, CommandGroup]] = {}  # With their deadlines, oldest first.
+        self._parked: dict[Client, tuple[float, Bundle]] = {}  # With their deadlines, oldest first.
         self._timer: asyncio.TimerHandle | None = None
 
-    def add(self, commands: CommandGroup, seconds: float) -> None:
+    def add(self, commands: Bundle, seconds: float) -> None:
         """Let the commands of a client wait for at most so long."""
         self._parked[commands.client] = self._loop.time() + seconds, commands
         if self._timer is None:

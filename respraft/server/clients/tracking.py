@@ -26,7 +26,7 @@ from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import Observed
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.server.clients.multi import HELD
@@ -53,8 +53,8 @@ READER_BYTES: Final = 50
 FORGOTTEN_AT_ONCE: Final = 1000
 """Keys that are forgotten in one pass of the event loop, besides one for each key that was just read."""
 
-OWN_GROUPS: Final = 64
-"""Groups of a client whose effects may still be under way. See `Tracking.own`."""
+OWN_BUNDLES: Final = 64
+"""Bundles of a client whose effects may still be under way. See `Tracking.own`."""
 
 MISSED_MAX: Final = 100_000
 """Changed keys that are noted for a client while it waits for a long read. Then it must drop its cache."""
@@ -69,8 +69,8 @@ class Tracking:
     __slots__ = (
         "broadcast",
         "broken",
+        "bundle",
         "caching",
-        "group",
         "missed",
         "no_loop",
         "opt_in",
@@ -94,12 +94,12 @@ class Tracking:
         """CLIENT CACHING was called for the next command."""
         self.no_loop = False
         """The client does not want to hear of its own changes."""
-        self.group: CommandGroup | None = None
+        self.bundle: Bundle | None = None
         """The commands under way."""
         self.missed: set[int] | None = set()
         """Hashes of the keys that have changed during its long read. None: any key may have changed."""
-        self.own: deque[range] = deque(maxlen=OWN_GROUPS)
-        """Revisions of the client's last groups of writes, for `no_loop`."""
+        self.own: deque[range] = deque(maxlen=OWN_BUNDLES)
+        """Revisions of the client's last bundles of writes, for `no_loop`."""
         self.broken = False
         """The connection of `redirect` has gone."""
 
@@ -209,20 +209,20 @@ class TrackingTable(EffectReceiver):
                 if not self._lengths[len(prefix)]:
                     del self._lengths[len(prefix)]
 
-    def submitted(self, client: Client, group: CommandGroup) -> None:
+    def submitted(self, client: Client, bundle: Bundle) -> None:
         """Note which commands of a client are under way."""
         tracking = client.tracking
         assert tracking is not None, "the caller has checked this"
-        tracking.group = group if group.count else None
+        tracking.bundle = bundle if bundle.count else None
 
     def runs_local(self, client: Client, definition: Definition | ReplyError, args: Args) -> None:
         """Note that a client runs a local command, a refused one, or one that may wait for a key."""
         assert client.tracking is not None, "the caller has checked this"
-        client.tracking.group = None  # A blocking command that was refused at once has left its own.
+        client.tracking.bundle = None  # A blocking command that was refused at once has left its own.
         if isinstance(definition, ReplyError):
             client.tracking.caching &= _is_still_chosen(client.tracking, definition)
         elif definition.waits is not None:
-            self.submitted(client, CommandGroup(client, client.database, [], [(0, args)], 0))
+            self.submitted(client, Bundle(client, client.database, [], [(0, args)], 0))
         elif not definition.name.startswith(_KEEP_CACHING):
             client.tracking.caching = False
 
@@ -249,9 +249,14 @@ class TrackingTable(EffectReceiver):
     def tells_before_reply(self, client: Client) -> bool:
         """Tell whether a client waits in a blocking write that no invalidation for it can concern."""
         tracking = client.tracking
-        if tracking is None or tracking.broadcast or tracking.group is None or len(tracking.group.reads) != 1:
+        if (
+            tracking is None
+            or tracking.broadcast
+            or tracking.bundle is None
+            or len(tracking.bundle.reads) != 1
+        ):
             return False
-        args = tracking.group.reads[0][1]  # See `runs_local`.
+        args = tracking.bundle.reads[0][1]  # See `runs_local`.
         definition = self._table.check(args)
         if isinstance(definition, ReplyError) or definition.waits is None or definition.flags & READONLY:
             return False
@@ -261,17 +266,17 @@ class TrackingTable(EffectReceiver):
         """Note which keys a client has read, and which revisions are its own."""
         tracking = client.tracking
         assert tracking is not None, "the caller has checked this"
-        group, tracking.group = tracking.group, None
-        if group is None:
+        bundle, tracking.bundle = tracking.bundle, None
+        if bundle is None:
             return
         first = self._first_revision(answer.index) if answer.index else 0
         revision = first + answer.position
         if first and tracking.no_loop:
-            tracking.own.append(range(revision, revision + len(group.writes)))
-        if group.replies or tracking.missed is None:
+            tracking.own.append(range(revision, revision + len(bundle.writes)))
+        if bundle.replies or tracking.missed is None:
             self._replies_late(client, None)
         elif tracking.missed:
-            read = [key for _, args in group.reads for key in self._keys_read(args)]
+            read = [key for _, args in bundle.reads for key in self._keys_read(args)]
             for each in answer.replies:
                 if isinstance(each, Observed):
                     read += each.observations.keys or ()
@@ -286,10 +291,10 @@ class TrackingTable(EffectReceiver):
         if not answer.index and tracking.own:
             revision = tracking.own[-1].stop
         # The commands in the order of their replies, each with the number of writes that it has seen.
-        commands = [(args, place + 1) for place, args in enumerate(group.writes)]
-        for place, (before, args) in enumerate(group.reads):
+        commands = [(args, place + 1) for place, args in enumerate(bundle.writes)]
+        for place, (before, args) in enumerate(bundle.reads):
             commands.insert(before + place, (args, before))
-        outcomes = answer.replies[len(group.replies) :]
+        outcomes = answer.replies[len(bundle.replies) :]
         chosen = int(caching)  # CLIENT CACHING concerns the first command.
         for place in range(chosen) if tracking.opt_in else range(chosen, len(commands)):
             args, seen = commands[place]

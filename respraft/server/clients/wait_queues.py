@@ -22,7 +22,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction, is_slow_to_decode
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.keyspace.record import STREAM
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, QueueName, Request, WaitState
@@ -135,14 +135,14 @@ class WaitQueues:
         """Return for how many keys clients wait, and for how many of them consumers of a group do."""
         return len(self._queues), len(self._keys_of_consumers())
 
-    def submitted(self, group: CommandGroup) -> None:
-        """Try one client for each push of a group that was just submitted. More clients may be tried when the
-        push has been executed."""
-        if not self._queues or not group.writes or isinstance(group.client, Request):
+    def submitted(self, bundle: Bundle) -> None:
+        """Try one client for each push of a bundle that was just submitted. More clients may be tried when
+        the push has been executed."""
+        if not self._queues or not bundle.writes or isinstance(bundle.client, Request):
             return
         if self._owner.holds_writes():  # The push may be refused. Otherwise its effect brings the try.
             return
-        pushes = self._pushes_of(group)
+        pushes = self._pushes_of(bundle)
         pushed = {name for name, _ in pushes}
         first: Name | None = None
         steps = keys = 0
@@ -159,7 +159,7 @@ class WaitQueues:
                 if blocked is None:
                     continue
                 keys += blocked.key_count
-                # A client with several keys may get what is left in the first key of the group. And its try
+                # A client with several keys may get what is left in the first key of the bundle. And its try
                 # would prefer a key in front of that one, although it is filled later.
                 if len(blocked.keys) == 1 or (
                     name == first and pushed.isdisjoint(blocked.keys_in_front(name))
@@ -199,10 +199,10 @@ class WaitQueues:
     def _keys_of_consumers(self) -> dict[Name, int]:
         return {name: 0 for each in self._clients.values() if each.group is not None for name in each.keys}
 
-    def _pushes_of(self, group: CommandGroup) -> list[tuple[Name, int]]:
-        """Return key and type of each push in a group, also inside transactions. A push may still fail."""
+    def _pushes_of(self, bundle: Bundle) -> list[tuple[Name, int]]:
+        """Return key and type of each push in a bundle, also inside transactions. A push may still fail."""
         pushes: list[tuple[Name, int]] = []
-        for args in group.writes:
+        for args in bundle.writes:
             if args[0] == TRANSACTION:
                 if is_slow_to_decode(args):  # Its effects bring the tries.
                     continue
@@ -210,7 +210,7 @@ class WaitQueues:
                 for database, inner in zip(transaction.databases, transaction.commands, strict=True):
                     self._add_push(pushes, database, inner)
             else:
-                self._add_push(pushes, group.database, args)
+                self._add_push(pushes, bundle.database, args)
         return pushes
 
     def _add_push(self, pushes: list[tuple[Name, int]], database: int, args: Args) -> None:

@@ -18,7 +18,7 @@ from respraft.config.outside import OutsidePath
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Entry, Index
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.compaction import ENTRY_BYTES
 from respraft.replica.payload import KIND_OFFSET, KIND_RULING, kind_of, newest_offset
 from respraft.server.cluster.skipping import emptied, skipped_indexes
@@ -73,7 +73,7 @@ class Confirmed:
         """Ask for a barrier, and wait a moment for it."""
         if self._is_idle.is_set() and self._node.replica.leader:
             self._asked_ms = self.now_ms()
-            if self._node.submit(CommandGroup(self, 0, [], [], 0)) is None:
+            if self._node.submit(Bundle(self, 0, [], [], 0)) is None:
                 self._is_idle.clear()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(BARRIER_S):

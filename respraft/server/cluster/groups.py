@@ -28,7 +28,7 @@ from respraft.node.replies import NodeClient
 from respraft.peer.group_link import GroupLink
 from respraft.peer.task_link import LinkLost
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK, Reply
 from respraft.server.cluster.members import reply_of
@@ -272,7 +272,7 @@ class Groups(EffectReceiver):
         if isinstance(definition, ReplyError):
             raise definition
         writes, reads = ([command], []) if definition.kind is Kind.WRITE else ([], [(0, command)])
-        refusal = self._node.submit(CommandGroup(caller, 0, writes, reads, sum(map(len, command))))
+        refusal = self._node.submit(Bundle(caller, 0, writes, reads, sum(map(len, command))))
         reply = await reply_of(caller.reply) if refusal is None else refusal_error(refusal)
         if isinstance(reply, ReplyError):
             raise reply

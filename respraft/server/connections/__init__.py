@@ -1,1 +1,1 @@
-"""From a socket to groups of commands, and from replies back to bytes."""
+"""From a socket to bundles of commands, and from replies back to bytes."""

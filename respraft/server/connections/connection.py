@@ -1,17 +1,17 @@
-"""The commands of one client: from received bytes to groups of commands, and from replies back to bytes.
+"""The commands of one client: from received bytes to bundles of commands, and from replies back to bytes.
 
-    bytes ──> parser ──> queue ──> group ──> replica ──> replies ──> one write
-                                     └─ Local commands are executed here, when no group is in flight
+    bytes ──> parser ──> queue ──> bundle ──> replica ──> replies ──> one write
+                                     └─ Local commands are executed here, when no bundle is in flight
 
-**Order.** A client has at most one group in flight. Its later commands wait in the queue. So replies leave in
-the order of the commands. A group ends before a local command, because that may change the connection
-(SELECT, HELLO) or return facts about it. PING and ECHO are part of groups. An answer without exactly one
+**Order.** A client has at most one bundle in flight. Its later commands wait in the queue. So replies leave
+in the order of the commands. A bundle ends before a local command, because that may change the connection
+(SELECT, HELLO) or return facts about it. PING and ECHO are part of bundles. An answer without exactly one
 reply for each command closes the connection. `pending.py` lists what a connection can wait for.
 
 **Distance.** If the nodes are apart, reads in the queue reserve their barrier when they arrive
-(`replica/reservations.py`). So they do not wait for the round trip of the group in front of them.
+(`replica/reservations.py`). So they do not wait for the round trip of the bundle in front of them.
 
-**Speed.** All steps work on groups and not on single commands: one submission, one encoding, one write.
+**Speed.** All steps work on bundles and not on single commands: one submission, one encoding, one write.
 
 **Fairness.** If a client sends few commands, or no other client waits, its commands are parsed and executed
 at once. Otherwise it waits for its turn (`server/runtime/scheduler.py`). The number of bytes and commands in
@@ -27,7 +27,7 @@ from typing import Final
 from respraft.engine.catalog.definition import Definition
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
@@ -124,7 +124,7 @@ class ClientConnection(ClientSocket):
 
     @property
     def in_flight(self) -> bool:
-        """Whether a group or a local command of this client waits for its replies."""
+        """Whether a bundle or a local command of this client waits for its replies."""
         return self._pending is not None
 
     @property
@@ -167,7 +167,7 @@ class ClientConnection(ClientSocket):
         server = self._server
         check = server.accounts.check_for(self)
         if not self._authenticated:
-            check = server.gate.check
+            check = server.login_check.check
         elif self.protocol == RESP2 and (server.subscriptions.has(self) or self in server.change_feed):
             check = partial(pubsub.check_subscriber, check)
         if self.at_sentinel:  # A sentinel is never paused with its master.
@@ -246,10 +246,10 @@ class ClientConnection(ClientSocket):
             self._weigh()
 
     def _reserve_barrier(self) -> None:
-        """Reserve a barrier for new reads behind a group. Behind a blocking command it would grow old."""
+        """Reserve a barrier for new reads behind a bundle. Behind a blocking command it would grow old."""
         pending, queue = self._pending, self._queue
-        is_behind_group = isinstance(pending, Submitted) and pending.ask is None
-        if is_behind_group and not self.stale_reads and queue.has_new_reads():
+        is_behind_bundle = isinstance(pending, Submitted) and pending.ask is None
+        if is_behind_bundle and not self.stale_reads and queue.has_new_reads():
             queue.reserve(self._server.reserve_barrier())
 
     def eof_received(self) -> bool:
@@ -265,8 +265,8 @@ class ClientConnection(ClientSocket):
 
         The commands are parsed one by one, because other limits apply to the data after the password.
         """
-        gate = self._server.gate
-        while self.commands_total < gate.commands_max:
+        login_check = self._server.login_check
+        while self.commands_total < login_check.commands_max:
             command, rest = self._parser.feed_one(data[:INPUT_BYTES_MAX])
             data = rest + data[INPUT_BYTES_MAX:]
             if command is None:
@@ -331,10 +331,10 @@ class ClientConnection(ClientSocket):
         if self._queue.commands:
             self._proceed()
 
-    # -- Groups --------------------------------------------------------------------------------------
+    # -- Bundles --------------------------------------------------------------------------------------
 
     def _proceed(self) -> None:
-        """Execute local commands, or submit the next group. There must be no group in flight."""
+        """Execute local commands, or submit the next bundle. There must be no bundle in flight."""
         queue = self._queue
         commands = queue.commands
         total = len(commands)
@@ -357,9 +357,9 @@ class ClientConnection(ClientSocket):
                     self, taken, self._registry.passed_barrier, alone=alone
                 )
             else:
-                following, count = queue.next_group(self, taken, alone=alone)
+                following, count = queue.next_bundle(self, taken, alone=alone)
             taken += count
-            if isinstance(following, CommandGroup):
+            if isinstance(following, Bundle):
                 may_be_held = bool(following.reads) or self._server.slots is not None
                 sent = commands[taken - count : taken] if may_be_held else None
                 refusal = self._submit(following, count, sent, None)
@@ -392,16 +392,16 @@ class ClientConnection(ClientSocket):
             self._when_idle()
 
     def _submit(
-        self, group: CommandGroup, count: int, sent: list[Command] | None, ask: Ask | None
+        self, bundle: Bundle, count: int, sent: list[Command] | None, ask: Ask | None
     ) -> ReplyError | None:
-        """Submit a group that was made of `count` commands of the client. Return None, or a refusal."""
-        pending = Submitted(group, count, self.user, sent, ask)
-        refusal = self._server.submit(group)
+        """Submit a bundle that was made of `count` commands of the client. Return None, or a refusal."""
+        pending = Submitted(bundle, count, self.user, sent, ask)
+        refusal = self._server.submit(bundle)
         if refusal is not None:
             return self._server.refusal_error(refusal)
         self._pending = pending
         if self.tracking is not None:
-            self._server.tracking.submitted(self, group)
+            self._server.tracking.submitted(self, bundle)
         self._scheduler.submitted(count)
         return None
 
@@ -468,8 +468,8 @@ class ClientConnection(ClientSocket):
                 return None
             reads = [(len(reply.writes), read) for read in reply.reads]
             size = sum([len(arg) for args in (*reply.writes, *reply.reads) for arg in args])
-            group = CommandGroup(self, self.database, list(reply.writes), reads, size)
-            refusal = self._submit(group, 1, None, reply)
+            bundle = Bundle(self, self.database, list(reply.writes), reads, size)
+            refusal = self._submit(bundle, 1, None, reply)
             if refusal is None:
                 return None
             reply = reply.refused(refusal)
@@ -506,26 +506,26 @@ class ClientConnection(ClientSocket):
         if self._transport is None:
             self._server.accounts.audit.note_outcomes(self, answer.replies)
         elif isinstance(pending, Submitted):
-            self._group_answered(pending, answer)
+            self._bundle_answered(pending, answer)
         elif isinstance(pending, Awaited):
             self._wait_ended(pending.ask, answer)
         else:
             assert isinstance(pending, HeldBack), "invalidations bring no answer"
             self._run_again(pending.commands)
 
-    def _group_answered(self, pending: Submitted, answer: Answer) -> None:
-        server, group = self._server, pending.group
+    def _bundle_answered(self, pending: Submitted, answer: Answer) -> None:
+        server, bundle = self._server, pending.bundle
         if self.tracking is not None:
             server.tracking.answered(self, answer)
         if self._slow_log.without_client:
-            self._slow_log.answered(self, group)
+            self._slow_log.answered(self, bundle)
         if len(answer.replies) == 1 and isinstance(answer.replies[0], NeedsLog):
             self.run_again(answer.replies[0].command)
             return
         replies = self._replies_of(answer)
         error = None if answer.refusal is None else server.refusal_error(answer.refusal)
         if error is not None:
-            server.accounts.audit.note_unanswered(self, group.writes, error)
+            server.accounts.audit.note_unanswered(self, bundle.writes, error)
         may_be_held = server.slots is not None or (pending.sent is not None and server.has_indexes())
         if error is None and may_be_held and self._holds(pending, replies):
             return
@@ -537,7 +537,7 @@ class ClientConnection(ClientSocket):
             if error is not None:
                 data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
             elif self.user is not pending.user:
-                data = self._encode(still_allowed(group, replies, self._queue.check, self._queue.on_refused))
+                data = self._encode(still_allowed(bundle, replies, self._queue.check, self._queue.on_refused))
             else:
                 data = self._encode(replies)
         self._write(data, answer.count, is_last=False)

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from respraft.net.limited_log import LimitedLog
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
@@ -24,7 +24,7 @@ class Owner(ServerView, Protocol):
 
     busy: Busy
     draining: Draining
-    gate: LoginCheck
+    login_check: LoginCheck
     held: HeldClients
     limited_log: LimitedLog
     output_limits: OutputLimits
@@ -36,7 +36,7 @@ class Owner(ServerView, Protocol):
         """Tells whether a script should be tried without a log entry."""
         ...
 
-    def submit(self, commands: CommandGroup, /) -> Refusal | None: ...
+    def submit(self, commands: Bundle, /) -> Refusal | None: ...
 
     def reserve_barrier(self) -> int: ...
 

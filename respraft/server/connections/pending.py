@@ -3,31 +3,32 @@
 from typing import TypeAlias
 
 from respraft.engine.acl.rules import User
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import Command
 from respraft.server.commands.views import Ask
 
 
 class Submitted:
-    """The replies to a group."""
+    """The replies to a bundle."""
 
-    __slots__ = ("ask", "commands", "group", "reads", "replies_due", "sent", "user")
+    __slots__ = ("ask", "bundle", "commands", "reads", "replies_due", "sent", "user")
 
     def __init__(
-        self, group: CommandGroup, commands: int, user: User, sent: list[Command] | None, ask: Ask | None
+        self, bundle: Bundle, commands: int, user: User, sent: list[Command] | None, ask: Ask | None
     ) -> None:
-        self.group = group
+        self.bundle = bundle
         self.commands = commands
         """How many of the client's commands the scheduler counts as in flight."""
         self.user = user
-        """For whom the group was checked. If the client has another object by now, the rules have changed."""
+        """For whom the bundle was checked. If the client has another object by now, the rules have
+        changed."""
         self.sent = sent
-        """What the group was made of, if a command may be held."""
+        """What the bundle was made of, if a command may be held."""
         self.ask = ask
-        """The local command that has made the group, and gets the replies."""
-        # The replica removes commands from the group when they have run.
-        self.replies_due = group.count
-        self.reads = group.reads
+        """The local command that has made the bundle, and gets the replies."""
+        # The replica removes commands from the bundle when they have run.
+        self.replies_due = bundle.count
+        self.reads = bundle.reads
 
 
 class Awaited:

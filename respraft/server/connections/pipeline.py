@@ -1,19 +1,19 @@
-"""The waiting requests of one client, and how they become groups.
+"""The waiting requests of one client, and how they become bundles.
 
-    received bytes ──> parser ──> commands ──> groups
+    received bytes ──> parser ──> commands ──> bundles
 
 Bytes are only parsed when their commands are needed, because a small command takes ten times as much memory
 as its bytes. The work for parsing at one time is limited, because a client may send thousands of lines
 without a command.
 
-A group ends before a local command (`connection.py` says why). Its maximum number of commands depends on the
+A bundle ends before a local command (`connection.py` says why). Its maximum number of commands depends on the
 size of earlier replies.
 
 Commands after MULTI go to a `Transaction` (`clients/multi.py`). If its EXEC is already here, as from a
-pipeline, it becomes one command of a group at once, and the client gets the replies to MULTI and to the
+pipeline, it becomes one command of a bundle at once, and the client gets the replies to MULTI and to the
 queued commands with that to EXEC. A transaction of one write becomes that write, which has the same effect.
 
-The size of requests includes their headers. If few bytes wait, the size of a group is an estimate.
+The size of requests includes their headers. If few bytes wait, the size of a bundle is an estimate.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,8 +31,8 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import encode_transaction
 from respraft.engine.slot_check import HELD, MOVED
 from respraft.keyspace.slots import Slots
+from respraft.replica.bundle import Bundle
 from respraft.replica.columns import UNIFORM_MIN, columns_of
-from respraft.replica.command_group import CommandGroup
 from respraft.replica.reservations import Reservations
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
@@ -57,12 +57,12 @@ QUEUED_BYTES_MAX: Final = 1 << 20
 """If the parsed requests of a client are larger than this, its socket is not read."""
 COMMAND_OVERHEAD_BYTES: Final = 200
 """Memory of a waiting command in addition to its bytes: a list, and an object for each of two arguments."""
-GROUP_COMMANDS_START: Final = 32
-"""Maximum number of commands in the first group of a client. It doubles while replies are small, and halves
-when they are large. So a thousand reads of ten bytes are one group, and a thousand reads of ten megabytes are
-many."""
-GROUP_REPLY_BYTES: Final = 1 << 20
-"""Replies to a group are large if they are longer than this."""
+BUNDLE_COMMANDS_START: Final = 32
+"""Maximum number of commands in the first bundle of a client. It doubles while replies are small, and halves
+when they are large. So a thousand reads of ten bytes are one bundle, and a thousand reads of ten megabytes
+are many."""
+BUNDLE_REPLY_BYTES: Final = 1 << 20
+"""Replies to a bundle are large if they are longer than this."""
 
 SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
 """Commands that may write or not."""
@@ -75,24 +75,24 @@ _ONE_REPLY: Final = b"*1\r\n"
 
 @dataclass(slots=True)
 class WholeTransaction:
-    """A transaction that is one command of a group."""
+    """A transaction that is one command of a bundle."""
 
     position: int
-    """In the group."""
+    """In the bundle."""
     sent: list[Command]
     """From MULTI to EXEC, as the client sent them."""
     single: bool
-    """The group has its only command, and no transaction around it, because the effect is equal."""
+    """The bundle has its only command, and no transaction around it, because the effect is equal."""
 
 
 def encode_with(
     transactions: Sequence[WholeTransaction], replies: Sequence[Reply], ran: int, protocol: int
 ) -> bytes:
-    """Return the bytes of the replies to a group.
+    """Return the bytes of the replies to a bundle.
 
     Args:
-        transactions: Those in the group, in order.
-        replies: To the commands of the group. Transactions behind the last reply will be submitted again.
+        transactions: Those in the bundle, in order.
+        replies: To the commands of the bundle. Transactions behind the last reply will be submitted again.
         ran: So many replies are of commands that have run. The others are refusals.
         protocol: RESP2 or RESP3.
     """
@@ -119,7 +119,7 @@ class RequestQueue:
         self,
         table: CommandTable,
         parser: RequestParser,
-        group_commands_max: int,
+        bundle_commands_max: int,
         meter: Meter,
         may_only_read: Callable[[Command], bool] = lambda _args: False,
         slots: Callable[[], Slots | None] = lambda: None,
@@ -129,7 +129,7 @@ class RequestQueue:
         Args:
             table: The commands.
             parser: The parser of this client.
-            group_commands_max: Maximum number of commands in a group.
+            bundle_commands_max: Maximum number of commands in a bundle.
             meter: Counts the commands that are answered without running.
             may_only_read: Tells whether a script should run without a log entry.
             slots: Returns the slots of this group, if the cluster is sharded.
@@ -138,11 +138,11 @@ class RequestQueue:
         """The parsed commands in order. `clear` replaces this list, so a caller may iterate over it
         meanwhile."""
         self.bytes = 0
-        """Size of the parsed requests that are not part of a group yet."""
+        """Size of the parsed requests that are not part of a bundle yet."""
         self.transaction: Transaction | None = None
         """The commands since MULTI."""
         self.announced: list[WholeTransaction] = []
-        """The transactions in the last group."""
+        """The transactions in the last bundle."""
         self.check: Callable[[Command], Definition | ReplyError] = table.check
         """Returns the definition of a command, or the error that refuses it. `LoginCheck.check` until the
         client has logged in."""
@@ -161,10 +161,10 @@ class RequestQueue:
         self._meter = meter
         self._input = b""  # Received bytes. They are parsed up to `_position`.
         self._position = 0
-        self._group_commands_max = group_commands_max
+        self._bundle_commands_max = bundle_commands_max
         self._may_only_read = may_only_read
         self._slots = slots
-        self._group_max = GROUP_COMMANDS_START
+        self._bundle_max = BUNDLE_COMMANDS_START
 
     @property
     def input_bytes(self) -> int:
@@ -196,16 +196,16 @@ class RequestQueue:
     def receive(self, data: bytes) -> int:
         """Add received bytes. Parse them if they are few and needed soon. Return the number of steps."""
         little = len(data) <= PIECE_BYTES or len(data) <= self._parser.missing_bytes
-        if little and not self._input and len(self.commands) < self._group_commands_max:
+        if little and not self._input and len(self.commands) < self._bundle_commands_max:
             return self._parse(data)
         self._input = self._input[self._position :] + data
         self._position = 0
         return len(data) // COPIED_BYTES_A_STEP
 
     def fill(self) -> int:
-        """Parse bytes until there is a full group, or the turn is over. Return the number of steps."""
+        """Parse bytes until there is a full bundle, or the turn is over. Return the number of steps."""
         steps = 0
-        while self._input and len(self.commands) < self._group_commands_max and steps < PARSE_STEPS_MAX:
+        while self._input and len(self.commands) < self._bundle_commands_max and steps < PARSE_STEPS_MAX:
             start = self._position
             end = start + max(PIECE_BYTES, self._parser.missing_bytes)
             piece = self._input[start:end]
@@ -237,7 +237,7 @@ class RequestQueue:
             self.commands = commands
 
     def as_sent(self, unrun: Sequence[Command], start: int) -> list[Command]:
-        """Return the client's commands for those of the last group from position `start` on."""
+        """Return the client's commands for those of the last bundle from position `start` on."""
         sent = {each.position: each.sent for each in self.announced}
         commands: list[Command] = []
         for position, args in enumerate(unrun, start):
@@ -245,13 +245,13 @@ class RequestQueue:
         return commands
 
     def sent_from(self, sent: list[Command], start: int) -> list[Command]:
-        """Return the same, given all commands that the last group was made of."""
+        """Return the same, given all commands that the last bundle was made of."""
         return sent[start + sum([len(each.sent) - 1 for each in self.announced if each.position < start]) :]
 
     def has_new_reads(self) -> bool:
         """Tell whether reads have arrived since the last `reserve`, and only reads wait.
 
-        Any other command cancels the reservations, because they would divide the group in front of it.
+        Any other command cancels the reservations, because they would divide the bundle in front of it.
         """
         commands = self.commands
         new = min(len(commands), self._added - self._reservations.last)
@@ -269,15 +269,15 @@ class RequestQueue:
 
     def next_reserved(
         self, client: ClientView, start: int, passed: int, *, alone: bool
-    ) -> tuple[CommandGroup | Definition | ReplyError, int]:
-        """Do the same as `next_group`, with a reserved barrier. Those up to `passed` have passed."""
+    ) -> tuple[Bundle | Definition | ReplyError, int]:
+        """Do the same as `next_bundle`, with a reserved barrier. Those up to `passed` have passed."""
         first = self._added - len(self.commands) + start + 1
-        last, barrier = self._reservations.for_group(first, passed)
+        last, barrier = self._reservations.for_bundle(first, passed)
         if not barrier:
             self.has_reservations = False
-            return self.next_group(client, start, alone=alone)
+            return self.next_bundle(client, start, alone=alone)
         following, count = self._next(client, start, 1 if alone else last + 1 - first, alone=alone)
-        if isinstance(following, CommandGroup) and first + count - 1 <= last:
+        if isinstance(following, Bundle) and first + count - 1 <= last:
             following.barrier = barrier
         return following, count
 
@@ -340,36 +340,36 @@ class RequestQueue:
                 return position, reply
         return len(queue), None
 
-    def next_group(
+    def next_bundle(
         self, client: ClientView, start: int, *, alone: bool
-    ) -> tuple[CommandGroup | Definition | ReplyError, int]:
-        """Make a group of the commands from position `start` on, which is not the end of the queue.
+    ) -> tuple[Bundle | Definition | ReplyError, int]:
+        """Make a bundle of the commands from position `start` on, which is not the end of the queue.
 
         Args:
             client: The client of this connection.
             start: Position in `commands`.
-            alone: Put only one command into the group.
+            alone: Put only one command into the bundle.
 
         Returns:
-            The group. If a local command or a refused one is at `start`: its definition, or the refusal.
+            The bundle. If a local command or a refused one is at `start`: its definition, or the refusal.
             And the number of commands that were taken.
         """
-        return self._next(client, start, 1 if alone else self._group_max, alone=alone)
+        return self._next(client, start, 1 if alone else self._bundle_max, alone=alone)
 
     def _next(
         self, client: ClientView, start: int, most: int, *, alone: bool
-    ) -> tuple[CommandGroup | Definition | ReplyError, int]:
+    ) -> tuple[Bundle | Definition | ReplyError, int]:
         queue = self.commands
         check, user = self.check, client.user
         plain = user.name == DEFAULT
         self.announced = []
-        end = min(len(queue), start + min(most, self._group_max))
+        end = min(len(queue), start + min(most, self._bundle_max))
         slots = self._slots()
         moving = slots if slots is not None and (slots.last_held >= 0 or slots.has_strays) else None
         if end - start >= UNIFORM_MIN and plain and not self.checks_each and moving is None:
-            whole_group = self._uniform_group(client, start, end)
-            if whole_group is not None:
-                return whole_group, end - start
+            whole_bundle = self._uniform_bundle(client, start, end)
+            if whole_bundle is not None:
+                return whole_bundle, end - start
         writes: list[Command] = []
         reads: list[tuple[int, Command]] = []
         position = start
@@ -412,8 +412,8 @@ class RequestQueue:
             position += 1
         size = self._take_bytes(start, position)
         stale = client.stale_reads and not tries
-        group = CommandGroup(client, client.database, writes, reads, size, stale=stale)
-        return group, position - start
+        bundle = Bundle(client, client.database, writes, reads, size, stale=stale)
+        return bundle, position - start
 
     def _is_held(self, slots: Slots, definition: Definition | ReplyError, args: Command) -> bool:
         """Tell whether a command would be held. It would make the log hold other clients' commands, too."""
@@ -431,10 +431,10 @@ class RequestQueue:
         if definition is not None:
             self._meter.of(definition.name).rejected += 1
 
-    def _uniform_group(self, client: ClientView, start: int, end: int) -> CommandGroup | None:
-        """Return a group of these commands if they are a series, and all of them are admitted.
+    def _uniform_bundle(self, client: ClientView, start: int, end: int) -> Bundle | None:
+        """Return a bundle of these commands if they are a series, and all of them are admitted.
 
-        That is so in most pipelines, and saves two thirds of the work for making a group. Scripts are writes
+        That is so in most pipelines, and saves two thirds of the work for making a bundle. Scripts are writes
         here, because only a script without other commands behind it may run as a read.
         """
         commands = self.commands[start:end]
@@ -449,9 +449,9 @@ class RequestQueue:
             return None
         size = self._take_bytes(start, end)
         if definition.kind is Kind.WRITE:
-            return CommandGroup(client, client.database, commands, [], size)
+            return Bundle(client, client.database, commands, [], size)
         reads = [(0, args) for args in commands]
-        return CommandGroup(client, client.database, [], reads, size, stale=client.stale_reads)
+        return Bundle(client, client.database, [], reads, size, stale=client.stale_reads)
 
     def _whole_transaction(self, client: ClientView, start: int) -> Transaction | None:
         """Return the transaction whose MULTI is at `start`, if it is complete and has no local commands."""
@@ -463,7 +463,7 @@ class RequestQueue:
         return transaction if ends and transaction.commands else None
 
     def _announce(self, transaction: Transaction, user: User, start: int, position: int) -> Command:
-        """Return the command for a whole transaction, which has `position` in its group."""
+        """Return the command for a whole transaction, which has `position` in its bundle."""
         commands = all_attributed(user, transaction.commands)
         single = len(commands) == 1 and _may_be_single(self._table.check(transaction.commands[0]))
         self._meter.of(b"MULTI").untimed += 1
@@ -482,7 +482,7 @@ class RequestQueue:
             size = total * (end - start) // (len(queue) - start)
         else:
             # One command may have nearly all bytes, so an average would be wrong. The headers are counted
-            # with the last group.
+            # with the last bundle.
             size = min(total, sum(map(len, chain.from_iterable(queue[start:end]))))
         self.bytes = total - size
         return size
@@ -494,11 +494,11 @@ class RequestQueue:
             self.bytes = 0
 
     def adapt(self, reply_bytes: int, count: int) -> None:
-        """Choose the size of later groups by the size of the replies to a group of `count` commands."""
-        if reply_bytes > GROUP_REPLY_BYTES:
-            self._group_max = max(1, count // 2)
-        elif count == self._group_max:
-            self._group_max = min(2 * count, self._group_commands_max)
+        """Choose the size of later bundles by the size of the replies to a bundle of `count` commands."""
+        if reply_bytes > BUNDLE_REPLY_BYTES:
+            self._bundle_max = max(1, count // 2)
+        elif count == self._bundle_max:
+            self._bundle_max = min(2 * count, self._bundle_commands_max)
 
 
 def _may_be_many(definition: Definition) -> bool:

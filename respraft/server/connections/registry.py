@@ -115,11 +115,11 @@ class ConnectionRegistry:
             self._close(next(iter(self._unauthenticated.values())))
         self.by_id[client.id] = client
         host = host_of(client.address)
-        if server.gate.holds("localhost" if path_in(client.address) else host):
+        if server.login_check.holds("localhost" if path_in(client.address) else host):
             self._unauthenticated[client.id] = client
             client.hold()
-            if server.gate.complaint:
-                server.limited_log.warn(f"client at {host} {server.gate.complaint}")
+            if server.login_check.complaint:
+                server.limited_log.warn(f"client at {host} {server.login_check.complaint}")
         elif server.pause.active or server.draining.active or not client.user.may_do_all:
             client.renew_check()
         self._all_gone.clear()

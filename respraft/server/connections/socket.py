@@ -227,7 +227,7 @@ class ClientSocket(asyncio.Protocol):
     # -- Closing -------------------------------------------------------------------------------------
 
     def _when_idle(self) -> None:
-        """Close the connection if the client, the server or an error has asked for that. No group is in
+        """Close the connection if the client, the server or an error has asked for that. No bundle is in
         flight."""
         if self._transport is None:
             return

@@ -18,7 +18,7 @@ from typing import Final
 from respraft.config import StorageConfig
 from respraft.engine.disk_full import LASTS_MS
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.health import LOG, SILENT
 from respraft.replica.replica import Replica
 from respraft.server.stats.diagnosis import SLOW_FSYNC_MS
@@ -46,7 +46,7 @@ class DiskWatch:
         node_id: Callable[[], int],
         reported: Callable[[], Sequence[int]],
         is_gone: Callable[[int], bool],
-        submit: Callable[[CommandGroup], Refusal | None],
+        submit: Callable[[Bundle], Refusal | None],
         write_ms: Callable[[], float],
         free_bytes: Callable[[Path], int] | None = None,
     ) -> None:
@@ -145,7 +145,7 @@ class DiskWatch:
 
     def _tell(self, subcommand: bytes, node_id: int) -> None:
         command = [b"SHORTAGE", subcommand, b"%d" % node_id]
-        self._waits = self._submit(CommandGroup(self, 0, [command], [], 0)) is None
+        self._waits = self._submit(Bundle(self, 0, [command], [], 0)) is None
 
 
 def is_gone(replica: Replica, node_id: int) -> bool:

@@ -325,7 +325,7 @@ INTERNAL_ERRORS: Final = _counter(
 )
 REPLIES_LOST: Final = _counter(
     "respraft_snapshot_replies_lost_total",
-    "Groups of commands whose replies were lost, because their results arrived in a snapshot. The clients "
+    "Bundles of commands whose replies were lost, because their results arrived in a snapshot. The clients "
     "were told.",
 )
 STATE_KEYS: Final = _gauge(

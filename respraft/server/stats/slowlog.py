@@ -18,7 +18,7 @@ from respraft.engine.catalog.definition import SKIP_SLOWLOG, Args, Definition
 from respraft.engine.command_stats import SLOW_MAX, Meter
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, first_arguments, is_slow_to_decode
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.server.stats.monitor import ARGUMENTS_SHOWN, shortened
 
 SAMPLES_MAX: Final = 160
@@ -100,9 +100,9 @@ class SlowLog:
         if took_us >= meter.slow_us and not definition.flags & SKIP_SLOWLOG:
             self._add(args, round(took_us), client)
 
-    def answered(self, client: Sender, group: CommandGroup) -> None:
-        """Record a client as the sender of this turn's slow commands that are in its group."""
-        for args in _commands_of(group):
+    def answered(self, client: Sender, bundle: Bundle) -> None:
+        """Record a client as the sender of this turn's slow commands that are in its bundle."""
+        for args in _commands_of(bundle):
             entries = self.without_client.get(tuple(original(args)))
             if entries:
                 entries.pop(0).blame(client)
@@ -140,8 +140,8 @@ def _inside(args: Args) -> list[Args]:
     return []
 
 
-def _commands_of(group: CommandGroup) -> Iterator[Args]:
-    for args in (*group.writes, *[args for _, args in group.reads]):
+def _commands_of(bundle: Bundle) -> Iterator[Args]:
+    for args in (*bundle.writes, *[args for _, args in bundle.reads]):
         yield args
         yield from _inside(args)[-SLOW_MAX:]
 

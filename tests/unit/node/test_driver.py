@@ -25,19 +25,19 @@ from respraft.raft.message import (
 from respraft.raft.ready import LogWrite, Role
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.group_commit import HOLD_MS
 from respraft.replica.state_machine import Effect
 from respraft.replica.status import ReplicaMessage
 from tests.unit.replica.cluster import WALL_MS, Cluster
 
 
-def set_by(client: object) -> CommandGroup:
-    return CommandGroup(client, 0, [[b"SET", b"k", b"v"]], [], 10)
+def set_by(client: object) -> Bundle:
+    return Bundle(client, 0, [[b"SET", b"k", b"v"]], [], 10)
 
 
-def get_by(client: object) -> CommandGroup:
-    return CommandGroup(client, 0, [], [(0, [b"GET", b"k"])], 10)
+def get_by(client: object) -> Bundle:
+    return Bundle(client, 0, [], [(0, [b"GET", b"k"])], 10)
 
 
 class Machine(EventLoop, LogWriter, Links, Clocks):
@@ -212,7 +212,7 @@ def test_effects_come_behind_the_answers_of_their_turn() -> None:
     machine.at_once = True
     answered_first: list[bool] = []
     machine.on_report = lambda: answered_first.append(bool(machine.answers))
-    driver.submit(CommandGroup("client", 0, [[b"DEL", b"k"]], [], 10))
+    driver.submit(Bundle("client", 0, [[b"DEL", b"k"]], [], 10))
     machine.one_pass()
     machine.one_pass()
     assert [effect.event for effect in machine.effects] == ["del"]

@@ -33,7 +33,7 @@ from respraft.raft.ready import LogWrite, Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_CONFIGURATION, load_applied
 from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.conf_change import Action
 from respraft.replica.group_commit import HOLD_MS
 from respraft.replica.payload import size_of
@@ -302,7 +302,7 @@ class Cluster:
                 reads.append((len(writes), command))
             else:
                 writes.append(command)
-        return self.nodes[node_id].replica.submit(CommandGroup(client, database, writes, reads, 100))
+        return self.nodes[node_id].replica.submit(Bundle(client, database, writes, reads, 100))
 
     def ask(self, node_id: NodeId, *commands: str | Command) -> list[object]:
         """Run commands on a node, and return the replies."""

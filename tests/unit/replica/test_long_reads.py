@@ -12,7 +12,7 @@ from respraft.engine.outcomes import NeedsLog
 from respraft.keyspace import sorted_sets
 from respraft.keyspace.flusher import COPIED_BYTES_MAX
 from respraft.raft.message import ReadIndexResponse
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.gate import FOLLOWERS_MS_MIN
 from respraft.resp.replies import OK, RESP3, encode_all
 from respraft.server.commands.table import COMMANDS
@@ -51,7 +51,7 @@ class OneNode:
             else:
                 writes.append(args)
         self.node.answers.pop(client, None)
-        assert self.node.replica.submit(CommandGroup(client, 0, writes, reads, 100, stale=stale)) is None
+        assert self.node.replica.submit(Bundle(client, 0, writes, reads, 100, stale=stale)) is None
         if settle:
             self.cluster.settle()
 
@@ -208,7 +208,7 @@ def test_a_long_read_that_meets_an_expiring_key_runs_again_behind_a_log_entry(on
 
 def test_a_speculative_script_may_need_the_log_after_much_work(one):
     script = [b"EVAL", b"redis.call('SINTERCARD', 2, 'big', 'big') redis.call('DEL', 'big')", b"0"]
-    one.node.replica.submit(CommandGroup("reader", 0, [], [(0, script)], 100))
+    one.node.replica.submit(Bundle("reader", 0, [], [(0, script)], 100))
     one.cluster.settle()
     one.end_workers()
     assert one.replies("reader") == [NeedsLog(script)]
@@ -306,7 +306,7 @@ def test_a_snapshot_between_a_long_write_and_the_reads_behind_it_drops_no_reply(
 
     writes = [[b"SET", b"b", b"B"], [b"SADD", b"copy", *MEMBERS]]
     reads = [(1, [b"GET", b"b"]), (2, [b"GET", b"a"]), (2, read)]
-    late.replica.submit(CommandGroup("client", 0, writes, reads, 100))
+    late.replica.submit(Bundle("client", 0, writes, reads, 100))
     cluster.until(lambda: all(node.workers.tasks for node in cluster.live()))
     end_workers(leader, other)
     cluster.advance(FOLLOWERS_MS_MIN + 100)

@@ -8,7 +8,7 @@ import pytest
 
 from respraft.config import TICK_MS, Config
 from respraft.raft.message import AppendRequest, AppendResponse, NodeId, ReadIndexResponse
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.readiness import TRIAL_INTERVAL_MS
 from respraft.resp.replies import OK
@@ -140,7 +140,7 @@ def test_a_node_with_a_stale_read_in_each_turn_stays_ready() -> None:
     cluster = ready_cluster(kind=LenientCluster)
     node = cluster.followers()[0]
     for _ in range(NOTICED_MS // TICK_MS + 1):
-        node.replica.submit(CommandGroup(object(), 0, [], [(0, [b"GET", b"k"])], 10, stale=True))
+        node.replica.submit(Bundle(object(), 0, [], [(0, [b"GET", b"k"])], 10, stale=True))
         cluster.advance(TICK_MS)
         assert is_ready(node)
 

@@ -7,7 +7,7 @@ from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.answer import Refusal
 from respraft.replica.applier import META_SESSIONS
 from respraft.replica.batch import Batch
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.conf_change import AddMember
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.payload import (
@@ -126,7 +126,7 @@ def test_new_batches_do_not_put_off_asking_for_one_that_was_lost_twice() -> None
     first = cluster.lost[0].message.payloads[0]
     cluster.lose = lambda sent: forwards(sent) and first in sent.message.payloads and len(cluster.lost) < 2
     for client in range(8):  # Each batch is full, so it leaves at once.
-        follower.replica.submit(CommandGroup(client, 0, [[b"INCR", b"n"]], [], 4 << 20))
+        follower.replica.submit(Bundle(client, 0, [[b"INCR", b"n"]], [], 4 << 20))
         cluster.advance(cluster.raft.election_timeout_ms * 0.3)
     assert len(cluster.lost) == 2
     assert follower.replies("first") == [1]
@@ -140,8 +140,8 @@ def test_after_a_gap_all_later_batches_are_sent_again_in_order() -> None:
     cluster.settle()
     cluster.lose = lambda sent: False
     full = cluster.config(1).raft.batch_bytes_max  # Full batches do not wait for the lost one.
-    follower.replica.submit(CommandGroup("b", 0, [[b"APPEND", b"k", b"b"]], [], full))
-    follower.replica.submit(CommandGroup("c", 0, [[b"APPEND", b"k", b"c"]], [], full))
+    follower.replica.submit(Bundle("b", 0, [[b"APPEND", b"k", b"b"]], [], full))
+    follower.replica.submit(Bundle("c", 0, [[b"APPEND", b"k", b"c"]], [], full))
     cluster.settle()
     assert [follower.replies(client) for client in "abc"] == [[1], [2], [3]]
     assert cluster.ask(1, "GET k") == [b"abc"]
@@ -315,7 +315,7 @@ def test_replies_come_from_the_committed_payload_and_not_from_the_local_batch() 
     cluster = Cluster()
     leader = cluster.leader()
     command = [b"SET", b"k", b"as committed"]
-    leader.replica.submit(CommandGroup("c", 0, [command], [], 10))
+    leader.replica.submit(Bundle("c", 0, [command], [], 10))
     output = leader.replica.take_output()
     leader.replica.finish_turn()
     assert output.write is not None
@@ -379,9 +379,9 @@ def test_commands_beyond_the_hard_limit_of_bytes_in_flight_are_refused() -> None
     leader = cluster.leader()
     hard = cluster.config(1).client.in_flight_bytes_hard_max
     replica = leader.replica
-    assert replica.submit(CommandGroup("big", 0, [[b"SET", b"k", b"v"]], [], hard)) is None
+    assert replica.submit(Bundle("big", 0, [[b"SET", b"k", b"v"]], [], hard)) is None
     congested = [replica.congested]
-    assert replica.submit(CommandGroup("next", 0, [[b"SET", b"k", b"w"]], [], 1)) is Refusal.BUSY
+    assert replica.submit(Bundle("next", 0, [[b"SET", b"k", b"w"]], [], 1)) is Refusal.BUSY
     cluster.settle()
     congested.append(replica.congested)
     assert congested == [True, False]

@@ -4,7 +4,7 @@ import pytest
 
 from respraft.raft.message import ReadIndexRequest
 from respraft.replica.answer import Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from tests.unit.replica.cluster import Cluster, Node
 
 MAX_STALE_MS = 5_000
@@ -12,8 +12,8 @@ MAX_STALE_MS = 5_000
 
 def ask_stale(cluster: Cluster, node: Node, line: str, *, settle: bool = True) -> object:
     client = object()
-    group = CommandGroup(client, 0, [], [(0, line.encode().split())], 10, stale=True)
-    assert node.replica.submit(group) is None
+    bundle = Bundle(client, 0, [], [(0, line.encode().split())], 10, stale=True)
+    assert node.replica.submit(bundle) is None
     if settle:
         cluster.settle()
     return client

@@ -1,7 +1,7 @@
 """Time comes from the log, so all nodes agree on which keys have expired."""
 
 from respraft.engine.state_machine import EXPIRED_KEYS_MAX
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.payload import KIND_TIME, parse_header
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
@@ -92,7 +92,7 @@ def test_expired_keys_are_removed_in_steps_of_limited_size() -> None:
     cluster = Cluster()
     leader = cluster.leader()
     writes = [[b"SET", b"k%d" % i, b"v", b"PX", b"100"] for i in range(1000)]
-    leader.replica.submit(CommandGroup("c", 0, writes, [], 1000))
+    leader.replica.submit(Bundle("c", 0, writes, [], 1000))
     cluster.settle()
     assert cluster.ask(1, "DBSIZE") == [1000]
     cluster.advance(110)

@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.config import ClientConfig, RaftConfig
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.window import IN_FLIGHT_MAX, Window
 
@@ -55,24 +55,24 @@ def barrier():
 
 
 def read(barrier, reserved=0):
-    group = CommandGroup(object(), 0, [], [(0, [b"GET", b"k"])], 10)
-    group.barrier = reserved
-    barrier.submit(group)
-    return group
+    bundle = Bundle(object(), 0, [], [(0, [b"GET", b"k"])], 10)
+    bundle.barrier = reserved
+    barrier.submit(bundle)
+    return bundle
 
 
 def test_an_answer_serves_the_earlier_requests_and_no_later_one(barrier):
-    groups = []
+    bundles = []
     for number in (1, 2, 3):
-        groups.append(read(barrier))
+        bundles.append(read(barrier))
         assert barrier.ask(1, 1, 0, 2.0 * number) == number
     barrier.confirmed(2, 7, 15.0)
     assert barrier.confirmed(1, 5, 15.0) is None
     assert barrier.due(6, 15.0) == []
-    assert barrier.due(7, 15.0) == groups[:2]
+    assert barrier.due(7, 15.0) == bundles[:2]
 
 
-def test_a_reserved_request_serves_a_group_before_and_after_it_has_passed(barrier):
+def test_a_reserved_request_serves_a_bundle_before_and_after_it_has_passed(barrier):
     reserved = barrier.reserve()
     assert barrier.ask(1, 1, 0, 0.0) == reserved
     early, unreserved = read(barrier, reserved), read(barrier)
@@ -83,12 +83,12 @@ def test_a_reserved_request_serves_a_group_before_and_after_it_has_passed(barrie
 
 
 def test_a_new_term_asks_again_for_an_entry_that_may_be_lost(barrier):
-    groups = []
+    bundles = []
     for number, index in ((1, 5), (2, 9)):
-        groups.append(read(barrier))
+        bundles.append(read(barrier))
         barrier.confirmed(barrier.ask(1, 1, 5, 2.0 * number), index, 15.0)
     barrier.confirmed(barrier.ask(2, 2, 5, 500.0), 6, 511.0)
-    assert barrier.due(6, 511.0) == groups
+    assert barrier.due(6, 511.0) == bundles
 
 
 def test_a_reserved_request_is_not_taken_for_lost_after_a_heartbeat(barrier):

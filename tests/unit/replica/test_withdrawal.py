@@ -49,7 +49,7 @@ def test_a_write_that_was_sent_to_a_leader_cannot_be_withdrawn() -> None:
     assert node.replies("client") == [1]
 
 
-def test_the_reads_of_a_withdrawn_group_do_not_run_and_other_reads_keep_their_positions() -> None:
+def test_the_reads_of_a_withdrawn_bundle_do_not_run_and_other_reads_keep_their_positions() -> None:
     cluster = without_a_leader()
     node = cluster.nodes[3]
     assert cluster.submit(3, "first", ["GET k", "APPEND k a"]) is None

@@ -4,7 +4,7 @@ from respraft.engine.budget import TURN_BYTES_MAX
 from respraft.keyspace.record import RECORDS
 from respraft.raft.message import Index
 from respraft.replica.answer import Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
 
@@ -125,8 +125,8 @@ def test_reads_that_wait_for_the_next_turn_are_refused_and_cause_no_more_turns()
     cluster.ask(node.id, f"SET key {'x' * TURN_BYTES_MAX}")
     cluster.ask(node.id, "GET other")  # Stale reads can run at once after this.
     for client in ("first", "second"):
-        group = CommandGroup(client, 0, [], [(0, [b"GET", b"key"])], 100, stale=True)
-        assert node.replica.submit(group) is None
+        bundle = Bundle(client, 0, [], [(0, [b"GET", b"key"])], 100, stale=True)
+        assert node.replica.submit(bundle) is None
     cluster.turn(node)
     assert len(node.replies("first")) == 1
     assert not node.replies("second")

@@ -15,7 +15,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, PairMap, is_nil
 from respraft.server.clients.blocked_client import KEY_BYTES
@@ -110,7 +110,7 @@ class Node:
         """Submit a command of another client of this node, or a transaction of several commands."""
         commands = [[word.encode() for word in shlex.split(line)] for line in lines]
         command = encode_transaction(commands, [0] * len(commands)) if len(commands) > 1 else commands[0]
-        self.submit(CommandGroup(_Pusher(), 0, [command], [], 0))
+        self.submit(Bundle(_Pusher(), 0, [command], [], 0))
         self.finish()
 
     def __call__(self, *lines: str) -> None:
@@ -143,26 +143,26 @@ class Node:
             for callback in soon:
                 callback()
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        self.tries += group.count > 0
-        self.barriers += group.count == 0
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        self.tries += bundle.count > 0
+        self.barriers += bundle.count == 0
 
         def execute() -> None:
-            if group.client not in self._submitted or (self.has_long_write and group.writes):
+            if bundle.client not in self._submitted or (self.has_long_write and bundle.writes):
                 return
-            self._submitted.remove(group.client)
+            self._submitted.remove(bundle.client)
             if self.refusal is not None:
-                give([Answer(group.client, group.count, (), self.refusal)])
+                give([Answer(bundle.client, bundle.count, (), self.refusal)])
                 return
             while self.behind:
                 self.keyspace.apply(self.behind.pop(0).encode().split())
-            replies = [self.keyspace.apply(args) for args in group.writes]
-            replies += [self.keyspace.run(args) for _, args in group.reads]
-            give([Answer(group.client, len(replies), replies)])
+            replies = [self.keyspace.apply(args) for args in bundle.writes]
+            replies += [self.keyspace.run(args) for _, args in bundle.reads]
+            give([Answer(bundle.client, len(replies), replies)])
 
-        self._submitted.append(group.client)
+        self._submitted.append(bundle.client)
         self.loop.call_soon(execute)
-        self.blocked.queues.submitted(group)
+        self.blocked.queues.submitted(bundle)
         return None
 
     def withdraw(self, client: Client) -> bool:

@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.server.clients.cache_guard import TICKS_MAX, CacheGuard
 from tests.unit.server.clients.test_tracking import Node
@@ -13,7 +13,7 @@ CLEAR = encode(Push([b"invalidate", None]), RESP3)
 
 def test_caches_stay_while_barriers_are_confirmed() -> None:
     node = Node()
-    guard = CacheGuard(node.table, lambda _group: None)
+    guard = CacheGuard(node.table, lambda _bundle: None)
     for _ in range(3 * TICKS_MAX):
         guard.tick()
         guard.answer(Answer(guard, 0, ()))
@@ -23,20 +23,20 @@ def test_caches_stay_while_barriers_are_confirmed() -> None:
 @pytest.mark.parametrize("barrier", ["refused at once", "refused later", "never answered"])
 def test_caches_are_cleared_again_and_again_without_a_barrier(barrier: str) -> None:
     node = Node()
-    groups: list[CommandGroup] = []
+    bundles: list[Bundle] = []
     refusal = Refusal.LOADING if barrier == "refused at once" else None
-    guard = CacheGuard(node.table, lambda group: groups.append(group) or refusal)
+    guard = CacheGuard(node.table, lambda bundle: bundles.append(bundle) or refusal)
     for _ in range(2 * TICKS_MAX):
         guard.tick()
         if barrier == "refused later":
             guard.answer(Answer(guard, 0, (), Refusal.NO_LEADER))
     assert node.clients[1].pushed == 2 * CLEAR
-    assert len(groups) == (1 if barrier == "never answered" else 2 * TICKS_MAX)
+    assert len(bundles) == (1 if barrier == "never answered" else 2 * TICKS_MAX)
 
 
 def test_a_node_without_tracking_clients_asks_for_nothing() -> None:
     node = Node()
     node.table.end(node.clients[1])
-    groups: list[CommandGroup] = []
-    CacheGuard(node.table, groups.append).tick()
-    assert not groups
+    bundles: list[Bundle] = []
+    CacheGuard(node.table, bundles.append).tick()
+    assert not bundles

@@ -8,7 +8,7 @@ import pytest
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import STRING_EVENT
 from respraft.replica.answer import Answer
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.server.clients import tracking as module
@@ -66,7 +66,7 @@ def test_an_own_change_does_not_hide_the_change_of_another_client() -> None:
     client = Cache(1, protocol=RESP3)
     server = FakeServer(clients=[client])
     server.run(b"CLIENT TRACKING ON BCAST NOLOOP")
-    server.tracking.submitted(client, CommandGroup(client, 0, [[b"INCR", b"k"]], [], 0))
+    server.tracking.submitted(client, Bundle(client, 0, [[b"INCR", b"k"]], [], 0))
     server.tracking.answered(client, Answer(client, 1, [2], index=2))
     server.tracking.on_effects([KeyEffect(STRING_EVENT, "incrby", b"k", 0, index << 20) for index in (1, 2)])
     assert client.pushed == encode(Push([b"invalidate", [b"k"]]), RESP3)
@@ -77,9 +77,9 @@ def test_a_client_drops_its_cache_if_its_pipeline_took_several_log_entries() -> 
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda call: call())
     table = module.TrackingTable(effects, COMMANDS, lambda _id: client, subscribes=bool)
     table.begin(client, module.Tracking())
-    group = CommandGroup(client, 0, [[b"INCR", b"a"], [b"INCR", b"b"]], [(0, [b"GET", b"k"])], 0)
-    table.submitted(client, group)
-    group.keep([b"value", 1])
+    bundle = Bundle(client, 0, [[b"INCR", b"a"], [b"INCR", b"b"]], [(0, [b"GET", b"k"])], 0)
+    table.submitted(client, bundle)
+    bundle.keep([b"value", 1])
     table.answered(client, Answer(client, 3, [b"value", 1, 1], index=2))
     assert client.pushed == encode(Push([b"invalidate", None]), RESP3)
 
@@ -105,7 +105,7 @@ class Node:
 
     def read(self, *keys: bytes) -> None:
         client = self.clients[1]
-        self.table.submitted(client, CommandGroup(client, 0, [], [(0, [b"MGET", *keys])], 0))
+        self.table.submitted(client, Bundle(client, 0, [], [(0, [b"MGET", *keys])], 0))
         self.table.answered(client, Answer(client, 1, [None]))
 
     def finish(self) -> None:

@@ -386,7 +386,7 @@ class FakeServer:
         self.accounts = make_accounts(config.client.requirepass, table)
         self.draining = Draining(lambda: None, lambda: 0, COMMANDS.check)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
-        self.gate = LoginCheck(config.client, table, self.accounts)
+        self.login_check = LoginCheck(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
         self.held = HeldClients(timers, self.effects)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)

@@ -1,4 +1,4 @@
-"""The connection of a client, with a fake socket and a fake server: groups, order and limits."""
+"""The connection of a client, with a fake socket and a fake server: bundles, order and limits."""
 
 import asyncio
 import tracemalloc
@@ -18,8 +18,8 @@ from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import NeedsLog
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
+from respraft.replica.bundle import Bundle
 from respraft.replica.columns import UNIFORM_MIN
-from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
@@ -31,8 +31,8 @@ from respraft.server.commands.views import NO_REPLY, Ask, LocalReply
 from respraft.server.connections.connection import LOCAL_COMMANDS_MAX, ClientConnection
 from respraft.server.connections.pipeline import (
     BEHIND_WAIT_BYTES_MAX,
-    GROUP_COMMANDS_START,
-    GROUP_REPLY_BYTES,
+    BUNDLE_COMMANDS_START,
+    BUNDLE_REPLY_BYTES,
     QUEUED_BYTES_MAX,
 )
 from respraft.server.runtime.deferred import Deferred
@@ -119,7 +119,7 @@ CLIENT_CONFIG = ClientConfig(listen="127.0.0.1:7001", bulk_bytes_max=1 << 20, qu
 
 
 class FakeOwner(FakeServer):
-    """Server and registry. It keeps the groups for the tests to answer. Local commands return their text."""
+    """Server and registry. It keeps the bundles for the tests to answer. Local commands return their text."""
 
     def __init__(self) -> None:
         super().__init__(config=replace(CONFIG, client=CLIENT_CONFIG), table=TABLE)
@@ -129,7 +129,7 @@ class FakeOwner(FakeServer):
         self.too_long_requests = 0
         self.readers: list[bytes] = []
         self.relieved = 0
-        self.groups: list[tuple[list[Command], list[tuple[int, Command]]]] = []
+        self.bundles: list[tuple[list[Command], list[tuple[int, Command]]]] = []
         self.refusal: Refusal | None = None
         self.full = False
         self.is_congested = False
@@ -143,10 +143,10 @@ class FakeOwner(FakeServer):
     def may_only_read(self, args: Command) -> bool:
         return args[1] in self.readers
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
+    def submit(self, bundle: Bundle) -> Refusal | None:
         if self.refusal is None:
-            self.groups.append((group.writes, group.reads))
-            self.sizes.append(group.request_bytes)
+            self.bundles.append((bundle.writes, bundle.reads))
+            self.sizes.append(bundle.request_bytes)
         return self.refusal
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
@@ -159,7 +159,7 @@ class FakeOwner(FakeServer):
         self.gone = client.id
 
     def unblock(self, client: ClientConnection, error: ReplyError | None) -> bool:
-        waits = client.in_flight and not self.groups
+        waits = client.in_flight and not self.bundles
         if waits:
             self.deferred.resolve(error)
         return waits
@@ -228,9 +228,9 @@ def words(*lines: str) -> list[Command]:
     return [line.encode().split() for line in lines]
 
 
-def test_a_pipeline_is_one_group_in_which_reads_keep_their_places(peer: Peer) -> None:
+def test_a_pipeline_is_one_bundle_in_which_reads_keep_their_places(peer: Peer) -> None:
     peer.send("SET a 1", "GET a", "SET a 2", "GET a")
-    assert peer.owner.groups == [(words("SET a 1", "SET a 2"), [(1, [b"GET", b"a"]), (2, [b"GET", b"a"])])]
+    assert peer.owner.bundles == [(words("SET a 1", "SET a 2"), [(1, [b"GET", b"a"]), (2, [b"GET", b"a"])])]
     peer.answer(OK, b"1", OK, b"2")
     assert peer.take() == b"+OK\r\n$1\r\n1\r\n+OK\r\n$1\r\n2\r\n"
 
@@ -238,10 +238,10 @@ def test_a_pipeline_is_one_group_in_which_reads_keep_their_places(peer: Peer) ->
 def test_a_reply_may_come_later_than_the_commands_that_it_needs(peer: Peer) -> None:
     peer.send("ACL SETUSER alice on", "GET a")
     peer.answer(OK)
-    assert (peer.take(), len(peer.owner.groups)) == (b"", 1)
+    assert (peer.take(), len(peer.owner.bundles)) == (b"", 1)
     peer.owner.deferred.resolve(OK)
     peer.owner.next_pass()
-    assert (peer.take(), len(peer.owner.groups)) == (b"+OK\r\n", 2)
+    assert (peer.take(), len(peer.owner.bundles)) == (b"+OK\r\n", 2)
 
 
 def test_a_read_is_refused_if_the_rules_change_before_its_answer(peer: Peer) -> None:
@@ -252,12 +252,12 @@ def test_a_read_is_refused_if_the_rules_change_before_its_answer(peer: Peer) -> 
     assert peer.take() == b"+OK\r\n-NOPERM User alice has no permissions to run the 'get' command\r\n"
 
 
-def test_commands_wait_while_a_group_is_in_flight(peer: Peer) -> None:
+def test_commands_wait_while_a_bundle_is_in_flight(peer: Peer) -> None:
     peer.send("SET a 1")
     peer.send("GET a", "PING")
-    assert len(peer.owner.groups) == 1
+    assert len(peer.owner.bundles) == 1
     peer.answer(OK)
-    assert peer.owner.groups[1:] == [([], [(0, [b"GET", b"a"]), (0, [b"PING"])])]
+    assert peer.owner.bundles[1:] == [([], [(0, [b"GET", b"a"]), (0, [b"PING"])])]
     assert peer.take() == b"+OK\r\n"
 
 
@@ -267,10 +267,10 @@ def test_a_script_that_may_only_read_runs_as_a_read_and_again_as_a_write_if_it_w
     peer = Peer(owner=owner)
     script = [b"EVALSHA", b"sha", b"0"]
     peer.send("EVALSHA sha 0")
-    assert owner.groups == [([], [(0, script)])]
+    assert owner.bundles == [([], [(0, script)])]
     owner.readers.clear()
     peer.answer(NeedsLog(script))
-    assert owner.groups[1:] == [([script], [])]
+    assert owner.bundles[1:] == [([script], [])]
     assert peer.take() == b""
     peer.answer(7)
     assert peer.take() == b":7\r\n"
@@ -281,22 +281,22 @@ def test_a_script_with_other_commands_behind_it_is_a_write() -> None:
     owner.readers = [b"sha"]
     peer = Peer(owner=owner)
     peer.send("EVALSHA sha 0", "GET a")
-    assert owner.groups == [([[b"EVALSHA", b"sha", b"0"]], [(1, [b"GET", b"a"])])]
+    assert owner.bundles == [([[b"EVALSHA", b"sha", b"0"]], [(1, [b"GET", b"a"])])]
 
 
-def test_a_local_command_that_concerns_the_connection_ends_the_group(peer: Peer) -> None:
+def test_a_local_command_that_concerns_the_connection_ends_the_bundle(peer: Peer) -> None:
     peer.send("SET a 1", "SELECT 3", "GET a")
-    assert peer.owner.groups == [(words("SET a 1"), [])]
+    assert peer.owner.bundles == [(words("SET a 1"), [])]
     peer.answer(OK)
     assert peer.take() == b"+OK\r\n$8\r\nSELECT 3\r\n"
-    assert len(peer.owner.groups) == 2
+    assert len(peer.owner.bundles) == 2
 
 
-def test_ping_alone_needs_no_replica_and_in_a_pipeline_is_part_of_the_group(peer: Peer) -> None:
+def test_ping_alone_needs_no_replica_and_in_a_pipeline_is_part_of_the_bundle(peer: Peer) -> None:
     peer.send("PING", "ECHO x")
-    assert (peer.take(), peer.owner.groups) == (b"$4\r\nPING\r\n$6\r\nECHO x\r\n", [])
+    assert (peer.take(), peer.owner.bundles) == (b"$4\r\nPING\r\n$6\r\nECHO x\r\n", [])
     peer.send("SET a 1", "PING", "SET b 1")
-    assert peer.owner.groups == [(words("SET a 1", "SET b 1"), [(1, [b"PING"])])]
+    assert peer.owner.bundles == [(words("SET a 1", "SET b 1"), [(1, [b"PING"])])]
 
 
 def test_a_refused_command_is_answered_in_order(peer: Peer) -> None:
@@ -315,13 +315,13 @@ def test_an_error_after_the_replies_that_a_local_command_needs_is_its_reply(peer
     assert peer.take() == b"-COMPACTED too old\r\n$4\r\nPING\r\n"
 
 
-def test_each_command_of_a_refused_group_gets_an_error_and_the_next_group_follows(peer: Peer) -> None:
+def test_each_command_of_a_refused_bundle_gets_an_error_and_the_next_bundle_follows(peer: Peer) -> None:
     peer.owner.refusal = Refusal.BUSY
     peer.send("SET a 1", "SET b 1", "PING")
-    assert peer.take().count(b"-BUSY") == 3  # PING was part of the group.
+    assert peer.take().count(b"-BUSY") == 3  # PING was part of the bundle.
     peer.owner.refusal = None
     peer.send("SET a 1")
-    assert len(peer.owner.groups) == 1
+    assert len(peer.owner.bundles) == 1
 
 
 @pytest.mark.parametrize(
@@ -346,7 +346,7 @@ def test_the_code_of_a_refusal_tells_whether_the_write_may_be_executed(
 
 def test_reply_off_and_skip_drop_replies_and_nothing_else(peer: Peer) -> None:
     peer.send("CLIENT REPLY SKIP", "SET a 1", "SET b 1")
-    assert peer.owner.groups == [(words("SET a 1"), [])]
+    assert peer.owner.bundles == [(words("SET a 1"), [])]
     peer.answer(OK)
     peer.answer(OK)
     assert peer.take() == b"+OK\r\n"
@@ -388,7 +388,7 @@ def test_quit_answers_earlier_commands_and_drops_later_ones(peer: Peer) -> None:
     peer.send("SET a 1", "QUIT", "SET b 1")
     peer.answer(OK)
     assert peer.take() == b"+OK\r\n$4\r\nQUIT\r\n"
-    assert peer.transport.closed == "closed" and len(peer.owner.groups) == 1
+    assert peer.transport.closed == "closed" and len(peer.owner.bundles) == 1
 
 
 def test_a_client_that_has_closed_its_side_still_gets_its_replies(peer: Peer) -> None:
@@ -417,7 +417,7 @@ def test_a_client_with_unread_replies_is_served_up_to_a_limit(peer: Peer) -> Non
     peer.connection.pause_writing()
     peer.answer(b"x")
     peer.answer(b"x")
-    assert len(peer.owner.groups) == 3 and peer.transport.reading
+    assert len(peer.owner.bundles) == 3 and peer.transport.reading
 
 
 def test_clients_with_unread_replies_share_one_limit(peer: Peer) -> None:
@@ -460,9 +460,9 @@ def test_a_client_with_too_many_unread_replies_must_read_first(peer: Peer) -> No
     peer.connection.pause_writing()
     peer.send("GET b")
     peer.answer(b"x")
-    assert len(peer.owner.groups) == 1 and not peer.transport.reading
+    assert len(peer.owner.bundles) == 1 and not peer.transport.reading
     peer.connection.resume_writing()
-    assert len(peer.owner.groups) == 2 and peer.transport.reading
+    assert len(peer.owner.bundles) == 2 and peer.transport.reading
 
 
 def test_the_size_of_a_large_value_does_not_depend_on_its_pieces(peer: Peer) -> None:
@@ -483,7 +483,7 @@ def test_the_size_of_a_large_command_is_not_shared_with_small_ones(peer: Peer) -
     peer.send(*["SET d 1"] * 1000)
     peer.answer(OK)
     assert peer.owner.sizes[1] < 1000
-    peer.answer(*[OK] * GROUP_COMMANDS_START)
+    peer.answer(*[OK] * BUNDLE_COMMANDS_START)
 
 
 def test_local_and_refused_commands_take_turns(peer: Peer) -> None:
@@ -515,7 +515,7 @@ def test_reads_that_were_too_much_work_are_submitted_again(peer: Peer) -> None:
     peer.send("GET a", "GET b", "GET c")
     peer.connection.answer(Answer(peer.connection, 1, [b"x"], None, words("GET b", "GET c")))
     assert peer.take() == b"$1\r\nx\r\n"
-    assert [reads for _, reads in peer.owner.groups][1] == [(0, [b"GET", b"b"]), (0, [b"GET", b"c"])]
+    assert [reads for _, reads in peer.owner.bundles][1] == [(0, [b"GET", b"b"]), (0, [b"GET", b"c"])]
     peer.answer(b"y", b"z")
     assert peer.take() == b"$1\r\ny\r\n$1\r\nz\r\n"
 
@@ -528,12 +528,12 @@ def test_scripts_that_write_wait_during_a_pause_although_the_first_one_only_read
     pause.begin(1, everything=False)
     peer.connection.renew_check()
     peer.send(*around[:1], "EVAL reads 0", *["EVAL writes 0"] * 4, *around[1:])
-    assert all(b"writes" not in b" ".join(args) for writes, _ in peer.owner.groups for args in writes)
+    assert all(b"writes" not in b" ".join(args) for writes, _ in peer.owner.bundles for args in writes)
 
 
 def test_a_transaction_with_one_write_is_that_write(peer: Peer) -> None:
     peer.send("SET a 1", "MULTI", "INCR a", "EXEC", "GET a")
-    assert peer.owner.groups == [(words("SET a 1", "INCR a"), [(2, [b"GET", b"a"])])]
+    assert peer.owner.bundles == [(words("SET a 1", "INCR a"), [(2, [b"GET", b"a"])])]
     peer.answer(OK, 2, b"2")
     assert peer.take() == b"+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:2\r\n$1\r\n2\r\n"
 
@@ -550,13 +550,13 @@ def test_a_transaction_with_one_write_has_its_errors_in_the_reply_to_exec(peer: 
 def test_a_transaction_inside_another_one_is_refused_although_it_is_complete(peer: Peer) -> None:
     peer.connection.transaction = Transaction(0)
     peer.send("MULTI", "INCR a", "EXEC")
-    assert peer.owner.groups == []
+    assert peer.owner.bundles == []
 
 
 @pytest.mark.parametrize("line", ["EVAL script 0", "BLPOP a 0", "RAFT.IF a 0 INCR a", "GET a"])
 def test_other_transactions_with_one_command_stay_transactions(peer: Peer, line: str) -> None:
     peer.send("MULTI", line, "EXEC")
-    [(writes, reads)] = peer.owner.groups
+    [(writes, reads)] = peer.owner.bundles
     assert [args[0] for args in writes + [args for _, args in reads]] == [TRANSACTION]
 
 
@@ -564,13 +564,13 @@ def test_uniform_commands_of_a_transaction_keep_their_places(peer: Peer) -> None
     sets = [f"SET a {number}" for number in range(1000)]
     lines = ["GET a", *sets, "INCR a", *sets[:UNIFORM_MIN], "SET a 1 EX 5", "INCR a"]
     peer.send("MULTI", *lines, "EXEC")
-    [([args], _)] = peer.owner.groups
+    [([args], _)] = peer.owner.bundles
     assert decode_transaction(args) == (words(*lines), [0] * len(lines), [])
 
 
 def test_a_transaction_that_was_too_much_work_is_submitted_again_and_answered_once(peer: Peer) -> None:
     peer.send("MULTI", "GET a", "EXEC", "MULTI", "GET b", "EXEC")
-    [(_, [_, (_, second)])] = peer.owner.groups
+    [(_, [_, (_, second)])] = peer.owner.bundles
     peer.connection.answer(Answer(peer.connection, 1, [[b"x"]], None, [second]))
     assert peer.take() == b"+OK\r\n+QUEUED\r\n*1\r\n$1\r\nx\r\n"
     peer.answer([b"y"])
@@ -611,7 +611,7 @@ def test_a_socket_is_not_read_while_many_requests_wait(peer: Peer) -> None:
         reading.append(peer.transport.reading)
     assert reading == sorted(reading, reverse=True) and len(set(reading)) == 2
     peer.answer(OK)
-    peer.answer(*[OK] * GROUP_COMMANDS_START)
+    peer.answer(*[OK] * BUNDLE_COMMANDS_START)
     assert {peer.transport.reading} == {True}
 
 
@@ -633,23 +633,23 @@ def test_a_congested_node_does_not_resume_reading(peer: Peer) -> None:
     assert [*reading, peer.transport.reading] == [False, True]
 
 
-def test_groups_grow_while_replies_are_small_and_shrink_when_they_are_large(peer: Peer) -> None:
-    def next_group() -> int:
+def test_bundles_grow_while_replies_are_small_and_shrink_when_they_are_large(peer: Peer) -> None:
+    def next_bundle() -> int:
         peer.send(*["GET a"] * 200)
-        writes, reads = peer.owner.groups[-1]
+        writes, reads = peer.owner.bundles[-1]
         return len(writes) + len(reads)
 
     sizes: list[int] = []
     reply: Any = b"x"
     peer.send(*["GET a"] * 200)
     for _ in range(3):
-        count = len(peer.owner.groups[-1][1])
+        count = len(peer.owner.bundles[-1][1])
         sizes.append(count)
         peer.answer(*[reply] * count)
-    assert sizes == [GROUP_COMMANDS_START, 2 * GROUP_COMMANDS_START, 200 - 3 * GROUP_COMMANDS_START]
-    assert next_group() == 4 * GROUP_COMMANDS_START
-    peer.answer(*[bytes(GROUP_REPLY_BYTES)] * (4 * GROUP_COMMANDS_START))
-    assert len(peer.owner.groups[-1][1]) == 2 * GROUP_COMMANDS_START
+    assert sizes == [BUNDLE_COMMANDS_START, 2 * BUNDLE_COMMANDS_START, 200 - 3 * BUNDLE_COMMANDS_START]
+    assert next_bundle() == 4 * BUNDLE_COMMANDS_START
+    peer.answer(*[bytes(BUNDLE_REPLY_BYTES)] * (4 * BUNDLE_COMMANDS_START))
+    assert len(peer.owner.bundles[-1][1]) == 2 * BUNDLE_COMMANDS_START
 
 
 def test_a_client_above_the_maximum_gets_an_error_and_is_closed() -> None:
@@ -710,10 +710,10 @@ def test_other_commands_get_their_refusal_after_a_subscription(peer: Peer, line:
 
 def test_later_commands_wait_for_a_deferred_reply(peer: Peer) -> None:
     peer.send("TIME", "RAFT.LEADER", "GET a", "TIME")
-    assert peer.take() == b"$4\r\nTIME\r\n" and peer.connection.in_flight and not peer.owner.groups
+    assert peer.take() == b"$4\r\nTIME\r\n" and peer.connection.in_flight and not peer.owner.bundles
     peer.owner.deferred.resolve(b"later")
     peer.owner.soon.pop()()
-    assert peer.take() == b"$5\r\nlater\r\n" and len(peer.owner.groups) == 1
+    assert peer.take() == b"$5\r\nlater\r\n" and len(peer.owner.bundles) == 1
     peer.answer(b"x")
     assert peer.take() == b"$1\r\nx\r\n$4\r\nTIME\r\n"
 
@@ -740,7 +740,7 @@ def test_a_client_that_has_closed_its_side_does_not_wait_for_others(peer: Peer) 
     peer.owner.soon.pop()()
     # Drivers send a command again on another connection if this one closes without a reply.
     assert peer.take() == b"" and peer.transport.closed == "closed"
-    assert not peer.owner.groups
+    assert not peer.owner.bundles
 
 
 GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
@@ -750,9 +750,9 @@ GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
 def test_a_large_input_is_parsed_in_pieces_while_others_wait(peer: Peer) -> None:
     peer.owner.scheduler.add(Idle())
     peer.connection.data_received(GET * 10_000)
-    assert peer.owner.groups == [] and not peer.transport.reading
+    assert peer.owner.bundles == [] and not peer.transport.reading
     peer.owner.next_pass()
-    assert len(peer.owner.groups) == 1
+    assert len(peer.owner.bundles) == 1
     assert peer.connection.query_bytes > len(GET) * 9_000
 
 
@@ -761,10 +761,10 @@ def test_a_client_with_few_commands_does_not_wait_for_clients_with_many() -> Non
     greedy = [Peer(owner=owner) for _ in range(20)]
     for peer in greedy:
         peer.connection.data_received(GET * 10_000)
-    served = len(owner.groups)
+    served = len(owner.bundles)
     assert served < len(greedy)
     Peer(owner=owner).send("GET mine")
-    assert owner.groups[served:] == [([], [(0, [b"GET", b"mine"])])]
+    assert owner.bundles[served:] == [([], [(0, [b"GET", b"mine"])])]
 
 
 def test_clients_with_many_commands_take_turns() -> None:
@@ -804,12 +804,12 @@ def test_clients_with_many_commands_wait_while_many_are_in_flight() -> None:
     greedy, modest = Peer(owner=owner), Peer(owner=owner)
     greedy.connection.data_received(GET * 5000)
     modest.send("GET mine")
-    assert owner.groups == [([], [(0, [b"GET", b"mine"])])]
+    assert owner.bundles == [([], [(0, [b"GET", b"mine"])])]
     owner.next_pass()
-    assert len(owner.groups) == 1
+    assert len(owner.bundles) == 1
     owner.scheduler.answered(IN_FLIGHT_COMMANDS_MAX)
     owner.next_pass()
-    assert len(owner.groups) == 2
+    assert len(owner.bundles) == 2
 
 
 def test_waiting_and_incomplete_requests_count_as_memory(peer: Peer) -> None:
@@ -839,7 +839,7 @@ def test_a_large_value_is_not_cut_into_small_pieces(peer: Peer) -> None:
     for _ in range(9):
         peer.connection.data_received(b"x" * 100_000)
     peer.connection.data_received(b"\r\n")
-    assert [writes for writes, _ in peer.owner.groups] == [[[b"SET", b"k", b"x" * 900_000]]]
+    assert [writes for writes, _ in peer.owner.bundles] == [[[b"SET", b"k", b"x" * 900_000]]]
 
 
 def test_a_client_that_caches_gets_a_reply_and_its_invalidations_in_one_write(peer: Peer) -> None:
@@ -900,5 +900,5 @@ def test_an_answer_without_one_reply_for_each_command_closes_the_connection(
     peer.send("GET a", "GET b")
     peer.send("GET c")
     give([Answer(peer.connection, count, replies, refusal, unrun)])
-    assert (peer.take(), peer.transport.closed, len(peer.owner.groups)) == (b"", "aborted", 1)
-    assert "a group of 2 commands" in caplog.text
+    assert (peer.take(), peer.transport.closed, len(peer.owner.bundles)) == (b"", "aborted", 1)
+    assert "a bundle of 2 commands" in caplog.text

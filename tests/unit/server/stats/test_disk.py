@@ -6,7 +6,7 @@ import pytest
 
 from respraft.config import StorageConfig
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.server.stats.disk import GONE_S, RENEW_S, DiskWatch
 
 LEAST = 100 << 20
@@ -31,9 +31,9 @@ class Node:
             free_bytes=lambda _: self.free,
         )
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        self.said += [b" ".join(command) for command in group.writes]
-        [(_, subcommand, node_id)] = group.writes
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        self.said += [b" ".join(command) for command in bundle.writes]
+        [(_, subcommand, node_id)] = bundle.writes
         (self.reported.add if subcommand == b"BEGIN" else self.reported.discard)(int(node_id))
         return self.refusal
 

@@ -1,4 +1,4 @@
-"""A command group: commands of one client that are submitted, executed and answered together."""
+"""A bundle: commands of one client that are submitted, executed and answered together."""
 
 from collections.abc import Sequence
 from typing import Any, TypeAlias
@@ -9,13 +9,13 @@ Client: TypeAlias = Any
 """Receives the replies. The replica only compares clients, and returns them with the replies."""
 
 
-class CommandGroup:
+class Bundle:
     """The commands that a client has in flight.
 
-    The server or the library creates the group. The same object goes through the node to the replica, and
+    The server or the library creates the bundle. The same object goes through the node to the replica, and
     stays there, in a batch (`batch.py`) or behind a read barrier (`read_barrier.py`), until it is answered.
 
-    A client has one group in flight at a time.
+    A client has one bundle in flight at a time.
     """
 
     __slots__ = (
@@ -41,7 +41,7 @@ class CommandGroup:
         *,
         stale: bool = False,
     ) -> None:
-        """Create a group.
+        """Create a bundle.
 
         Args:
             client: Receives the replies.
@@ -62,7 +62,7 @@ class CommandGroup:
         self.is_long = False
         """The next command is a write that has reached a limit for work. It needs a long entry."""
         self.arrived_ms = 0.0
-        """When the replica accepted the group, on its monotonic clock."""
+        """When the replica accepted the bundle, on its monotonic clock."""
         self.replies: Sequence[Reply] = ()
         """The replies of commands that have run already. These are no longer in `writes` and `reads`."""
 
@@ -72,7 +72,7 @@ class CommandGroup:
         return len(self.writes) + len(self.reads)
 
     def keep(self, replies: Sequence[Reply]) -> None:
-        """Keep the replies to the first commands of the group, and remove these commands."""
+        """Keep the replies to the first commands of the bundle, and remove these commands."""
         ran = len(replies)
         reads = sum(before + place < ran for place, (before, _) in enumerate(self.reads))
         writes = ran - reads

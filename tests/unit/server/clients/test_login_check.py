@@ -13,7 +13,7 @@ import pytest
 from respraft.config import Config
 from respraft.engine.scripts.observations import LOGGED_BYTES_MAX
 from respraft.replica.answer import Refusal
-from respraft.replica.command_group import CommandGroup
+from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.login_check import (
@@ -80,8 +80,8 @@ class Server(FakeServer):
     def may_only_read(self, _args: Command) -> bool:
         return False
 
-    def submit(self, group: CommandGroup) -> Refusal | None:
-        self.submitted += [*group.writes, *(command for _, command in group.reads)]
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        self.submitted += [*bundle.writes, *(command for _, command in bundle.reads)]
         return None
 
 
