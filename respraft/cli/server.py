@@ -116,11 +116,12 @@ def _serve(config: Config) -> int:
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
             contextlib.closing(workers),
-            contextlib.closing(ConsensusNode(own, partial(_keyspace, own, workers))) as node,
+            contextlib.closing(
+                ConsensusNode(own, partial(_keyspace, own, workers), arithmetic=fingerprint())
+            ) as node,
             contextlib.closing(workers),  # Its files go while the data directory is locked.
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
-            node.arithmetic = fingerprint()
             _check_can_join(node)
             return runner.run(_run(config, node, join.note_of(node), events))
     except StartRefused as error:
@@ -356,12 +357,11 @@ async def _start(
         undo.push_async_callback(backups.finish)
     collector = Collector(server)
     metrics.before_render.append(collector.update)
-    node.watch = collector.collect
     record = undo.enter_context(
         supervision.shared(node.machine.activity, node.replica.suspects, config.node.data_dir)
     )
     undo.enter_context(supervision.watched(record, config, client_hosts))
-    node.start()
+    node.start(collector.collect)
     found_if_new(node)
     server.groups.start()
     undo.callback(server.groups.close)

@@ -187,6 +187,10 @@ class Meter:
                 exc_info=error,
             )
 
+    def take_back(self, definition: Definition) -> None:
+        """Do not count a call that was only a try. The command counts when it gets its reply."""
+        self.of(definition.name).untimed -= 1
+
     def count_untimed(self, definition: Definition, reply: object) -> None:
         """Count a call whose time was not measured."""
         self.of(definition.name).untimed += 1

@@ -315,7 +315,7 @@ class Executor:
         if caller is _CLIENT:
             self._keyspace.journal.clear()
             if isinstance(reply, Held):  # Its connection sends it again, or counts its refusal.
-                meter.of(counted.name).untimed -= 1
+                meter.take_back(counted)
             else:
                 meter.count_failure(counted, reply)
             if meter.has_tentative:

@@ -4,7 +4,7 @@
 and reads pass over the deletions in the write buffer. And the log keeps the values until it is compacted.
 """
 
-from typing import Final
+from typing import Final, Protocol, runtime_checkable
 
 from respraft.raft.message import Index
 
@@ -26,6 +26,24 @@ AGING_S: Final = 10.0
 
 LOG_BYTES_MIN: Final = 1 << 20
 """A smaller log is not worth a compaction."""
+
+
+@runtime_checkable
+class Buffered(Protocol):
+    """A state machine with a write buffer and caches. It flushes only its changes, so a flush is cheap."""
+
+    def wants_flush(self) -> bool:
+        """Tell whether it is about to flush by itself."""
+        ...
+
+    def age_cache(self) -> None:
+        """Drop some old content of the caches."""
+        ...
+
+
+def as_buffered(machine: object) -> Buffered | None:
+    """Return the keyspace. None for a state machine of the library, which writes its whole state."""
+    return machine if isinstance(machine, Buffered) else None
 
 
 class Housekeeping:

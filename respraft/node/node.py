@@ -30,7 +30,7 @@ from respraft.net.certificates import certificates_of
 from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
-from respraft.node.housekeeping import Housekeeping
+from respraft.node.housekeeping import Housekeeping, as_buffered
 from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
@@ -95,6 +95,7 @@ class ConsensusNode(Generic[M]):
         *,
         log_store: LogStore | None = None,
         failed: Callable[[BaseException], None] | None = None,
+        arithmetic: int = 0,
     ) -> None:
         """Open the data directory and create the replica from it. Needs no event loop.
 
@@ -105,6 +106,7 @@ class ConsensusNode(Generic[M]):
             log_store: An open log, which the caller closes. None: the log in the data directory.
             failed: Called once, on the loop, after the node has stopped because of a storage error or an
                 unexpected error. The node then answers no more clients. None: such an error ends the process.
+            arithmetic: See `Identity.arithmetic`.
 
         Raises:
             StartRefused: The node must not start with this directory. Nothing was changed.
@@ -113,20 +115,10 @@ class ConsensusNode(Generic[M]):
         self.config = config
         self.certificates = certificates_of(config)
         """For all ports of the node."""
-        self.give: Callable[[Iterable[Answer]], None] = give
-        """Gives the answers of a turn to the clients."""
-        self.effects: EffectReceiver | None = None
-        """Gets the effects of applied commands."""
-        self.bus_receiver: BusReceiver | None = None
-        """Gets the bus messages of other nodes."""
-        self.watch: Callable[[], None] | None = None
-        """Called by `_watch`. It must take the samples of replica and driver, or they are dropped."""
-        self.arithmetic = 0
-        """`Identity.arithmetic`. Set it before `listen`."""
-        self.flushes_in_time = False
-        """Whether to flush soon after any write. It suits a state machine that flushes only its changes."""
-        self.age_caches: Callable[[], None] | None = None
-        """Called every few seconds."""
+        self._give: Callable[[Iterable[Answer]], None] = give
+        self._effects: EffectReceiver | None = None
+        self._bus: BusReceiver | None = None
+        self._arithmetic = arithmetic
         self.failure: BaseException | None = None
         """The error that has stopped the node."""
         self._failed = failed
@@ -158,6 +150,7 @@ class ConsensusNode(Generic[M]):
             self._store: StateStore = self._open_state(number)
             opened.callback(self._close_state)
             self.machine = machine(self._store)
+            self._buffered = as_buffered(self.machine)
             self.replica = start_replica(config, self.log_store, self.machine)
             self._rollback_note = RollbackNote(config.node.data_dir, self.replica.membership)
             self._states.clean(number)
@@ -198,8 +191,26 @@ class ConsensusNode(Generic[M]):
         self._has_driver = True
         await self.network.start(self.config.peer.listen)
 
-    def start(self) -> None:
-        """Begin to handle input and to connect to the peers. Call it after `listen`."""
+    def attach(
+        self, *, give: Callable[[Iterable[Answer]], None], effects: EffectReceiver, bus: BusReceiver
+    ) -> None:
+        """Take the server that was built on this node, and begin to check whether it can serve.
+
+        Args:
+            give: Gives the answers of a turn to the clients.
+            effects: Gets the effects of applied commands.
+            bus: Gets the bus messages of other nodes.
+        """
+        self._give = give
+        self._effects = effects
+        self._bus = bus
+        self.replica.readiness.active = True
+
+    def start(self, collect: Callable[[], None] | None = None) -> None:
+        """Begin to handle input and to connect to the peers. Call it after `listen`.
+
+        `collect` is called every `WATCH_S`, and takes the samples of replica and driver. None drops them.
+        """
         if self.lacks_hard_links:
             _log.warning(
                 "the file system of %s has no hard links, so backups, snapshots for other nodes and long "
@@ -208,7 +219,7 @@ class ConsensusNode(Generic[M]):
             )
         self.driver.start()
         self._probes.start()
-        self._watching = self._loop.create_task(self._watch())
+        self._watching = self._loop.create_task(self._watch(collect))
 
     async def stop(self) -> None:
         """Stop the node and flush the state. May be called at any point after the constructor.
@@ -353,16 +364,16 @@ class ConsensusNode(Generic[M]):
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_up(_identity_of(peer))
-        self._announcer.compare_arithmetic(self.arithmetic, peer)
-        if self.bus_receiver is not None:
-            self.bus_receiver.link_up(peer.node_id)
+        self._announcer.compare_arithmetic(self._arithmetic, peer)
+        if self._bus is not None:
+            self._bus.link_up(peer.node_id)
 
     def on_link_down(self, peer: NodeId, *, by_peer: bool) -> None:
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_down(peer)
-        if self.bus_receiver is not None:
-            self.bus_receiver.link_down(peer)
+        if self._bus is not None:
+            self._bus.link_down(peer)
 
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
@@ -389,10 +400,10 @@ class ConsensusNode(Generic[M]):
     # -- Private -------------------------------------------------------------------------------------
 
     def _take_bus_message(self, sender: NodeId, incarnation: int, message: BusMessage) -> None:
-        if self.bus_receiver is None or not self.replica.membership.heeds(sender, incarnation, message):
+        if self._bus is None or not self.replica.membership.heeds(sender, incarnation, message):
             return
         try:
-            self.bus_receiver.on_bus_message(sender, message.data)
+            self._bus.on_bus_message(sender, message.data)
         except ValueError as error:
             raise PeerProtocolError(f"node {sender} has sent an invalid bus message: {error}") from error
 
@@ -435,7 +446,7 @@ class ConsensusNode(Generic[M]):
             start_counter=identity.start_counter,
             life=self.replica.identity.nonce,
             level=self.replica.identity.level,
-            arithmetic=self.arithmetic,
+            arithmetic=self._arithmetic,
             held_level=self.config.cluster.feature_level_max,
         )
 
@@ -463,15 +474,15 @@ class ConsensusNode(Generic[M]):
         self._store = store
 
     def _deliver(self, answers: Iterable[Answer]) -> None:
-        self.give(answers)
+        self._give(answers)
 
     def _report(self, effects: Sequence[Effect], missed: bool) -> None:
-        if self.effects is None:
+        if self._effects is None:
             return
         if missed:
-            self.effects.on_effects_missed()
+            self._effects.on_effects_missed()
         if effects:
-            self.effects.on_effects(effects)
+            self._effects.on_effects(effects)
 
     def _fail_on_loop(self) -> NoReturn:
         """Stop after an exception inside the replica, whose state in memory may be wrong now."""
@@ -506,13 +517,13 @@ class ConsensusNode(Generic[M]):
         if self.failure is not None or status.state_is_wrong:
             return
         applied = status.applied_index
-        if housekeeping.flush_is_due(applied, status.durable.index, now_s) and self.flushes_in_time:
+        if housekeeping.flush_is_due(applied, status.durable.index, now_s) and self._buffered is not None:
             self.driver.wake()
             snapshots.want_flush(compact_all=False)
         if housekeeping.is_quiet(now_s):
             self._store.reclaim_soon()
-        if housekeeping.aging_is_due(now_s) and self.age_caches is not None:
-            self.age_caches()
+        if housekeeping.aging_is_due(now_s) and self._buffered is not None:
+            self._buffered.age_cache()
         raft = status.raft
         members = {member.id for member in raft.configuration.members} if raft.configuration else set()
         silent = {peer.id for peer in raft.peers if peer.heard_ticks_ago > SILENT_TICKS}
@@ -522,7 +533,7 @@ class ConsensusNode(Generic[M]):
             self.driver.wake()
             snapshots.drop_margin(index)
 
-    async def _watch(self) -> None:
+    async def _watch(self, collect: Callable[[], None] | None) -> None:
         """Collect metrics, and log changes of leader and members."""
         watched_s = 0.0
         while True:
@@ -531,8 +542,8 @@ class ConsensusNode(Generic[M]):
             if now_s - watched_s < IDLE_WATCH_S <= self.driver.idle_ms / 1000:
                 continue
             watched_s = now_s
-            if self.watch is not None:
-                self.watch()
+            if collect is not None:
+                collect()
             else:
                 self.replica.take_samples()
                 self.driver.take_timings()

@@ -7,6 +7,7 @@ from typing import Final
 
 from respraft.compat import at_level
 from respraft.config import Config
+from respraft.node.housekeeping import as_buffered
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
 from respraft.raft.log import RaftLog
@@ -160,6 +161,7 @@ def start_replica(config: Config, log_store: LogStore, machine: Machine) -> Repl
         clock=LogClock(),
         rng=random.Random(secrets.randbits(64)),
     )
+    buffered = as_buffered(machine)
     return Replica(
         identity=Identity(
             identity.node_id,
@@ -170,4 +172,5 @@ def start_replica(config: Config, log_store: LogStore, machine: Machine) -> Repl
         config=config,
         core=core,
         machine=machine,
+        wants_flush=None if buffered is None else buffered.wants_flush,
     )

@@ -86,6 +86,7 @@ class Applier:
         proposer: Proposer,
         counters: ReplicaCounters,
         level_max: int = FEATURE_LEVEL,
+        note_long_reads: Callable[[Bundle, Sequence[Reply], float], None] | None = None,
     ) -> None:
         """Continue from the stored state.
 
@@ -95,6 +96,7 @@ class Applier:
             proposer: Is told when this node's sessions are opened and its batches are applied.
             counters: Increased here.
             level_max: The feature level that this node supports.
+            note_long_reads: Gets each bundle of an entry that has left reads, with its replies.
         """
         self.machine = machine
         self._level_max = level_max
@@ -104,8 +106,7 @@ class Applier:
         self.compare: Callable[[Index], None] | None = None
         """Called with the index of each entry after which all nodes compare their states. The state machine
         has applied the entries up to it, and no more."""
-        self.note_long_reads: Callable[[Bundle, Sequence[Reply], float], None] | None = None
-        """Gets each bundle of an entry that has left reads, with its replies (`LongReads.note`)."""
+        self._note_long_reads = note_long_reads
         self.fingerprints: Final = Fingerprints(VERSION)
         self.clock_step = 0, 0
         """How far the last change of the offset has moved the cluster's Unix time, and its log time."""
@@ -303,10 +304,10 @@ class Applier:
         samples.batch_commands.append(len(commands))
         reads = batch.attached_reads()
         replies, is_too_long = self._run(entry, commands, databases, reads, batch.bundles)
-        if reads and self.note_long_reads is not None and not _PLACEHOLDERS.isdisjoint(map(type, replies)):
+        if reads and self._note_long_reads is not None and not _PLACEHOLDERS.isdisjoint(map(type, replies)):
             start = 0
             for bundle in batch.bundles:
-                self.note_long_reads(bundle, replies[start : start + bundle.count], now_ms)
+                self._note_long_reads(bundle, replies[start : start + bundle.count], now_ms)
                 start += bundle.count
         if len(replies) < len(commands) + len(reads):
             rest, begun = batch.take_rest(replies)

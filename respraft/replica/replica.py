@@ -24,7 +24,7 @@ The replica guarantees:
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, cast
 
 import msgspec
@@ -99,7 +99,15 @@ _log: Final = logging.getLogger("respraft.replica")
 class Replica:
     """All methods are called on one thread."""
 
-    def __init__(self, *, identity: Identity, config: Config, core: RaftNode, machine: Machine) -> None:
+    def __init__(
+        self,
+        *,
+        identity: Identity,
+        config: Config,
+        core: RaftNode,
+        machine: Machine,
+        wants_flush: Callable[[], bool] | None = None,
+    ) -> None:
         """Connect a core and a state machine of the same data directory.
 
         Args:
@@ -107,6 +115,7 @@ class Replica:
             config: This node's configuration.
             core: Has the log. It returns the committed entries that the state machine does not have yet.
             machine: Has the state of its last flush.
+            wants_flush: See `Snapshots`.
         """
         self.identity = identity
         self.counters = ReplicaCounters()
@@ -135,12 +144,14 @@ class Replica:
             raft=config.raft,
             deliver=self._deliver,
         )
+        self.long_reads = LongReads(self._read_at_entry)
         self._applier = Applier(
             node_id=identity.node_id,
             machine=machine,
             proposer=self._proposer,
             counters=self.counters,
             level_max=identity.level,
+            note_long_reads=self.long_reads.note,
         )
         self.fingerprints = self._applier.fingerprints
         held_level = config.cluster.feature_level_max
@@ -174,6 +185,7 @@ class Replica:
             machine=machine,
             applier=self._applier,
             counters=self.counters,
+            wants_flush=wants_flush,
             is_archived=config.backup.archive,
         )
         self.applied_log = AppliedLog(core, self._applier)
@@ -186,8 +198,6 @@ class Replica:
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
-        self.long_reads = LongReads(self._read_at_entry)
-        self._applier.note_long_reads = self.long_reads.note
         self._reads = self._new_reads()
         self._long_upkeep = LongUpkeep(machine, self._proposer)
         self._lookahead = Lookahead(machine)

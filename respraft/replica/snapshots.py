@@ -37,9 +37,14 @@ class Snapshots:
         machine: Machine,
         applier: Applier,
         counters: ReplicaCounters,
+        wants_flush: Callable[[], bool] | None = None,
         is_archived: bool = False,
     ) -> None:
-        """Compact the log as far as the state on disk allows, unless the archive may still need it."""
+        """Compact the log as far as the state on disk allows, unless the archive may still need it.
+
+        `wants_flush` is for a state machine that would else flush by itself, so that two flushes could meet.
+        Such a flush leaves the log alone: it may come so often that an absent node would need a snapshot.
+        """
         self._config = config
         self._core = core
         self._machine = machine
@@ -52,9 +57,7 @@ class Snapshots:
         self._under_way = False  # A flush is running, maybe of a state that has been replaced since.
         self._wanted = self._cut_wanted = self._compact_all = False
         self._compacts = True  # The log is compacted when the flush ends.
-        self.machine_wants_flush: Callable[[], bool] = lambda: False
-        """For a state machine that would else flush by itself, so that two flushes could meet. Such a flush
-        leaves the log alone: it may come so often that a node which is away would need a snapshot."""
+        self._wants_flush = wants_flush
         self.state_is_wrong = False
         """This state differs from that of other nodes. Until a snapshot replaces it, this node applies
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
@@ -92,7 +95,7 @@ class Snapshots:
         if self._compacts:
             self._compact_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
             self._compaction.flush_begun()
-        elif self.state_is_wrong or not self.machine_wants_flush():
+        elif self.state_is_wrong or self._wants_flush is None or not self._wants_flush():
             return None
         flush = self._machine.begin_flush()
         if flush is not None:

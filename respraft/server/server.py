@@ -107,7 +107,6 @@ class Server:
         """
         self.node = node
         self.replica = node.replica
-        self.replica.readiness.active = True
         self.config = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
@@ -122,8 +121,8 @@ class Server:
         self.limited_log = LimitedLog(time.monotonic, logging.getLogger("respraft.clients"))
         self.scheduler = Scheduler(loop.call_soon)
         self.long_work = LongWork(self.scheduler)
-        self.bus = node.bus_receiver = Bus(node.notify)
-        self.effects = node.effects = EffectQueue(
+        self.bus = Bus(node.notify)
+        self.effects = EffectQueue(
             want=node.machine.want_effects,
             call_soon=loop.call_soon,
             first_new_revision=lambda: self._first_revision(self.replica.inherited_index + 1),
@@ -151,7 +150,7 @@ class Server:
         self._create_cluster_work()
         if keyspace is not None:
             self._connect_keyspace(keyspace)
-        node.give = self._give
+        node.attach(give=self._give, effects=self.effects, bus=self.bus)
         loop.call_later(TICK_S, self._tick)
 
     def _create_pubsub(self) -> None:
@@ -282,8 +281,6 @@ class Server:
     def _connect_keyspace(self, keyspace: KeyspaceMachine) -> None:
         node, bus = self.node, self.bus
         self.replica.level_wait.active = self.replica.applied_index == 0 or self._upgrades_alone()
-        node.flushes_in_time, node.age_caches = True, keyspace.age_cache
-        self.replica.snapshots.machine_wants_flush = keyspace.wants_flush
         self.consistency_check = digests = ConsistencyCheck(
             node, send=bus.sender(Topic.DIGESTS), scan=keyspace.begin_scan
         )

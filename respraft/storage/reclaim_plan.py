@@ -124,6 +124,8 @@ def plan_for_blobs(
         cost_per_byte: How many bytes may be rewritten for a byte of garbage.
         room: The disk space that the compaction may use.
     """
+    # A file earns `cost_per_byte` for each byte of garbage, and costs its live bytes. Only the oldest files
+    # can be emptied, so take those with the highest sum.
     gains = list(accumulate([each.garbage * (cost_per_byte + 1) - each.size for each in blobs], initial=0))
     worthwhile = blobs[: gains.index(max(gains))]
     garbage = sum(each.garbage for each in worthwhile)

@@ -218,7 +218,8 @@ class Simulation:
         self._led: dict[NodeId, tuple[int, Term]] = {}  # Life and term in which each node last led.
         # Which leader's time a node knew when it voted for a candidate in a term.
         self._time_known: dict[tuple[NodeId, NodeId, Term], Term] = {}
-        self.installs = self.changes = 0
+        self.installs = 0
+        self.changes = 0
         self._commands = 0
         self._asked = 0
 

@@ -406,7 +406,7 @@ class BlockedClients:
             self._finish(blocked, NULL_ARRAY, counted=counted)
         else:
             if counted:
-                self._meter.of(blocked.definition.name).untimed -= 1
+                self._meter.take_back(blocked.definition)
             if self._owner.slots is not None and (error := self._misplaced(blocked)) is not None:
                 self._finish(blocked, error)  # Its slot has left while it was tried.
                 return

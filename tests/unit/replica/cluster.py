@@ -92,6 +92,7 @@ class Node:
     disk_held: bool = False
     holding: bool = False
     wall_offset_ms: int = 0
+    buffer_is_full: bool = False
     flush_held: bool = False
     write: LogWrite | None = None
     flush: Callable[[], None] | None = None
@@ -212,6 +213,7 @@ class Cluster:
             config=config,
             core=node.core,
             machine=node.machine,
+            wants_flush=lambda: node.buffer_is_full,
         )
         self.observe(node)
 

@@ -137,7 +137,7 @@ def test_no_time_entry_is_appended_during_a_transfer() -> None:
     assert old.core.last_index > last_index
 
 
-def test_the_client_is_told_when_the_leader_ends_before_the_transfer() -> None:
+def test_a_leader_whose_process_ends_without_a_transfer_is_replaced_before_the_election_timeout() -> None:
     cluster = Cluster()
     old = cluster.leader_id()
     cluster.crash(old)

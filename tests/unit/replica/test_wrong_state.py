@@ -72,7 +72,7 @@ def test_a_wrong_state_is_not_flushed_for_its_full_write_buffer() -> None:
     wrong.replica.give_up_state()
     for node in (wrong, right):
         node.flush_held = True
-        node.replica.snapshots.machine_wants_flush = lambda: True
+        node.buffer_is_full = True
     cluster.advance(50)
     assert wrong.flush is None and right.flush is not None
 
