@@ -21,7 +21,7 @@ from benchmarks.load import Volume, measure, write_commands, write_keys
 from benchmarks.machine import QUIET_TIMEOUT_S
 from benchmarks.peers import Peer
 from benchmarks.workload import BULLMQ, IDLE, KEYS, VALUE_BYTES, Endpoint, Measurement, Workload
-from respraft.cli.bench import LoadFailed
+from respraft.cli.inspection.bench import LoadFailed
 from tests.integration.cluster import Settings
 from tests.integration.eventually import eventually
 

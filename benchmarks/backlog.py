@@ -31,7 +31,7 @@ from benchmarks.load import FAILURES, write_commands
 from benchmarks.machine import end_servers_on_sigterm, stopped
 from benchmarks.peers import LOOPBACK, Peer, RedisServer, RespraftCluster, installation
 from benchmarks.table import EARLIER, MEASURE, OURS, markdown, with_range
-from respraft.cli.bench import LoadFailed
+from respraft.cli.inspection.bench import LoadFailed
 from tests.integration.eventually import eventually
 
 SIZES: Final = (100_000, 1_000_000)

@@ -21,7 +21,7 @@ import time
 from typing import Final
 
 from benchmarks.generator import Connection, generate, options_parser
-from respraft.cli.bench import Run
+from respraft.cli.inspection.bench import Run
 
 # Frame types and flags, RFC 9113 section 6.
 DATA: Final = 0x0

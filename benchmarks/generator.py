@@ -14,7 +14,7 @@ from typing import TypeAlias, cast
 import uvloop
 
 from benchmarks.workload import KEYS, VALUE_BYTES
-from respraft.cli.bench import Figures, Run, figures
+from respraft.cli.inspection.bench import Figures, Run, figures
 
 
 class Connection(asyncio.Protocol):

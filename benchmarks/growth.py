@@ -33,9 +33,9 @@ from benchmarks.machine import end_servers_on_sigterm, written_bytes
 from benchmarks.peers import RespraftCluster, installation
 from benchmarks.table import markdown
 from benchmarks.workload import VALUE_BYTES, Workload
-from respraft.cli.bench import Figures, LoadFailed
+from respraft.cli.inspection.bench import Figures, LoadFailed
 from respraft.config import MIB
-from respraft.keyspace.record import placed
+from respraft.keyspace.rows.record import placed
 from respraft.storage.state_directory import STATES
 from tests.integration.cluster import PATIENT, STEADY, merged
 

@@ -39,7 +39,7 @@ from benchmarks.workload import (
     Measurement,
     Workload,
 )
-from respraft.cli.bench import Figures, LoadFailed
+from respraft.cli.inspection.bench import Figures, LoadFailed
 from tests.compat.applications import node_packages
 from tests.integration.cluster import REPOSITORY
 from tests.integration.ports import LOOPBACK

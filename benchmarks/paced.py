@@ -16,7 +16,7 @@ from collections import deque
 import hiredis
 
 from benchmarks.generator import Connection, generate, options_parser
-from respraft.cli.bench import Run
+from respraft.cli.inspection.bench import Run
 
 
 class PacedConnection(Connection):

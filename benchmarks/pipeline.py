@@ -16,7 +16,7 @@ import hiredis
 import redis
 
 from benchmarks.generator import Connection, generate, options_parser
-from respraft.cli.bench import Run
+from respraft.cli.inspection.bench import Run
 
 RELEASE: Final = (
     "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end"

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 from typing import Final
 
-from respraft.cli.bench import Figures, LoadFailed
+from respraft.cli.inspection.bench import Figures, LoadFailed
 
 TICKS_PER_SECOND: Final = 4
 """So often it prints its rate."""

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.workload import Measurement
-from respraft.cli.bench import Figures
+from respraft.cli.inspection.bench import Figures
 
 Document = dict[str, Any]
 

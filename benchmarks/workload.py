@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.cli.bench import Figures
+from respraft.cli.inspection.bench import Figures
 from respraft.node.housekeeping import UNFLUSHED_S_MAX
 
 VALUE_BYTES: Final = 100

@@ -30,7 +30,7 @@ from benchmarks.peers import EtcdCluster, Peer, RespraftCluster, installation, n
 from benchmarks.relay import Relays
 from benchmarks.table import markdown
 from benchmarks.workload import BULLMQ, VALUE_BYTES, Workload
-from respraft.cli.bench import Figures, LoadFailed, figures
+from respraft.cli.inspection.bench import Figures, LoadFailed, figures
 
 POOL: Final = 100
 """Connections, as of redis-py or Jedis. ioredis and Lettuce send everything over one."""

@@ -71,7 +71,7 @@ class Compat:
         self.listpacks: Final = level >= 3
         """Values have the encodings of Redis 7.4, and a listpack has the order that it has there."""
         self.short_cursors: Final = level >= 3
-        """Cursors of scans fit a signed 32-bit integer (`keyspace/cursors.py`)."""
+        """Cursors of scans fit a signed 32-bit integer (`keyspace/rows/cursors.py`)."""
         self.stream_options: Final = level >= 3
         """XADD, XTRIM and XREADGROUP have the options of Redis 8.8, and a delivery count stops at 2^63-1."""
         self.newer_payloads: Final = level >= 3
@@ -153,7 +153,7 @@ class Compat:
         """A script pays for each step whose time grows with its operands (`lua/sandbox/limits.lua`). Errors
         name its local variables as in Redis."""
         self.counts_steps: Final = level >= 4
-        """The steps of a command have a limit, and count for its entry (`keyspace/budget.py`)."""
+        """The steps of a command have a limit, and count for its entry (`keyspace/rows/budget.py`)."""
         self.caps_entries_read: Final = level >= 4
         """ENTRIESREAD of XGROUP is at most the number of added entries, as in Redis 8.8."""
         self.weighs_groups: Final = level >= 4

@@ -16,7 +16,7 @@ UNITS_PER_ELEMENT: Final = 10
 """Units of a script (`lua/interpreter.py`) that take as long as one element."""
 
 STEPS_PER_ELEMENT: Final = 4
-"""Steps (`keyspace/budget.py`) that a command may make for each element of its limit for work."""
+"""Steps (`keyspace/rows/budget.py`) that a command may make for each element of its limit for work."""
 
 NAME_BYTES_PER_UNIT: Final = 64
 """Bytes of a command's name for which a script pays one unit. The sandbox charges only long arguments."""

@@ -13,7 +13,7 @@ from benchmarks import applications
 from benchmarks.load import Volume, run_generator, write_keys
 from benchmarks.peers import EtcdCluster, RedisServer, newest_redis
 from benchmarks.workload import BULLMQ, IDLE, Measurement, Workload
-from respraft.cli.bench import LoadFailed
+from respraft.cli.inspection.bench import LoadFailed
 
 ROWS = applications.workloads()
 

@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from benchmarks import etcd
-from respraft.cli.bench import LoadFailed, Run
+from respraft.cli.inspection.bench import LoadFailed, Run
 
 PUT_RESPONSE = b"\0\0\0\0\x04\x0a\x02\x10\x01"
 

@@ -9,7 +9,7 @@ from benchmarks.load import OTHERS_S, Volume, together
 from benchmarks.machine import cpu_seconds
 from benchmarks.peers import RedisServer, RespraftCluster
 from benchmarks.workload import FULL, READ_S, STANDARD, VALUE_BYTES, Workload
-from respraft.cli.bench import Figures, LoadFailed, Run, figures
+from respraft.cli.inspection.bench import Figures, LoadFailed, Run, figures
 from respraft.node.housekeeping import UNFLUSHED_S_MAX
 
 

@@ -10,7 +10,7 @@ from benchmarks.backlog import Timing
 from benchmarks.machine import Machine
 from benchmarks.publish import BLOCKS, HEADLINES, filled
 from benchmarks.workload import Measurement
-from respraft.cli.bench import Figures
+from respraft.cli.inspection.bench import Figures
 from tests.integration.cluster import REPOSITORY
 
 RATES = {"respraft": 12_345.0, "redis": 50_000.0, "etcd": 2000.0, "earlier": 7777.0}

@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.load import worst_second
 from benchmarks.redis_benchmark import Report, parse
-from respraft.cli.bench import Figures, LoadFailed
+from respraft.cli.inspection.bench import Figures, LoadFailed
 
 OUTPUT = """\
 SET: rps=0.0 (overall: 0.0) avg_msec=-nan (overall: -nan)

@@ -3,7 +3,7 @@
 from benchmarks.compare import compare
 from benchmarks.table import Cell, medians, render
 from benchmarks.workload import IDLE, Measurement
-from respraft.cli.bench import Figures
+from respraft.cli.inspection.bench import Figures
 
 PLAIN = ("rps", "p50 ms", "p99 ms", "CPU us")
 

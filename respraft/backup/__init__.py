@@ -19,5 +19,5 @@ Scheduled backups (`server/cluster/backup_schedule.py`) and archived log entries
     point_in_time.py    chooses backups and ends, also for the groups of a sharded cluster
     logged_commands.py  finds commands in the entries
 
-`cli/data.py` has the commands.
+`cli/data/commands.py` has the commands.
 """

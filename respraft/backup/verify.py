@@ -15,7 +15,7 @@ import msgspec
 
 from respraft.backup.archive import Backup, BadBackup
 from respraft.backup.restore import Check, open_state, unpack
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.record import (
     DATABASES,
     HAS_TTL,
     META,

@@ -24,9 +24,13 @@ from pathlib import Path
 from typing import Final
 
 from respraft import version as build
-from respraft.cli import data, inspection, member_options, settings, shard_options
+from respraft.cli import settings
+from respraft.cli.data import commands as data
+from respraft.cli.inspection import commands as inspection
+from respraft.cli.member import options as member_options
 from respraft.cli.output import printing
 from respraft.cli.parser import Parser, file_name
+from respraft.cli.shard import options as shard_options
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
 from respraft.config.loader import naming_origins
@@ -262,7 +266,7 @@ def _rescue(
 
 
 def _repair(config: Config, arguments: argparse.Namespace) -> int:
-    from respraft.cli.repair import rejoin
+    from respraft.cli.node.repair import rejoin
 
     for contact in arguments.contacts:
         parse_address(contact)
@@ -272,7 +276,7 @@ def _repair(config: Config, arguments: argparse.Namespace) -> int:
 
 
 def _recover(config: Config, arguments: argparse.Namespace) -> int:
-    from respraft.cli.recover import look, recover
+    from respraft.cli.node.recover import look, recover
 
     check_data_dir(config)
     survivor = look(config)
@@ -284,7 +288,7 @@ def _recover(config: Config, arguments: argparse.Namespace) -> int:
 
 
 def _skip(config: Config, arguments: argparse.Namespace) -> int:
-    from respraft.cli.skip import look, skip
+    from respraft.cli.node.skip import look, skip
 
     poison = look(config, arguments.index, arguments.term)
     if not poison.lines:
@@ -298,7 +302,7 @@ def _skip(config: Config, arguments: argparse.Namespace) -> int:
 
 
 def _reset_user(config: Config, arguments: argparse.Namespace) -> int:
-    from respraft.cli.reset_user import reset_user
+    from respraft.cli.node.reset_user import reset_user
 
     return reset_user(config, arguments.name, arguments.password_file)
 
@@ -330,7 +334,7 @@ def _server(arguments: argparse.Namespace) -> int:
             _LOG.warning("%s", warning)
         _warn_of_slow_python()
         _LOG.info("the data directory is %s", config.node.data_dir.absolute())
-        from respraft.cli.server import serve
+        from respraft.cli.node.server import serve
 
         return serve(config)
 
@@ -347,7 +351,7 @@ def _check(config: Config, of_certificates: list[str]) -> int:
 
 
 def _cluster(arguments: argparse.Namespace) -> int:
-    from respraft.cli.cluster import Plan, run
+    from respraft.cli.node.cluster import Plan, run
 
     return run(
         Plan(

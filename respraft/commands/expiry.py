@@ -11,7 +11,7 @@ from respraft.engine.catalog.definition import FAST, FIRST, READONLY, WRITE, Arg
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
-from respraft.keyspace.record import NO_EXPIRE_TIME
+from respraft.keyspace.rows.record import NO_EXPIRE_TIME
 from respraft.keyspace.unix_time import UnixTime
 from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error
 

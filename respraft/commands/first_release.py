@@ -29,10 +29,11 @@ from respraft.engine.parsing.numbers import (
     parse_int64,
     parse_long_double,
 )
-from respraft.keyspace import strings
 from respraft.keyspace.first_release import string_record
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import (
+from respraft.keyspace.revision_clock import PLACE_BITS
+from respraft.keyspace.rows.ordered_map import undo
+from respraft.keyspace.rows.record import (
     DATABASES,
     NO_EXPIRE_TIME,
     STRING,
@@ -40,8 +41,7 @@ from respraft.keyspace.record import (
     encode_record,
     reference_of,
 )
-from respraft.keyspace.revision_clock import PLACE_BITS
-from respraft.keyspace.rows import undo
+from respraft.keyspace.types import strings
 from respraft.resp.errors import ReplyError
 
 _ENTRY_BYTES_MAX: Final = 256 << 20

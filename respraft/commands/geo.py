@@ -18,8 +18,8 @@ from respraft.costs import AREA_ELEMENTS
 from respraft.engine.catalog.definition import DENY_OOM, FIRST, FIRST_TWO, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
 from respraft.engine.parsing.numbers import format_long_double, parse_double, parse_int64
-from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.types.packed_scores import SCORE_BYTES, decode_score, encode_score
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Decimal, NullArray, Reply
 from respraft.search.arithmetic import EARTH_RADIUS_M, LATITUDE_MAX, METRES

@@ -31,8 +31,8 @@ from respraft.engine.context import Context
 from respraft.engine.effects import HASH_EVENT
 from respraft.engine.parsing.arguments import parse_from
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.keyspace.hashes import Hash
-from respraft.keyspace.record import NO_EXPIRE_TIME
+from respraft.keyspace.rows.record import NO_EXPIRE_TIME
+from respraft.keyspace.types.hashes import Hash
 from respraft.rdb.primitives import as_integer
 from respraft.resp.errors import ReplyError, invalid_expire_time, syntax_error
 

@@ -35,7 +35,7 @@ from respraft.engine.parsing.numbers import (
     parse_long_double,
 )
 from respraft.engine.sampling import draw
-from respraft.keyspace.hashes import Hash
+from respraft.keyspace.types.hashes import Hash
 from respraft.resp.errors import ReplyError, syntax_error, would_overflow, wrong_arity
 from respraft.resp.large_replies import Array
 from respraft.resp.replies import OK, FlatMap, Pairs, Reply, SimpleString

@@ -24,7 +24,7 @@ from respraft.engine.parsing.numbers import (
     parse_int64,
     parse_long_double,
 )
-from respraft.keyspace.record import NO_EXPIRE_TIME
+from respraft.keyspace.rows.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Decimal, Reply
 

@@ -1,6 +1,6 @@
 """Commands that work on keys of any type, and on whole databases.
 
-A SCAN cursor is a position in an order that all nodes share (`keyspace/cursors.py`). So a client may
+A SCAN cursor is a position in an order that all nodes share (`keyspace/rows/cursors.py`). So a client may
 continue a scan on another node, and no node keeps state for a scan.
 """
 
@@ -27,11 +27,11 @@ from respraft.engine.key_scan import Select, all_keys, count_strays, matching_ke
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.glob import compile_filter, compile_glob
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.keyspace.cursors import short_page
-from respraft.keyspace.hashes import Hash
-from respraft.keyspace.record import DATABASES
-from respraft.keyspace.sets import Set
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.rows.cursors import short_page
+from respraft.keyspace.rows.record import DATABASES
+from respraft.keyspace.types.hashes import Hash
+from respraft.keyspace.types.sets import Set
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.rdb.primitives import as_integer
 from respraft.resp.errors import ReplyError, database_out_of_range, no_such_key, syntax_error
 from respraft.resp.replies import OK, SimpleString

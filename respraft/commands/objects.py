@@ -26,8 +26,8 @@ from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import parse_int32, parse_int64
 from respraft.engine.slot_check import not_in_cluster
-from respraft.keyspace.record import DATABASES, NO_EXPIRE_TIME
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows.record import DATABASES, NO_EXPIRE_TIME
 from respraft.rdb.dump import seal, unseal, version_of
 from respraft.rdb.primitives import BadValue, ForeignValue
 from respraft.rdb.values import version_for

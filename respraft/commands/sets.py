@@ -27,7 +27,7 @@ from respraft.engine.long.sliced_reads import read_all
 from respraft.engine.parsing.arguments import parse_from, parse_limit, parse_pop_count
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64_within
 from respraft.engine.sampling import draw
-from respraft.keyspace.sets import Set, collected
+from respraft.keyspace.types.sets import Set, collected
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, SetReply
 

@@ -12,13 +12,13 @@ from respraft.engine.catalog.key_specs import sort_destination
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
 from respraft.engine.parsing.numbers import parse_int64, parse_limit
-from respraft.keyspace.hashes import Hash
-from respraft.keyspace.lists import List
-from respraft.keyspace.packed_scores import SCORE_BYTES
-from respraft.keyspace.record import HASH, LIST, SET, SORTED_SET, STRING, VALUE_AT
-from respraft.keyspace.sets import Set
+from respraft.keyspace.rows.record import HASH, LIST, SET, SORTED_SET, STRING, VALUE_AT
 from respraft.keyspace.slots import slot_of
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.types.hashes import Hash
+from respraft.keyspace.types.lists import List
+from respraft.keyspace.types.packed_scores import SCORE_BYTES
+from respraft.keyspace.types.sets import Set
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error, wrong_type
 
 _ELEMENT: Final = b"#"

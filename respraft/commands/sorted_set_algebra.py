@@ -22,10 +22,10 @@ from respraft.engine.catalog.definition import (
 from respraft.engine.context import Context
 from respraft.engine.parsing.arguments import parse_limit
 from respraft.engine.parsing.numbers import parse_double, parse_int64
-from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
-from respraft.keyspace.record import SET
-from respraft.keyspace.sets import Set
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.rows.record import SET
+from respraft.keyspace.types.packed_scores import SCORE_BYTES, decode_score, encode_score
+from respraft.keyspace.types.sets import Set
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Pairs
 

@@ -1,7 +1,7 @@
 """Ranges of sorted sets by rank, by score and by member: ZRANGE, ZCOUNT, ZREMRANGEBYSCORE and so on.
 
-A range by score or by member becomes an interval of entries (`keyspace/sorted_sets.py`): low <= entry < high.
-High is None if the range has no end.
+A range by score or by member becomes an interval of entries (`keyspace/types/sorted_sets.py`): low <= entry <
+high. High is None if the range has no end.
 """
 
 from collections.abc import Callable, Iterable
@@ -28,8 +28,8 @@ from respraft.engine.effects import SORTED_SET_EVENT
 from respraft.engine.long.sliced_reads import SLICE_ELEMENTS, read_all
 from respraft.engine.parsing.arguments import slice_of
 from respraft.engine.parsing.numbers import parse_int64, parse_limit
-from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score, members_of, pairs_of
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.types.packed_scores import SCORE_BYTES, encode_score, members_of, pairs_of
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.large_replies import Array
 from respraft.resp.replies import EncodedParts, Pairs, Reply

@@ -32,9 +32,9 @@ from respraft.engine.effects import GENERIC_EVENT, SORTED_SET_EVENT
 from respraft.engine.parsing.arguments import parse_pop_count, parse_pop_options
 from respraft.engine.parsing.numbers import INT64_MAX, parse_double, parse_int64_within
 from respraft.engine.sampling import draw
-from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
-from respraft.keyspace.record import SORTED_SET
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.rows.record import SORTED_SET
+from respraft.keyspace.types.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.doubles import format_double
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, NullArray, Pairs, Reply

@@ -10,7 +10,7 @@ from respraft.engine.catalog.definition import FAST, FIRST, WRITE, Args, command
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.types.streams import Stream
 from respraft.resp.errors import ReplyError, syntax_error
 
 _ABSENT: Final = -1

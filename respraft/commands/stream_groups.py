@@ -24,8 +24,8 @@ from respraft.engine.charges import charged_help, spend_on_nodes, spend_on_time_
 from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.stream_groups import NOBODY, Consumer, Group, Pending
-from respraft.keyspace.streams import LOWEST_ID, UNKNOWN_COUNT, Stream
+from respraft.keyspace.types.stream_groups import NOBODY, Consumer, Group, Pending
+from respraft.keyspace.types.streams import LOWEST_ID, UNKNOWN_COUNT, Stream
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, SimpleString
 

@@ -1,14 +1,14 @@
 """Ids of stream entries as clients write them: `1700000000000-0`, `5`, `-`, `+`, `(5-1`.
 
-In the keyspace an id is 16 bytes (`keyspace/stream_nodes.py`).
+In the keyspace an id is 16 bytes (`keyspace/types/stream_nodes.py`).
 """
 
 import re
 import struct
 from typing import Final
 
-from respraft.keyspace.byte_strings import uint64_at
-from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, next_id
+from respraft.keyspace.rows.byte_strings import uint64_at
+from respraft.keyspace.types.streams import HIGHEST_ID, LOWEST_ID, next_id
 from respraft.resp.errors import ReplyError
 
 UINT64_MAX: Final = (1 << 64) - 1

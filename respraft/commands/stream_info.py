@@ -21,9 +21,9 @@ from respraft.engine.catalog.definition import (
 from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
-from respraft.keyspace.stream_producers import Producers
-from respraft.keyspace.streams import UNKNOWN_COUNT, Stream, signed_count
+from respraft.keyspace.types.stream_groups import NEVER_ACTIVE, Consumer, Group
+from respraft.keyspace.types.stream_producers import Producers
+from respraft.keyspace.types.streams import UNKNOWN_COUNT, Stream, signed_count
 from respraft.resp.errors import wrong_subcommand
 from respraft.resp.replies import Reply
 

@@ -9,8 +9,8 @@ from respraft.engine.catalog.definition import DENY_OOM, FAST, FIRST, WRITE, Arg
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.keyspace.stream_producers import Producers
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.types.stream_producers import Producers
+from respraft.keyspace.types.streams import Stream
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, SimpleString
 

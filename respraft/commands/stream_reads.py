@@ -23,9 +23,9 @@ from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
 from respraft.engine.effects import PENDING_CHANGED, STREAM_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.record import STREAM
-from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group, Pending, idle_since
-from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream, next_id
+from respraft.keyspace.rows.record import STREAM
+from respraft.keyspace.types.stream_groups import NEVER_ACTIVE, Consumer, Group, Pending, idle_since
+from respraft.keyspace.types.streams import HIGHEST_ID, LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, NullArray, PairMap
 

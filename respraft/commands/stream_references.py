@@ -4,8 +4,8 @@ from typing import Final
 
 from respraft.costs import REFERENCE_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.context import Context
-from respraft.keyspace.stream_groups import Group
-from respraft.keyspace.streams import HIGHEST_ID, Stream
+from respraft.keyspace.types.stream_groups import Group
+from respraft.keyspace.types.streams import HIGHEST_ID, Stream
 
 KEEPREF: Final = b"KEEPREF"
 """The entry stays pending, as after XDEL."""

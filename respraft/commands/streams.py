@@ -38,9 +38,9 @@ from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.byte_strings import total_length
-from respraft.keyspace.record import STREAM
-from respraft.keyspace.streams import LOWEST_ID, Stream, next_id
+from respraft.keyspace.rows.byte_strings import total_length
+from respraft.keyspace.rows.record import STREAM
+from respraft.keyspace.types.streams import LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString
 

@@ -12,8 +12,8 @@ from respraft.engine.catalog.definition import FAST, FIRST, READONLY, WRITE, Arg
 from respraft.engine.catalog.key_specs import VALUE_CONDITIONS
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT
-from respraft.keyspace.record import STRING
-from respraft.keyspace.strings import length_of
+from respraft.keyspace.rows.record import STRING
+from respraft.keyspace.types.strings import length_of
 from respraft.resp.errors import ReplyError, wrong_arity
 
 _DIGEST_DIGITS: Final = 16

@@ -10,7 +10,7 @@ from respraft.engine.context import Context
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, NEW_EVENT, STRING_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.database import PREFETCH_KEYS
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.record import (
     HAS_TTL,
     IMPORTED,
     STRING,

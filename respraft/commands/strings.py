@@ -37,7 +37,7 @@ from respraft.engine.parsing.numbers import (
     parse_int64,
     parse_long_double,
 )
-from respraft.keyspace.record import NO_EXPIRE_TIME
+from respraft.keyspace.rows.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity, wrong_type
 from respraft.resp.replies import OK, Reply, SimpleString
 

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from respraft.engine.context import Context
 from respraft.engine.parsing.arguments import parse_pop_options
 from respraft.engine.parsing.numbers import INT64_MAX, parse_double, parse_int64, parse_int64_within
-from respraft.keyspace.record import LIST, STREAM
+from respraft.keyspace.rows.record import LIST, STREAM
 from respraft.resp.errors import ReplyError, syntax_error
 
 PLAIN_DIGITS: Final = 9

@@ -38,8 +38,8 @@ from respraft.costs import (
     STEPS_PER_ELEMENT,
     UNITS_PER_ELEMENT,
 )
-from respraft.keyspace.budget import RowCharges
 from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.rows.budget import RowCharges
 from respraft.lua.interpreter import COMMAND_WORK_MAX, too_much_work
 from respraft.resp.errors import ReplyError, too_big
 from respraft.resp.replies import Reply, size_of

@@ -22,9 +22,9 @@ from respraft.costs import (
 )
 from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.context import Context
-from respraft.keyspace.collection import Value
-from respraft.keyspace.stream_groups import Group
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.types.collection import Value
+from respraft.keyspace.types.stream_groups import Group
+from respraft.keyspace.types.streams import Stream
 from respraft.resp.replies import Reply
 
 _EXPONENT: Final = re.compile(rb"[eEpP][+-]?0*+([0-9]{1,5})")

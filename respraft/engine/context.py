@@ -8,7 +8,7 @@ Context, one after the other, so a function must not keep it. It must not write 
   expire time is at or before `now_ms`. No method here shows an expired key. Nothing expires for the
   commands of an importer, so ask `has_passed` about an expire time.
 * A write is in memory only. Reads see the writes before them in the same log entry.
-* Keys are in the order of their places (`keyspace/record.py`), which is the same on every node.
+* Keys are in the order of their places (`keyspace/rows/record.py`), which is the same on every node.
 """
 
 import random
@@ -20,13 +20,10 @@ from respraft.engine.budget import Budget
 from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
 from respraft.engine.key_stats import LargeCollections, Lookups
-from respraft.keyspace import strings
-from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
-from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.lists import List
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.ordered_map import undo
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     EXPIRES,
     INLINE_BYTES_MAX,
@@ -46,9 +43,12 @@ from respraft.keyspace.record import (
     type_of,
     value_start,
 )
-from respraft.keyspace.rows import undo
-from respraft.keyspace.sets import Set
-from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.types import strings
+from respraft.keyspace.types.collection import Value
+from respraft.keyspace.types.hashes import Hash
+from respraft.keyspace.types.lists import List
+from respraft.keyspace.types.sets import Set
+from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
 

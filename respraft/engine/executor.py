@@ -59,10 +59,10 @@ from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
 from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
-from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Expired, Keyspace
 from respraft.keyspace.revision_clock import PLACE_BITS
-from respraft.keyspace.rows import FORGOTTEN
+from respraft.keyspace.rows.budget import OverBudget
+from respraft.keyspace.rows.ordered_map import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles

@@ -6,8 +6,8 @@ from typing import Final, TypeAlias
 
 from respraft.costs import RANDOM_KEY_STEPS
 from respraft.engine.context import Context, ExpiryAhead
-from respraft.keyspace.budget import LARGE_ROW_BYTES
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.budget import LARGE_ROW_BYTES
+from respraft.keyspace.rows.record import (
     HAS_TTL,
     PLACE_BYTES,
     PLACES,

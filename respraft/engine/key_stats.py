@@ -7,7 +7,7 @@ collection about once a second, when a command uses it.
 
 from typing import Final, NamedTuple
 
-from respraft.keyspace.collection import Value
+from respraft.keyspace.types.collection import Value
 
 KEYS_MAX: Final = 20
 """Maximum number of collections that are noted between two calls of `take`."""

@@ -12,11 +12,11 @@ from respraft.engine.disk_full import adds_data, full_node
 from respraft.engine.parsing.numbers import INT64_MAX
 from respraft.engine.revisions import revision_of
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.lists import List
-from respraft.keyspace.record import LIST, STREAM, type_of
-from respraft.keyspace.sorted_sets import SortedSet
-from respraft.keyspace.stream_groups import idle_since
-from respraft.keyspace.streams import Stream, next_id
+from respraft.keyspace.rows.record import LIST, STREAM, type_of
+from respraft.keyspace.types.lists import List
+from respraft.keyspace.types.sorted_sets import SortedSet
+from respraft.keyspace.types.stream_groups import idle_since
+from respraft.keyspace.types.streams import Stream, next_id
 
 
 class ReadyKeys:
@@ -37,7 +37,7 @@ class ReadyKeys:
         self._keyspace.cache.trim()
 
     def type_of(self, database: int, key: bytes) -> int:
-        """Return the type of a key (`keyspace/record.py`); 0 if there is no such key."""
+        """Return the type of a key (`keyspace/rows/record.py`); 0 if there is no such key."""
         record = self._keyspace.databases[database].get(key)
         return type_of(record) if record is not None and self._context.is_live(record) else 0
 

@@ -7,8 +7,8 @@ holds for such a hash, because more fields may have expired since its revision w
 """
 
 from respraft.engine.context import Context, ExpiryAhead
-from respraft.keyspace.record import parts_expiry_of, revision_in
 from respraft.keyspace.revision_clock import LAST_PLACE
+from respraft.keyspace.rows.record import parts_expiry_of, revision_in
 
 
 def revision_of(ctx: Context, key: bytes) -> int:

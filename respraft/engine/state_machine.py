@@ -48,8 +48,8 @@ from respraft.keyspace.first_release import prepare
 from respraft.keyspace.flusher import CHANGED_BYTES_MAX
 from respraft.keyspace.indexes import Indexes, indexes_of
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import META
 from respraft.keyspace.revision_clock import RevisionClock
+from respraft.keyspace.rows.record import META
 from respraft.keyspace.slots import Slots
 from respraft.replica.ruling import Blame, Trace
 from respraft.replica.state_machine import (

@@ -8,17 +8,17 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-from respraft.keyspace.budget import RowBudget
 from respraft.keyspace.database import Database
-from respraft.keyspace.record import (
-    DATABASES,
-)
-from respraft.keyspace.row_cache import EVICTED_AT_ONCE
-from respraft.keyspace.rows import (
+from respraft.keyspace.rows.budget import RowBudget
+from respraft.keyspace.rows.ordered_map import (
     ROW_OVERHEAD_BYTES,
     Rows,
     Tally,
 )
+from respraft.keyspace.rows.record import (
+    DATABASES,
+)
+from respraft.keyspace.rows.row_cache import EVICTED_AT_ONCE
 from respraft.storage.pacing import FlushPace
 
 CACHE_BYTES_MAX: Final = 32 << 20

@@ -6,16 +6,18 @@ exact, and delete the rows of a large value that is replaced.
 A database owns its maps. It has at most one open map for a prefix, and the map of a collection leaves memory
 through `_close_collection` alone: when it is evicted, deleted or cleared, and when its creation is undone.
 
-Keys are those of clients here; `record.py` builds the store keys.
+Keys are those of clients here; `rows/record.py` builds the store keys.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
-from respraft.keyspace.budget import SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.imports import Imports
-from respraft.keyspace.record import (
+from respraft.keyspace.removals import Removals
+from respraft.keyspace.rows.budget import SMALL_ROW_BYTES, RowBudget
+from respraft.keyspace.rows.ordered_map import Journal, Rows, Tally
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     EXPIRES,
     EXPIRY,
@@ -58,12 +60,10 @@ from respraft.keyspace.record import (
     revision_in,
     without_place,
 )
-from respraft.keyspace.removals import Removals
-from respraft.keyspace.rows import Journal, Rows, Tally
+from respraft.keyspace.rows.write_buffer import StoreWrite
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.slots import by_slot
 from respraft.keyspace.upkeep import Upkeep
-from respraft.keyspace.write_buffer import StoreWrite
 from respraft.search.matrix import Matrices
 from respraft.storage.state_interface import StateStore
 

@@ -1,4 +1,4 @@
-"""Converts the rows of the first release (commit e3e9476) to those of `record.py`.
+"""Converts the rows of the first release (commit e3e9476) to those of `rows/record.py`.
 
 That release has only strings. Three kinds of its rows differ:
 
@@ -30,7 +30,8 @@ from typing import Final, TypeAlias
 
 from respraft.compat import at_level, is_first_release_configuration
 from respraft.keyspace.keyspace import META_NUMBER
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES, end_of
+from respraft.keyspace.rows.record import (
     DATABASES,
     EXPIRY,
     HAS_REFERENCE,
@@ -53,7 +54,6 @@ from respraft.keyspace.record import (
     reference_of,
     without_place,
 )
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, end_of
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 
 WRITE_BYTES: Final = 4 << 20

@@ -19,7 +19,12 @@ from zlib import crc32
 
 from respraft.keyspace.cache import ROWS_AT_ONCE, Cache
 from respraft.keyspace.database import Database
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.ordered_map import (
+    RANGE_ROWS_MIN,
+    Tally,
+    end_of,
+)
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     META,
     ORDERS,
@@ -30,12 +35,7 @@ from respraft.keyspace.record import (
     place_of_key,
     prefix_of,
 )
-from respraft.keyspace.rows import (
-    RANGE_ROWS_MIN,
-    Tally,
-    end_of,
-)
-from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
+from respraft.keyspace.rows.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.pacing import FlushPace, give_way
 from respraft.storage.state_batches import Block, Step, in_order
 from respraft.storage.state_interface import END, StateStore

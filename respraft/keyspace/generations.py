@@ -10,9 +10,9 @@ many rows are deleted. The rows of the last full generation are always kept.
 import struct
 from typing import Final
 
-from respraft.keyspace.byte_strings import uint64_at
 from respraft.keyspace.database import Database
-from respraft.keyspace.record import ELEMENTS, STRING, VALUE_AT, plain_header, refer
+from respraft.keyspace.rows.byte_strings import uint64_at
+from respraft.keyspace.rows.record import ELEMENTS, STRING, VALUE_AT, plain_header, refer
 
 ROW_OVERHEAD_BYTES: Final = 100
 """Each row counts for this many bytes more than its key and its value have."""

@@ -14,8 +14,8 @@ from typing import Final
 
 from msgspec import msgpack
 
-from respraft.keyspace.record import NEVER, index_expiry
-from respraft.keyspace.rows import Journal, Tally
+from respraft.keyspace.rows.ordered_map import Journal, Tally
+from respraft.keyspace.rows.record import NEVER, index_expiry
 
 META_IMPORTS: Final = b"keyspace/imports"
 

@@ -45,12 +45,10 @@ from respraft.costs import (
 )
 from respraft.json.path import Path, parse_path
 from respraft.json.text import load
-from respraft.keyspace import strings
-from respraft.keyspace.budget import SMALL_ROW_BYTES
 from respraft.keyspace.database import Database
-from respraft.keyspace.hashes import Hash
-from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.budget import SMALL_ROW_BYTES
+from respraft.keyspace.rows.ordered_map import Rows, end_of
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     HASH,
     JSON,
@@ -67,7 +65,9 @@ from respraft.keyspace.record import (
     value_start,
     without_place,
 )
-from respraft.keyspace.rows import Rows, end_of
+from respraft.keyspace.types import strings
+from respraft.keyspace.types.hashes import Hash
+from respraft.keyspace.types.packed_scores import SCORE_BYTES, encode_score
 from respraft.keyspace.upkeep import FirstTry, within
 from respraft.resp.errors import ReplyError
 from respraft.search.arguments import shown

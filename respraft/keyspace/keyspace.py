@@ -8,15 +8,22 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from respraft.keyspace.budget import PINNED_BYTES_MAX, RowBudget
 from respraft.keyspace.cache import CACHE_BYTES_MAX, Cache
 from respraft.keyspace.database import Database
 from respraft.keyspace.flusher import CHANGED_BYTES_MAX, Flusher
-from respraft.keyspace.hashes import remove_expired_fields
 from respraft.keyspace.imports import META_IMPORTS, Imports
 from respraft.keyspace.indexes import drop_worker, expiry_steps, fail_index, indexes_of, open_indexes
 from respraft.keyspace.once_replies import OnceReplies
-from respraft.keyspace.record import (
+from respraft.keyspace.removals import Removals
+from respraft.keyspace.revision_clock import META_REVISIONS, RevisionClock
+from respraft.keyspace.rows.budget import PINNED_BYTES_MAX, RowBudget
+from respraft.keyspace.rows.ordered_map import (
+    FORGOTTEN,
+    Journal,
+    Tally,
+    undo,
+)
+from respraft.keyspace.rows.record import (
     DATABASES,
     EXECUTED_REQUESTS,
     LIBRARIES,
@@ -27,19 +34,12 @@ from respraft.keyspace.record import (
     SHORTAGES,
     USERS,
 )
-from respraft.keyspace.removals import Removals
-from respraft.keyspace.revision_clock import META_REVISIONS, RevisionClock
-from respraft.keyspace.rows import (
-    FORGOTTEN,
-    Journal,
-    Tally,
-    undo,
-)
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.shard_map import ShardMap
 from respraft.keyspace.slots import META_SLOTS, Slots, stored_slots
 from respraft.keyspace.system_tables import SystemTable
+from respraft.keyspace.types.hashes import remove_expired_fields
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.upkeep import EXPIRY_PAUSE_MS, META_EXPIRY_PAUSE, FirstTry, Upkeep
 from respraft.storage.pacing import FlushPace

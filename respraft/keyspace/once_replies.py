@@ -17,7 +17,7 @@ from typing import Final
 
 from respraft.keyspace.database import Database
 from respraft.keyspace.generations import Generations
-from respraft.keyspace.record import STRING, VALUE_AT, plain_header, without_place
+from respraft.keyspace.rows.record import STRING, VALUE_AT, plain_header, without_place
 from respraft.keyspace.slots import slot_prefix
 
 GENERATION_BYTES_MAX: Final = 16 << 20

@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from respraft.keyspace import hashes, stream_groups, stream_producers
 from respraft.keyspace.database import Database
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.ordered_map import Rows
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     HASH,
     ORDERS,
@@ -30,8 +30,8 @@ from respraft.keyspace.record import (
     reference_of,
     type_of,
 )
-from respraft.keyspace.rows import Rows
 from respraft.keyspace.slots import slot_at, slot_prefix, without_slot
+from respraft.keyspace.types import hashes, stream_groups, stream_producers
 from respraft.keyspace.unix_time import shifted
 
 PIECE_ROWS: Final = 1000

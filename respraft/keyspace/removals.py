@@ -10,8 +10,8 @@ import struct
 from typing import Final
 from zlib import crc32
 
-from respraft.keyspace.record import DATABASES
-from respraft.keyspace.rows import Journal
+from respraft.keyspace.rows.ordered_map import Journal
+from respraft.keyspace.rows.record import DATABASES
 
 SLOTS: Final = 4096
 """A key that is written and deleted while EXEC is under way aborts it by mistake once in this many times."""

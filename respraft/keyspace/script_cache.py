@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from respraft.keyspace.database import Database
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES, Generations
-from respraft.keyspace.record import ELEMENTS, STRING, VALUE_AT, plain_header, prefix_of
+from respraft.keyspace.rows.record import ELEMENTS, STRING, VALUE_AT, plain_header, prefix_of
 
 LOADED_BYTES_MAX: Final = 64 << 20
 """For the scripts of SCRIPT LOAD. Each snapshot contains them."""

@@ -11,7 +11,7 @@ import re
 from typing import Final
 
 from respraft.compat import Compat
-from respraft.keyspace.rows import Journal, Tally
+from respraft.keyspace.rows.ordered_map import Journal, Tally
 from respraft.rdb.values import node_bytes_max
 
 LONG_TIMEOUT: Final = "long-command-timeout"

@@ -6,9 +6,8 @@ contain them.
 
 from collections.abc import Iterator
 
-from respraft.keyspace import strings
 from respraft.keyspace.database import Database
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.record import (
     INLINE_BYTES_MAX,
     NO_EXPIRE_TIME,
     PLACE_BYTES,
@@ -17,6 +16,7 @@ from respraft.keyspace.record import (
     encode_length,
     encode_record,
 )
+from respraft.keyspace.types import strings
 
 
 class SystemTable:

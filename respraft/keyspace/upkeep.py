@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 from respraft.compat import NEW_CLUSTER
 from respraft.costs import EXPIRED_BYTES_PER_STEP
-from respraft.keyspace.budget import NO_STEPS_MAX, OverBudget, RowBudget
+from respraft.keyspace.rows.budget import NO_STEPS_MAX, OverBudget, RowBudget
 
 META_EXPIRY_PAUSE: Final = b"keyspace/expiry-pause"
 

@@ -25,7 +25,7 @@ from typing import Any, Final
 
 from respraft.commands.registry import lookup
 from respraft.engine.catalog.definition import Kind
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.library.attributes import ClassWatch, take_defaults, without_unchanged_defaults
 from respraft.library.commands import OwnCommand
 from respraft.library.copying import copy_of

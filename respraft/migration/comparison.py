@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec import msgpack
 
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.importer import NO_DATABASE, restored
 from respraft.migration.omissions import Omissions
 from respraft.migration.source import Shard

@@ -19,7 +19,7 @@ from respraft.commands.types.table import TYPES
 from respraft.engine.context import Context
 from respraft.keyspace.indexes import indexes_of
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import DATABASES, HASH, JSON, META, STREAM, Record, without_place
+from respraft.keyspace.rows.record import DATABASES, HASH, JSON, META, STREAM, Record, without_place
 from respraft.rdb.file_writer import RdbWriter
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
 from respraft.replica.applier import META_APPLIED, decode_applied

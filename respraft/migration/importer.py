@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from respraft.compat import CURRENT
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.commands import Command, commands_of, divided, without_active_times
 from respraft.migration.omissions import Omissions
 from respraft.rdb.dump import unseal, version_of

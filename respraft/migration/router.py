@@ -1,6 +1,6 @@
 """Sends each command of an import to the group of a sharded cluster that owns its slot.
 
-The commands of a slot keep their order. No slot may move meanwhile (`cli/paused_moves.py`).
+The commands of a slot keep their order. No slot may move meanwhile (`cli/data/paused_moves.py`).
 """
 
 from collections import Counter

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat, at_level
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.commands import Command, name_of
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.omissions import Omissions

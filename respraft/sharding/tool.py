@@ -1,6 +1,6 @@
 """The host of the procedures, and how they read the groups through it.
 
-`cli/shard_groups.py` is the real host. The simulator has another one.
+`cli/shard/groups.py` is the real host. The simulator has another one.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -12,7 +12,7 @@ from typing import Final
 import hiredis
 
 from respraft.cli.output import Failed
-from respraft.cli.shard_groups import create
+from respraft.cli.shard.groups import create
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Server, ServerFailed
 from respraft.raft.message import NOBODY

@@ -28,7 +28,7 @@ from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.context import Context
 from respraft.engine.multi import encode_transaction, work_of
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.budget import TOUCHED_PER_HELD
+from respraft.keyspace.rows.budget import TOUCHED_PER_HELD
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore

@@ -29,7 +29,7 @@ from msgspec import structs
 from respraft.commands.registry import lookup
 from respraft.engine.catalog.definition import Kind
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.record import RECORDS, count_key, encode_counts, placed, prefix_of
+from respraft.keyspace.rows.record import RECORDS, count_key, encode_counts, placed, prefix_of
 from respraft.migration.commands import commands_of, divided
 from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports

@@ -5,7 +5,7 @@ from itertools import count
 
 import redis
 
-from respraft.cli.shard_groups import create
+from respraft.cli.shard.groups import create
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Server
 from tests.integration.cluster import PATIENT, Cluster, merged

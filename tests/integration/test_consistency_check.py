@@ -5,7 +5,7 @@ from typing import Final
 import pytest
 import redis
 
-from respraft.keyspace.record import RECORDS
+from respraft.keyspace.rows.record import RECORDS
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import mark_wrong
 from tests.integration.cluster import Cluster, ClusterFactory

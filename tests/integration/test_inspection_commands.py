@@ -7,7 +7,7 @@ import sys
 import pytest
 from rich.console import Group
 
-from respraft.cli.bigkeys import KEYS_AT_ONCE, Survey, tables
+from respraft.cli.inspection.bigkeys import KEYS_AT_ONCE, Survey, tables
 from respraft.net.client import Connection
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import address, done, refused

@@ -17,7 +17,7 @@ from respraft.backup.places import place_of
 from respraft.backup.point_in_time import PointInTime, Target
 from respraft.backup.points import point_of, time_text
 from respraft.backup.restore import open_state
-from respraft.cli.times import parse_time
+from respraft.cli.data.times import parse_time
 from respraft.commands.registry import lookup
 from respraft.config import StorageConfig
 from respraft.engine.state_machine import KeyspaceMachine

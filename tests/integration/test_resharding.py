@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 import redis
 
-from respraft.cli import shard_groups
 from respraft.cli.main import main
+from respraft.cli.shard import groups as shard_groups
 from respraft.keyspace.slots import slot_of
 from respraft.sharding import plans
 from respraft.sharding.tool import all_groups

@@ -8,8 +8,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from respraft.cli import shard_groups
 from respraft.cli.main import main
+from respraft.cli.shard import groups as shard_groups
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Server
 from respraft.sharding import membership

@@ -1,6 +1,6 @@
 """The tools of a sharded cluster work where the addresses in the map do not, and warn of unsafe settings."""
 
-from respraft.cli.shard_groups import describe, send
+from respraft.cli.shard.groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from tests.integration.commands import in_process
 from tests.integration.eventually import eventually

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 import pytest
 import redis
 
-from respraft.cli.shard_groups import describe, send
+from respraft.cli.shard.groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.net.client import Server, packed
 from tests.compat.redis_cluster import redis_cluster

@@ -4,8 +4,8 @@ from contextlib import closing, suppress
 
 import pytest
 
-from respraft.cli import shard_groups
-from respraft.cli.shard_groups import describe, send
+from respraft.cli.shard import groups as shard_groups
+from respraft.cli.shard.groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, packed

@@ -6,7 +6,7 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from respraft.cli.shard_groups import describe
+from respraft.cli.shard.groups import describe
 from respraft.compat import FEATURE_LEVEL
 from respraft.keyspace.shard_map import SLOTS, Plan, SlotRange
 from respraft.net.client import Connection, Server, ServerError, ServerFailed

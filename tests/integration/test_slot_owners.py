@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from respraft.cli.shard_groups import describe
+from respraft.cli.shard.groups import describe
 from respraft.net.client import Connection, Server, ServerFailed, packed
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import in_process

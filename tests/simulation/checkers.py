@@ -11,8 +11,16 @@ from typing import Final
 from msgspec import msgpack
 
 from respraft.keyspace.indexes import Definition
-from respraft.keyspace.record import DATABASES, ELEMENTS, ORDERS, RECORDS, VALUES, decode_record, prefix_of
-from respraft.keyspace.rows import end_of
+from respraft.keyspace.rows.ordered_map import end_of
+from respraft.keyspace.rows.record import (
+    DATABASES,
+    ELEMENTS,
+    ORDERS,
+    RECORDS,
+    VALUES,
+    decode_record,
+    prefix_of,
+)
 from respraft.raft.clock import ECHO_MS_MAX, SMALL_CORRECTION_MAX, TOLERANCE_MS
 from respraft.raft.configuration import ChangeId, Configuration
 from respraft.raft.message import (

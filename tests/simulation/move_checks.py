@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     NEVER,
     ORDERS,

@@ -10,10 +10,10 @@ from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.executor import Caller
-from respraft.keyspace import rows as rows_module
 from respraft.keyspace.database import Database
-from respraft.keyspace.record import ELEMENTS, ORDERS, VALUES, prefix_of
-from respraft.keyspace.rows import Rows
+from respraft.keyspace.rows import ordered_map as rows_module
+from respraft.keyspace.rows.ordered_map import Rows
+from respraft.keyspace.rows.record import ELEMENTS, ORDERS, VALUES, prefix_of
 from respraft.lua.interpreter import Interpreter
 from respraft.lua.state import ADDRESSES, State
 from respraft.replica import applier

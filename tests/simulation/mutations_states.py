@@ -11,7 +11,7 @@ from respraft.config import RaftConfig
 from respraft.engine.context import Context
 from respraft.keyspace.database import Database
 from respraft.keyspace.flusher import Flusher
-from respraft.keyspace.record import VALUES
+from respraft.keyspace.rows.record import VALUES
 from respraft.node.snapshots import InstallWait
 from respraft.peer.snapshot_transfer import Chunk, Offer, SnapshotMessage, SnapshotReceiver, Write
 from respraft.raft.log import RaftLog

@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn, Protocol
 from respraft.commands.registry import lookup
 from respraft.config import TICK_MS, Config
 from respraft.engine.effect_types import KeyEffect
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES
 from respraft.node.driver import Driver
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration

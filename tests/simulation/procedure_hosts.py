@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from respraft.cli.shard_groups import LEASE_MS
+from respraft.cli.shard.groups import LEASE_MS
 from respraft.commands.registry import KEYSPACE, lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.catalog.definition import Args, Kind

@@ -14,8 +14,8 @@ from respraft.backup.replay import Replay
 from respraft.commands.registry import lookup
 from respraft.engine.effect_types import Effect, KeyEffect
 from respraft.engine.effects import PENDING_CHANGED
-from respraft.keyspace.record import META
 from respraft.keyspace.revision_clock import META_REVISIONS
+from respraft.keyspace.rows.record import META
 from respraft.keyspace.upkeep import META_EXPIRY_PAUSE
 from respraft.raft.message import Entry, Index
 from respraft.replica.payload import KIND_LONG, KIND_RULING, KIND_VERDICT, kind_of

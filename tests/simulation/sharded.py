@@ -31,7 +31,7 @@ from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import TICK_MS, MemberConfig
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED, MESSAGE
-from respraft.keyspace.record import META, RECORDS, SLOT_INDEX, prefix_of, without_place
+from respraft.keyspace.rows.record import META, RECORDS, SLOT_INDEX, prefix_of, without_place
 from respraft.keyspace.shard_map import (
     FIRST_GROUP,
     SLOTS,

@@ -21,7 +21,7 @@ import respraft.commands.registry
 import respraft.engine.state_machine
 import respraft.server.clients.blocking  # noqa: F401 (`places_of` looks at the modules that are loaded)
 from respraft.keyspace import once_replies, script_cache
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 
 Table = Mapping[str, tuple[Any, ...]]
 """The choices for each constant, by its name below `respraft`. A run without `Faults.own_sizes` takes the
@@ -31,45 +31,58 @@ _PACKED: Final = ((2, 1, 4096), (2, 1, 60), (8, 4, 300), (128, 4, 100), (128, 32
 """A collection that has shrunk to the second number of elements and a quarter of the bytes must fit."""
 
 BY_SEED: Final[Table] = {
-    "keyspace.record.INLINE_BYTES_MAX": (5, 5, 40, 4096),  # The strings of clients have five to seven bytes.
-    "keyspace.strings.PIECE_BYTES": (4096, 1000, 250),
-    "keyspace.hashes.PACKED_FIELDS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
-    "keyspace.sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX PACKED_INTEGERS_MAX": tuple(
+    "keyspace.rows.record.INLINE_BYTES_MAX": (
+        5,
+        5,
+        40,
+        4096,
+    ),  # The strings of clients have five to seven bytes.
+    "keyspace.types.strings.PIECE_BYTES": (4096, 1000, 250),
+    "keyspace.types.hashes.PACKED_FIELDS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
+    "keyspace.types.sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX PACKED_INTEGERS_MAX": tuple(
         (*packed, integers) for packed in _PACKED for integers in (512, packed[0] + 2)
     ),
-    "keyspace.sorted_sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
-    "keyspace.sorted_sets.MANY": (16, 2, 5),
-    "keyspace.sorted_sets.RANGE_MEMBERS_MIN": (2, 5, 20_000),
-    "keyspace.member_rows.MANY LISTPACK_MAX": ((16, 8192), (2, 8192), (5, 10)),
-    "keyspace.lists.CHUNK_ELEMENTS_MAX CHUNK_ELEMENTS_MIN PACKED_AGAIN_MAX CHUNK_BYTES_MAX": (
+    "keyspace.types.sorted_sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
+    "keyspace.types.sorted_sets.MANY": (16, 2, 5),
+    "keyspace.types.sorted_sets.RANGE_MEMBERS_MIN": (2, 5, 20_000),
+    "keyspace.types.member_rows.MANY LISTPACK_MAX": ((16, 8192), (2, 8192), (5, 10)),
+    "keyspace.types.lists.CHUNK_ELEMENTS_MAX CHUNK_ELEMENTS_MIN PACKED_AGAIN_MAX CHUNK_BYTES_MAX": (
         (3, 2, 1, 4096),
         (3, 2, 1, 60),
         (8, 3, 4, 300),
         (128, 32, 4, 60),
         (128, 32, 32, 4096),
     ),
-    "keyspace.lists.WEIGHED_ELEMENTS_MAX WEIGHED_BYTES_MAX": ((2048, 512 << 10), (4, 512 << 10), (32, 1024)),
+    "keyspace.types.lists.WEIGHED_ELEMENTS_MAX WEIGHED_BYTES_MAX": (
+        (2048, 512 << 10),
+        (4, 512 << 10),
+        (32, 1024),
+    ),
     "costs.ELEMENTS_PER_WORK CHANGE_WORK PAGE_WORK": ((8, 15, 30), (1, 1, 2)),
-    "keyspace.rows.RANGE_ROWS_MIN": (1000, 1, 3),
-    "keyspace.member_rows._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
-    "keyspace.member_rows._SCANNED_KEYS_MIN": (10_000, 2),
-    "keyspace.ranks.DISCARDED_MIN ROWS_PER_DISCARDED": ((2, 1000), (1, 4), (64, 250)),
-    "keyspace.member_rows.AT_ONCE_BYTES_MAX": (64 << 20, 50),
-    "keyspace.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
-    "keyspace.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),
+    "keyspace.rows.ordered_map.RANGE_ROWS_MIN": (1000, 1, 3),
+    "keyspace.types.member_rows._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
+    "keyspace.types.member_rows._SCANNED_KEYS_MIN": (10_000, 2),
+    "keyspace.rows.ranks.DISCARDED_MIN ROWS_PER_DISCARDED": ((2, 1000), (1, 4), (64, 250)),
+    "keyspace.types.member_rows.AT_ONCE_BYTES_MAX": (64 << 20, 50),
+    "keyspace.rows.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
+    "keyspace.rows.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),
     "costs.SEEK_STEPS WRITE_STEPS": ((16, 2), (1, 1), (40, 10)),
-    "keyspace.budget.TOUCHED_PER_HELD": (8, 2),
-    "keyspace.ranks.PART_ROWS PART_ROWS_MAX PART_ROWS_MIN": ((3, 4, 2), (6, 8, 2), (96, 128, 32)),
-    "keyspace.rank_index.PAGE_PARTS PAGE_PARTS_MAX PAGE_PARTS_MIN": ((3, 4, 2), (6, 8, 2), (192, 256, 64)),
-    "keyspace.streams.RECORD_BYTES_MAX": (8192, 200, 0),
+    "keyspace.rows.budget.TOUCHED_PER_HELD": (8, 2),
+    "keyspace.rows.ranks.PART_ROWS PART_ROWS_MAX PART_ROWS_MIN": ((3, 4, 2), (6, 8, 2), (96, 128, 32)),
+    "keyspace.rows.rank_index.PAGE_PARTS PAGE_PARTS_MAX PAGE_PARTS_MIN": (
+        (3, 4, 2),
+        (6, 8, 2),
+        (192, 256, 64),
+    ),
+    "keyspace.types.streams.RECORD_BYTES_MAX": (8192, 200, 0),
     "costs.NODE_WORK": (10, 1, 50),
-    "keyspace.streams.SINGLE_NODES_MAX": (2, 1),
-    "keyspace.stream_spans.SPAN_NODES_MIN SPAN_BYTES_MAX": ((1, 2 << 20), (2, 500), (64, 2 << 20)),
+    "keyspace.types.streams.SINGLE_NODES_MAX": (2, 1),
+    "keyspace.types.stream_spans.SPAN_NODES_MIN SPAN_BYTES_MAX": ((1, 2 << 20), (2, 500), (64, 2 << 20)),
     "costs.NODE_BYTES_PER_WORK": (2048, 50),
-    "keyspace.stream_nodes.SIZE_MAX": (65536, 300, 60),
-    "keyspace.stream_groups._ACKNOWLEDGED_MAX": (100, 1, 3),
+    "keyspace.types.stream_nodes.SIZE_MAX": (65536, 300, 60),
+    "keyspace.types.stream_groups._ACKNOWLEDGED_MAX": (100, 1, 3),
     "keyspace.generations.ROW_OVERHEAD_BYTES": (100, 10),
-    "keyspace.rows.ROW_OVERHEAD_BYTES": (200, 50),  # MEMORY USAGE shows it, also to scripts.
+    "keyspace.rows.ordered_map.ROW_OVERHEAD_BYTES": (200, 50),  # MEMORY USAGE shows it, also to scripts.
     "keyspace.script_cache.LOADED_BYTES_MAX": (64 << 20, 600),
     # With low limits, commands fail after they have changed something, and entries end early.
     "engine.budget.WRITE_WORK_MAX TRANSACTION_WORK_MAX": ((100_000, 300_000), (150, 150), (150, 450)),
@@ -110,7 +123,7 @@ BY_NODE: Final[Table] = {
     "keyspace.flusher.COPIED_BYTES_MAX": (4 << 20, 0),
     "keyspace.cache.STALE_BYTES_MAX": (4 << 20, 0, 500),
     "keyspace.flusher.SORTED_ROWS_MIN": (10_000, 1),
-    "keyspace.row_cache.EVICTED_AT_ONCE ABSENT_KEYS_MAX AGED_SHARE": (
+    "keyspace.rows.row_cache.EVICTED_AT_ONCE ABSENT_KEYS_MAX AGED_SHARE": (
         (1024, 100_000, 16),
         (1, 100_000, 1),
         (3, 20, 2),
@@ -118,10 +131,10 @@ BY_NODE: Final[Table] = {
     "keyspace.cache.ROWS_AT_ONCE IDLE_MAPS_MAX": ((256, 32_000), (1, 32_000), (3, 70)),
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
     "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),
-    "keyspace.packed_pairs._WALKED_PAIRS_MAX": (12, 0, 2),
-    "keyspace.rows.SHORT_JOURNAL": (0, 3, 64),
-    "keyspace.rows.MAP_BYTES": (1000, 1, 5000),
-    "keyspace.sorted_keys.PIECE_KEYS": (512, 1, 3),
+    "keyspace.types.packed_pairs._WALKED_PAIRS_MAX": (12, 0, 2),
+    "keyspace.rows.ordered_map.SHORT_JOURNAL": (0, 3, 64),
+    "keyspace.rows.ordered_map.MAP_BYTES": (1000, 1, 5000),
+    "keyspace.rows.sorted_keys.PIECE_KEYS": (512, 1, 3),
     "storage.key_ranges.RUN_ROWS_MIN": (8, 1, 2),
     "server.clients.wait_queues.TRIES_MAX": (256, 1, 2),
     "server.clients.wait_queues.PORTION_MAX": (5000, 3),

@@ -6,64 +6,74 @@ import random
 from pathlib import Path
 from typing import Final
 
-from respraft.keyspace import record
+from respraft import keyspace
 from respraft.keyspace.settings import DEFAULTS
 from tests.simulation import churn, sizes
 
 FORMAT: Final = {
-    "list_chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
+    "types.list_chunks.LENGTH_BYTES _SHORT_MAX": (
+        "The width of a stored length, and the most that two bytes hold."
+    ),
     "shard_map.SLOTS FIRST_GROUP NO_ORIGIN": "The protocol of Redis Cluster, and stored numbers.",
     "shard_map.VERSIONS_A_LIFE": "A step between stored versions.",
     "shard_map.BASES_MAX": "Only moves use it, and `sharded.OF_MOVES` varies it.",
     "revision_clock.PLACE_BITS LAST_PLACE EXACT_MAX LEAD_US_MAX REVISION_MAX": "The format of revisions.",
     "revision_clock.ENTRIES_KEPT": "Only the server reads these entries. test_revisions.py exceeds it.",
     "once_replies._BY_SLOT": "A stored number.",
-    "record.PIECES": "A stored number.",
+    "rows.record.PIECES": "A stored number.",
     "slots._MASK": "The protocol of Redis Cluster.",
-    "rank_index.COUNT_MAX": "The most that the byte of a count holds.",
-    "member_rows.HEAD_BYTES": "The length of a stored head.",
+    "rows.rank_index.COUNT_MAX": "The most that the byte of a count holds.",
+    "types.member_rows.HEAD_BYTES": "The length of a stored head.",
     "once_replies._SEQUENCE_BYTES": "The width of a stored sequence number.",
-    "hash_expiry.HEAD_BYTES": "The length of a stored head.",
+    "types.hash_expiry.HEAD_BYTES": "The length of a stored head.",
     "first_release._HASHED": "A bit of a stored number.",
-    "hashes._HASHTABLE _LISTPACKEX _ORDERED": "Stored flags.",
-    "hashes._TELLING_FIELDS": "It decides how a hash of an earlier feature level is read.",
-    "insertion_order._DIGEST_BYTES": "The width of a stored digest.",
-    "list_chunks._INTEGER_LENGTH_MAX _NINE": "Properties of 64-bit integers and their digits.",
-    "cursors._BUCKET_PLACES _HALF _UPPER": "The format of a cursor.",
-    "lists._HEAD_BYTES": "The length of a stored head.",
-    "lists._UNWEIGHED": "A marker, not a size.",
-    "hashes._EXPIRY_BYTES _TIMES_END": "Widths and offsets of stored times.",
-    "intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
-    "rows.FORGOTTEN": "A marker, not a size.",
-    "budget.NO_STEPS_MAX": "A marker, not a size.",
-    "intset.ABSENT": "A marker, not a size.",
-    "packed_pairs.PAIR_BYTES _LENGTH_MAX": "The width of two stored lengths, and the most that one holds.",
-    "packed_pairs.ABSENT": "A marker, not a size.",
-    "record.DATABASES EXECUTED_REQUESTS SCRIPTS LIBRARIES USERS SHORTAGES": "Database numbers in store keys.",
-    "record.STRING HASH LIST SET SORTED_SET STREAM JSON": "Stored types.",
-    "record.HAS_TTL HAS_REFERENCE PARTS_EXPIRE IMPORTED EXPIRES _TYPE": "Bits of a record's first byte.",
+    "types.hashes._HASHTABLE _LISTPACKEX _ORDERED": "Stored flags.",
+    "types.hashes._TELLING_FIELDS": "It decides how a hash of an earlier feature level is read.",
+    "types.insertion_order._DIGEST_BYTES": "The width of a stored digest.",
+    "types.list_chunks._INTEGER_LENGTH_MAX _NINE": "Properties of 64-bit integers and their digits.",
+    "rows.cursors._BUCKET_PLACES _HALF _UPPER": "The format of a cursor.",
+    "types.lists._HEAD_BYTES": "The length of a stored head.",
+    "types.lists._UNWEIGHED": "A marker, not a size.",
+    "types.hashes._EXPIRY_BYTES _TIMES_END": "Widths and offsets of stored times.",
+    "types.intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
+    "rows.ordered_map.FORGOTTEN": "A marker, not a size.",
+    "rows.budget.NO_STEPS_MAX": "A marker, not a size.",
+    "types.intset.ABSENT": "A marker, not a size.",
+    "types.packed_pairs.PAIR_BYTES _LENGTH_MAX": (
+        "The width of two stored lengths, and the most that one holds."
+    ),
+    "types.packed_pairs.ABSENT": "A marker, not a size.",
+    "rows.record.DATABASES EXECUTED_REQUESTS SCRIPTS LIBRARIES USERS SHORTAGES": (
+        "Database numbers in store keys."
+    ),
+    "rows.record.STRING HASH LIST SET SORTED_SET STREAM JSON": "Stored types.",
+    "rows.record.HAS_TTL HAS_REFERENCE PARTS_EXPIRE IMPORTED EXPIRES _TYPE": "Bits of a record's first byte.",
     "database._SPECIAL": "Bits of a record's first byte.",
-    "record.NO_EXPIRE_TIME NEVER": "Markers in a stored time.",
+    "rows.record.NO_EXPIRE_TIME NEVER": "Markers in a stored time.",
     "imports.LEASE_MS": "A documented time, not a size.",
     "unix_time._LATEST": "The latest time that a client can send.",
-    "record.VALUE_AT _REFERENCE_BYTES _EXPIRY_END": "Widths and offsets in a record.",
-    "record.PLACES PLACE_BYTES": "The width of the hash in front of a store key.",
-    "packed_scores.SCORE_BYTES ENTRY_BYTES _HEAD_BYTES _MEMBER_BYTES_MAX": "Widths in a packed sorted set.",
-    "packed_scores.ABSENT": "A marker, not a size.",
+    "rows.record.VALUE_AT _REFERENCE_BYTES _EXPIRY_END": "Widths and offsets in a record.",
+    "rows.record.PLACES PLACE_BYTES": "The width of the hash in front of a store key.",
+    "types.packed_scores.SCORE_BYTES ENTRY_BYTES _HEAD_BYTES _MEMBER_BYTES_MAX": (
+        "Widths in a packed sorted set."
+    ),
+    "types.packed_scores.ABSENT": "A marker, not a size.",
     "script_cache._LOADED_ROWS": "The number of a collection in store keys.",
     "indexes._CATALOG": "The number of a collection in store keys.",
-    "sets._INTSET _HASHTABLE _LISTPACK": "Stored flags.",
-    "stream_groups.NOBODY NEVER_ACTIVE _HAS_ACTIVE": "Markers, not sizes.",
-    "stream_producers.DEFAULT_DURATION_S DEFAULT_SIZE_MAX": "Defaults of Redis, which XCFGSET changes.",
-    "stream_producers.SWEPT_MAX": "It decides only how soon rows go that no command sees.",
-    "stream_groups.NUMBER_MAX": "The most that a stored number holds.",
-    "stream_groups._ID_BYTES": "The width of an entry's id.",
-    "stream_nodes.ID_BYTES _SHARED_LONG _SHARED_SHORT _NAMES_AT": "Widths and offsets in a stream node.",
-    "stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
-    "stream_nodes._NINE": "The code of a digit.",
-    "stream_nodes._LISTPACK_BYTES _SMALL_INTEGER_BYTES": "Sizes in the listpack format of Redis.",
-    "streams._ADDED_MAX": "The width of a stored counter.",
-    "streams.UNKNOWN_COUNT": "A marker, not a size.",
+    "types.sets._INTSET _HASHTABLE _LISTPACK": "Stored flags.",
+    "types.stream_groups.NOBODY NEVER_ACTIVE _HAS_ACTIVE": "Markers, not sizes.",
+    "types.stream_producers.DEFAULT_DURATION_S DEFAULT_SIZE_MAX": "Defaults of Redis, which XCFGSET changes.",
+    "types.stream_producers.SWEPT_MAX": "It decides only how soon rows go that no command sees.",
+    "types.stream_groups.NUMBER_MAX": "The most that a stored number holds.",
+    "types.stream_groups._ID_BYTES": "The width of an entry's id.",
+    "types.stream_nodes.ID_BYTES _SHARED_LONG _SHARED_SHORT _NAMES_AT": (
+        "Widths and offsets in a stream node."
+    ),
+    "types.stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
+    "types.stream_nodes._NINE": "The code of a digit.",
+    "types.stream_nodes._LISTPACK_BYTES _SMALL_INTEGER_BYTES": "Sizes in the listpack format of Redis.",
+    "types.streams._ADDED_MAX": "The width of a stored counter.",
+    "types.streams.UNKNOWN_COUNT": "A marker, not a size.",
 }
 """Numbers that cannot vary, each with the reason."""
 
@@ -72,9 +82,9 @@ OF_THE_CONVERSION: Final = sizes.names_in(
 )
 """No simulated node has rows of the first release (`tests/unit/keyspace/test_first_release.py` has them)."""
 
-OF_THE_SHARDS: Final = sizes.names_in("keyspace.row_cache.UNSPLIT_ROWS_MAX SHARDS SHARD_SHARE")
+OF_THE_SHARDS: Final = sizes.names_in("keyspace.rows.row_cache.UNSPLIT_ROWS_MAX SHARDS SHARD_SHARE")
 """The shard of a key differs between processes, so a seed would not repeat its evictions.
-`tests/unit/keyspace/test_row_cache.py` has shards."""
+`tests/unit/keyspace/rows/test_row_cache.py` has shards."""
 
 OF_THE_SERVER: Final = ("keyspace.flusher.NEARLY_FULL",)
 """It decides only when a server flushes. Simulated nodes flush at any time."""
@@ -87,9 +97,10 @@ TABLES: Final = {
     **sizes.BY_NODE,
 }
 VARIED: Final = [name for line in TABLES for name in sizes.names_in(line)]
+PACKAGE: Final = Path(keyspace.__file__).parent
 SOURCES: Final = {
-    path.stem: ast.parse(path.read_text(encoding="utf-8"))
-    for path in Path(record.__file__).parent.glob("[a-z]*.py")
+    ".".join(path.relative_to(PACKAGE).with_suffix("").parts): ast.parse(path.read_text(encoding="utf-8"))
+    for path in PACKAGE.rglob("[a-z]*.py")
 }
 
 
@@ -154,7 +165,7 @@ def test_no_varied_number_is_copied_where_the_simulator_cannot_reach_it() -> Non
 
 
 def test_a_run_sets_each_copy_of_a_number_and_restores_it() -> None:
-    places = sizes.places_of("keyspace.record.INLINE_BYTES_MAX")
+    places = sizes.places_of("keyspace.rows.record.INLINE_BYTES_MAX")
     assert {"respraft.keyspace.system_tables", "respraft.engine.context"} <= {
         each["__name__"] for each, _ in places
     }

@@ -6,7 +6,8 @@ from types import ModuleType
 from typing import Final
 from unittest.mock import patch
 
-from respraft.keyspace import hashes, lists, rank_index, ranks, sets, sorted_sets
+from respraft.keyspace.rows import rank_index, ranks
+from respraft.keyspace.types import hashes, lists, sets, sorted_sets
 
 _LIMITS: Final[tuple[tuple[ModuleType, str, int], ...]] = (
     (hashes, "PACKED_FIELDS_MAX", 2),

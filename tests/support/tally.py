@@ -1,9 +1,9 @@
 """Recounts of the memory that the keyspace counts as it goes. They look at each row."""
 
-from respraft.keyspace import rows as sizes  # The simulator varies its constants.
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.row_cache import RowCache
-from respraft.keyspace.rows import Rows
+from respraft.keyspace.rows import ordered_map as sizes  # The simulator varies its constants.
+from respraft.keyspace.rows.ordered_map import Rows
+from respraft.keyspace.rows.row_cache import RowCache
 
 
 def check_tally(keyspace: Keyspace) -> None:

@@ -15,8 +15,8 @@ from respraft.engine.parsing.numbers import INT64_MAX
 from respraft.json.path import ROOT, Path, parse_path
 from respraft.json.select import Place, select
 from respraft.json.text import checked, compact, load, work_of
-from respraft.keyspace import strings
-from respraft.keyspace.record import JSON, NO_EXPIRE_TIME
+from respraft.keyspace.rows.record import JSON, NO_EXPIRE_TIME
+from respraft.keyspace.types import strings
 from respraft.resp.errors import ReplyError, quoted, wrong_type
 
 KEY: Final = argument("key", "key")

@@ -34,7 +34,7 @@ from respraft.engine.effects import MODULE_EVENT
 from respraft.json.path import ROOT, Path, parse_path
 from respraft.json.select import Place
 from respraft.json.text import Spend, Style, compact, is_number, load, normalized, parse, styled
-from respraft.keyspace.record import JSON
+from respraft.keyspace.rows.record import JSON
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, ByProtocol, Reply, SimpleString
 

@@ -7,7 +7,7 @@ from respraft.commands.search.request import Request
 from respraft.engine.charges import spend_on_elements
 from respraft.json.path import Path, parse_path
 from respraft.json.text import is_number
-from respraft.keyspace.hashes import Hash
+from respraft.keyspace.types.hashes import Hash
 from respraft.search.arguments import as_number
 from respraft.search.schema import NUMERIC
 from respraft.search.values import FirstNumber, FirstText

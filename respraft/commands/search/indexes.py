@@ -21,7 +21,6 @@ from respraft.engine.context import Context
 from respraft.engine.effects import DENIALS, GENERIC_EVENT
 from respraft.engine.executor import CallingContext
 from respraft.engine.quarantine import DOCUMENT
-from respraft.keyspace.budget import NO_STEPS_MAX
 from respraft.keyspace.indexes import (
     BUILD_KEYS_MAX,
     BUILD_STEPS,
@@ -31,7 +30,8 @@ from respraft.keyspace.indexes import (
     define,
     indexes_of,
 )
-from respraft.keyspace.record import PLACES, place_of
+from respraft.keyspace.rows.budget import NO_STEPS_MAX
+from respraft.keyspace.rows.record import PLACES, place_of
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, ByProtocol, Reply, SetReply
 from respraft.search.arguments import shown, unknown

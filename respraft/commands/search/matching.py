@@ -32,8 +32,8 @@ from respraft.engine.catalog.definition import Args
 from respraft.engine.context import Context
 from respraft.engine.long.sliced_reads import may_pause, pause
 from respraft.keyspace import indexes
-from respraft.keyspace.hashes import Hash
-from respraft.keyspace.record import HASH, index_key, index_name
+from respraft.keyspace.rows.record import HASH, index_key, index_name
+from respraft.keyspace.types.hashes import Hash
 from respraft.search import stems, vectors
 from respraft.search.arithmetic import EARTH_RADIUS_M, distance_m
 from respraft.search.entries import Cell, Entry, Summary, length_of, terms_of

@@ -7,8 +7,8 @@ from typing import Any, ClassVar
 from respraft.engine.charges import touch_payload
 from respraft.engine.context import Context
 from respraft.engine.effects import MODULE_EVENT
-from respraft.keyspace.record import Record
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Rows
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES, Rows
+from respraft.keyspace.rows.record import Record
 from respraft.rdb.values import decode_value
 from respraft.rdb.versions import REDIS_7_0
 
@@ -17,7 +17,7 @@ class DataType:
     """Each method with a key gets one that exists, and has this type."""
 
     number: ClassVar[int]
-    """In its records (`keyspace/record.py`)."""
+    """In its records (`keyspace/rows/record.py`)."""
     name: ClassVar[str]
     """In TYPE and SCAN."""
     forms: ClassVar[Container[int]]

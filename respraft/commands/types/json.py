@@ -8,8 +8,8 @@ from respraft.commands.types.data_type import DataType
 from respraft.engine.charges import touch_payload
 from respraft.engine.context import Context
 from respraft.json.text import normalized
-from respraft.keyspace.record import JSON, Record
-from respraft.keyspace.strings import length_of
+from respraft.keyspace.rows.record import JSON, Record
+from respraft.keyspace.types.strings import length_of
 from respraft.rdb.foreign import decode_json, encode_json, is_json
 from respraft.rdb.primitives import BadValue, Reader
 from respraft.rdb.values import Form

@@ -16,16 +16,16 @@ from respraft.engine.effects import (
     STREAM_EVENT,
     STRING_EVENT,
 )
-from respraft.keyspace.hashes import Hash
-from respraft.keyspace.lists import List
-from respraft.keyspace.member_rows import LISTPACK_MAX
-from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
-from respraft.keyspace.record import HASH, LIST, NEVER, SET, SORTED_SET, STREAM, STRING, Record
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Rows
-from respraft.keyspace.sets import Set
-from respraft.keyspace.sorted_sets import SortedSet
-from respraft.keyspace.streams import Stream
-from respraft.keyspace.strings import length_of
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES, Rows
+from respraft.keyspace.rows.record import HASH, LIST, NEVER, SET, SORTED_SET, STREAM, STRING, Record
+from respraft.keyspace.types.hashes import Hash
+from respraft.keyspace.types.lists import List
+from respraft.keyspace.types.member_rows import LISTPACK_MAX
+from respraft.keyspace.types.packed_scores import SCORE_BYTES, decode_score, encode_score
+from respraft.keyspace.types.sets import Set
+from respraft.keyspace.types.sorted_sets import SortedSet
+from respraft.keyspace.types.streams import Stream
+from respraft.keyspace.types.strings import length_of
 from respraft.rdb import streams, values
 from respraft.rdb.primitives import as_integer, encode_length, encode_string
 from respraft.rdb.values import Form, Value

@@ -3,8 +3,8 @@
 from respraft.commands.stream_producers import time_of
 from respraft.costs import IID_ELEMENTS, STREAM_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.context import Context
-from respraft.keyspace.stream_groups import NOBODY, Group
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.types.stream_groups import NOBODY, Group
+from respraft.keyspace.types.streams import Stream
 from respraft.rdb.streams import (
     NO_PRODUCERS,
     GroupValue,

@@ -5,7 +5,7 @@ from typing import Final
 from respraft.commands.types import of_redis
 from respraft.commands.types.data_type import DataType
 from respraft.commands.types.json import JsonType
-from respraft.keyspace.record import STRING
+from respraft.keyspace.rows.record import STRING
 
 TYPES: Final[dict[int, DataType]] = {
     each.number: each

@@ -16,7 +16,7 @@ from respraft.engine.catalog.definition import Args
 from respraft.engine.charges import spend_on_elements
 from respraft.engine.context import Context
 from respraft.engine.key_scan import all_keys, scan_keys
-from respraft.keyspace.collection import Value
+from respraft.keyspace.types.collection import Value
 from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.large_replies import Array, ArrayEncoder
 from respraft.resp.replies import EncodedParts, size_of

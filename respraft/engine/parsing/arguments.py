@@ -1,7 +1,7 @@
 """Arguments that commands of several groups have in common."""
 
 from respraft.engine.parsing.numbers import parse_int32, parse_int64
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.resp.errors import ReplyError, database_out_of_range, syntax_error
 
 

@@ -15,7 +15,7 @@ from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from typing import Final
 
-from respraft.keyspace.intset import is_integer
+from respraft.keyspace.types.intset import is_integer
 from respraft.resp.errors import ReplyError, not_a_float, not_an_integer
 
 INT64_MIN: Final = -(1 << 63)

@@ -43,8 +43,8 @@ from respraft.engine.resolver import CommandResolver
 from respraft.engine.scripts.commands import AT_ALL_LEVELS, newer_command
 from respraft.engine.scripts.observations import Observations
 from respraft.engine.slot_check import CROSSSLOT
-from respraft.keyspace.record import STREAM
-from respraft.keyspace.rows import FORGOTTEN
+from respraft.keyspace.rows.ordered_map import FORGOTTEN
+from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.slots import slot_of
 from respraft.lua import functions
 from respraft.lua.interpreter import (

@@ -9,7 +9,7 @@ from typing import Final, Protocol, TypeAlias
 
 from respraft.engine.catalog.definition import Args, Definition, Kind, keys_of
 from respraft.engine.ready_keys import ReadyKeys
-from respraft.keyspace.record import STREAM
+from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.slots import Slots
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client

@@ -45,7 +45,7 @@ from respraft.engine.effects import (
 )
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
-from respraft.keyspace.record import LIST, STREAM
+from respraft.keyspace.rows.record import LIST, STREAM
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client

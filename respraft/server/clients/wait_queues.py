@@ -21,7 +21,7 @@ from respraft.engine.effects import DATABASE_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction, is_slow_to_decode
 from respraft.engine.ready_keys import ReadyKeys
-from respraft.keyspace.record import STREAM
+from respraft.keyspace.rows.record import STREAM
 from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply

@@ -111,7 +111,7 @@ def _refused(text: str) -> ReplyError:
 
 
 def concerns_slots(entry: Entry) -> bool:
-    """Tell whether an entry may change which slots or rows a group has (`cli/logged_moves.py`)."""
+    """Tell whether an entry may change which slots or rows a group has (`cli/node/logged_moves.py`)."""
     commands = commands_of(entry)[0]
     return any(
         len(each) > 1 and each[0].upper() == b"SHARD" and each[1].upper() not in _HARMLESS

@@ -22,7 +22,7 @@ from respraft.config.file import text_of, values_in
 from respraft.config.keys import KEYS
 from respraft.config.open_files import shares
 from respraft.config.schema import socket_mode
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.keyspace_notifications import normal_form
 from respraft.storage.directory import new_file

@@ -13,10 +13,10 @@ import pytest
 from rich.console import Console
 
 from respraft.cli.connect import reach, servers_of
+from respraft.cli.inspection.status import picture
 from respraft.cli.main import main, make_parser
-from respraft.cli.member import Member, quorum_after_removal
+from respraft.cli.member.actions import Member, quorum_after_removal
 from respraft.cli.progress import counted
-from respraft.cli.status import picture
 from respraft.net.client import PASSWORD_VARIABLE, Server
 from respraft.server.stats.diagnosis import judge
 from respraft.server.stats.node_view import NodeView

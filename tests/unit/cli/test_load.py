@@ -1,6 +1,6 @@
 """The figures of a load."""
 
-from respraft.cli.bench import Figures, figures
+from respraft.cli.inspection.bench import Figures, figures
 
 
 def test_one_answer_is_enough_for_figures() -> None:

@@ -17,9 +17,9 @@ import pytest
 
 import respraft
 from respraft import __version__, version
-from respraft.cli import cluster as launcher
 from respraft.cli import main
-from respraft.cli.cluster import Plan, config_text
+from respraft.cli.node import cluster as launcher
+from respraft.cli.node.cluster import Plan, config_text
 from respraft.config import Config, ConfigError
 from respraft.config.loader import load, parse
 from tests.integration.ports import free_base
@@ -49,7 +49,7 @@ http.server.HTTPServer(parse_address(config.http.listen), Ready).serve_forever()
 LAUNCH = """
 import sys
 from pathlib import Path
-from respraft.cli import cluster as launcher
+from respraft.cli.node import cluster as launcher
 from respraft.config import ConfigError
 try:
     plan = launcher.Plan(nodes=int(sys.argv[1]), port=int(sys.argv[2]), directory=Path(sys.argv[3]))

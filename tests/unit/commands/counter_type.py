@@ -3,7 +3,7 @@
 from respraft.commands.types.data_type import DataType
 from respraft.engine.catalog.definition import FIRST, WRITE
 from respraft.engine.catalog.documentation import own_command
-from respraft.keyspace.collection import Value
+from respraft.keyspace.types.collection import Value
 from respraft.rdb.primitives import BadValue
 
 

@@ -8,7 +8,7 @@ from respraft.engine.catalog.definition import Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import CACHE_BYTES_MAX, KeyspaceMachine
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.record import (
     NO_EXPIRE_TIME,
     RECORDS,
     count_key,

@@ -27,8 +27,8 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DATABASE_CHANGED
-from respraft.keyspace.lists import spend_nothing
 from respraft.keyspace.settings import DEFAULTS
+from respraft.keyspace.types.lists import spend_nothing
 from respraft.rdb.dump import unseal, version_of
 from respraft.rdb.streams import StreamValue
 from respraft.rdb.values import Kind as ValueKind

@@ -8,10 +8,10 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from respraft.keyspace.member_rows import LISTPACK_MAX
-from respraft.keyspace.record import ELEMENTS
-from respraft.keyspace.rows import end_of
+from respraft.keyspace.rows.ordered_map import end_of
+from respraft.keyspace.rows.record import ELEMENTS
 from respraft.keyspace.settings import DEFAULTS
+from respraft.keyspace.types.member_rows import LISTPACK_MAX
 from respraft.migration.commands import commands_of
 from respraft.rdb.file_reader import RdbReader
 from respraft.resp.replies import RESP2, encode

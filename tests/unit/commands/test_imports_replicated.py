@@ -9,7 +9,7 @@ from respraft.commands.registry import lookup
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.imports import LEASE_MS
-from respraft.keyspace.record import EXPIRY, RECORDS, imported_at, index_expiry, index_rows
+from respraft.keyspace.rows.record import EXPIRY, RECORDS, imported_at, index_expiry, index_rows
 from respraft.replica.state_machine import TooLong
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore

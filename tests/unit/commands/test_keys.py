@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.commands.keys import SCAN_COUNT_MAX
-from respraft.keyspace.record import DATABASES
+from respraft.keyspace.rows.record import DATABASES
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 

@@ -5,7 +5,7 @@ from msgspec import msgpack
 
 from respraft.commands.moves import Offer, Piece, checksum_with
 from respraft.keyspace import pieces
-from respraft.keyspace.record import RECORDS, SLOT_INDEX, VALUES
+from respraft.keyspace.rows.record import RECORDS, SLOT_INDEX, VALUES
 from respraft.keyspace.shard_map import Move, Plan, SlotRange
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, encode

@@ -12,7 +12,7 @@ import pytest
 from respraft.commands.search import matching
 from respraft.engine.multi import encode_transaction
 from respraft.keyspace import indexes
-from respraft.keyspace.hashes import Hash
+from respraft.keyspace.types.hashes import Hash
 from respraft.resp.replies import OK, RESP2, RESP3, encode
 from respraft.search.matrix import Matrix
 from tests.support.long_commands import REFUSE_LONG_COMMANDS

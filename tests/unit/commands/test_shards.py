@@ -15,7 +15,7 @@ from respraft.engine.effects import FOR_ALL_GROUPS, MESSAGE
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import flusher
-from respraft.keyspace.record import PLACE_BYTES, RECORDS, SLOT_INDEX
+from respraft.keyspace.rows.record import PLACE_BYTES, RECORDS, SLOT_INDEX
 from respraft.keyspace.shard_map import Card, GroupNode, Plan, ShardMap, SlotRange
 from respraft.keyspace.slots import by_slot, slot_of
 from respraft.replica.state_machine import LongWrite, Verdict

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import WRITE_WORK_MAX
-from respraft.keyspace.lists import spend_nothing
+from respraft.keyspace.types.lists import spend_nothing
 from respraft.rdb.dump import seal, unseal, version_of
 from respraft.rdb.listpack import encode_listpack
 from respraft.rdb.primitives import encode_string

@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.types.streams import Stream
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import Keyspace
 

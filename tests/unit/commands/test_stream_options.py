@@ -11,8 +11,8 @@ import hiredis
 import pytest
 
 from respraft.commands.streams import iid_of
-from respraft.keyspace import stream_spans, streams
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.types import stream_spans, streams
+from respraft.keyspace.types.streams import Stream
 from respraft.resp.replies import NULL_ARRAY, OK, RESP2, encode
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.test_differential import key_events

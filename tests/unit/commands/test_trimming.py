@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from respraft.keyspace import stream_spans, streams
+from respraft.keyspace.types import stream_spans, streams
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import Keyspace

@@ -4,8 +4,8 @@ import pytest
 
 from respraft.engine import budget
 from respraft.keyspace import indexes, upkeep
-from respraft.keyspace.record import EXPIRY, META
 from respraft.keyspace.revision_clock import META_REVISIONS
+from respraft.keyspace.rows.record import EXPIRY, META
 from respraft.keyspace.upkeep import EXPIRY_PAUSE_MS
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.resp.replies import OK

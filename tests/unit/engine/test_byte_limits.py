@@ -15,7 +15,9 @@ from respraft.engine.effects import KEY_READS
 from respraft.engine.long import sliced_reads
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace import budget, keyspace, member_rows
+from respraft.keyspace import keyspace
+from respraft.keyspace.rows import budget
+from respraft.keyspace.types import member_rows
 from respraft.lua.interpreter import Limits
 from respraft.rdb.dump import seal
 from respraft.rdb.primitives import encode_string

@@ -11,7 +11,8 @@ from respraft.engine.context import Context
 from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
 from respraft.engine.key_scan import all_keys, random_key, scan_keys
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.ordered_map import undo
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     INLINE_BYTES_MAX,
     NO_EXPIRE_TIME,
@@ -26,7 +27,6 @@ from respraft.keyspace.record import (
     refer,
     revision_in,
 )
-from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 

@@ -19,7 +19,7 @@ from respraft.engine.outcomes import Observed
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.cache import STALE_BYTES_MAX
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.row_cache import EVICTED_AT_ONCE
+from respraft.keyspace.rows.row_cache import EVICTED_AT_ONCE
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore

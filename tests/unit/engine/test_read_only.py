@@ -7,9 +7,9 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.lists import List
-from respraft.keyspace.record import ELEMENTS, refer
-from respraft.keyspace.rows import ReadOnly
+from respraft.keyspace.rows.ordered_map import ReadOnly
+from respraft.keyspace.rows.record import ELEMENTS, refer
+from respraft.keyspace.types.lists import List
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore

@@ -18,7 +18,7 @@ from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.record import INLINE_BYTES_MAX
+from respraft.keyspace.rows.record import INLINE_BYTES_MAX
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.payload import Body, parse_commands
 from respraft.resp.errors import wrong_type

@@ -17,7 +17,7 @@ from respraft.engine.state_machine import (
     EXPIRED_KEYS_MAX,
     KeyspaceMachine,
 )
-from respraft.keyspace.rows import MAP_BYTES, ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows.ordered_map import MAP_BYTES, ROW_OVERHEAD_BYTES
 from respraft.replica.columns import Columns
 from respraft.replica.state_machine import Machine
 from respraft.resp.errors import ReplyError, too_big

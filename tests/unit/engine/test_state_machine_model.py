@@ -12,7 +12,8 @@ from respraft.commands.registry import lookup
 from respraft.engine.catalog.definition import ALL, Definition, Kind
 from respraft.engine.context import Context
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     EXPIRY,
     INLINE_BYTES_MAX,
@@ -22,7 +23,6 @@ from respraft.keyspace.record import (
     decode_record,
     index_key,
 )
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply

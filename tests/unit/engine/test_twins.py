@@ -14,7 +14,9 @@ from respraft.engine.catalog.definition import Kind
 from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace import budget, keyspace, rows
+from respraft.keyspace import keyspace
+from respraft.keyspace.rows import budget
+from respraft.keyspace.rows import ordered_map as rows
 from respraft.resp.replies import RESP3, encode
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore

@@ -7,9 +7,9 @@ from typing import Generic, TypeVar
 import pytest
 from hypothesis.stateful import RuleBasedStateMachine, rule
 
-from respraft.keyspace.collection import Value
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.rows import undo
+from respraft.keyspace.rows.ordered_map import undo
+from respraft.keyspace.types.collection import Value
 from respraft.storage.state_memory import MemoryStateStore
 
 _Value = TypeVar("_Value", bound=Value)

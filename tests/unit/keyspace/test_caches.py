@@ -7,8 +7,8 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.record import ELEMENTS, ORDERS, VALUES
-from respraft.keyspace.rows import end_of
+from respraft.keyspace.rows.ordered_map import end_of
+from respraft.keyspace.rows.record import ELEMENTS, ORDERS, VALUES
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS

@@ -8,9 +8,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from respraft.keyspace.database import Database
-from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import (
+from respraft.keyspace.rows.record import (
     ELEMENTS,
     HASH,
     NEVER,
@@ -24,6 +23,7 @@ from respraft.keyspace.record import (
     placed,
     refer,
 )
+from respraft.keyspace.types.hashes import Hash
 from respraft.storage.state_memory import MemoryStateStore
 
 KEYS = st.sampled_from([b"a", b"b", b"c"])

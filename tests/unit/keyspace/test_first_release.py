@@ -9,7 +9,7 @@ from respraft.commands.registry import KEYSPACE
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import first_release
 from respraft.keyspace.first_release import prepare
-from respraft.keyspace.record import EXPIRY, RECORDS, VALUES, index_rows, reference_of
+from respraft.keyspace.rows.record import EXPIRY, RECORDS, VALUES, index_rows, reference_of
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
 from respraft.storage.state_memory import MemoryStateStore

@@ -14,8 +14,16 @@ from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.flusher import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import DATABASES, EXPIRY, RECORDS, index_expiry, index_placed, placed, prefix_of
-from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
+from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
+from respraft.keyspace.rows.record import (
+    DATABASES,
+    EXPIRY,
+    RECORDS,
+    index_expiry,
+    index_placed,
+    placed,
+    prefix_of,
+)
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import QUIET_RESTS

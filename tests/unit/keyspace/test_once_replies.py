@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.once_replies import OnceReplies
-from respraft.keyspace.rows import undo
+from respraft.keyspace.rows.ordered_map import undo
 from respraft.storage.state_memory import MemoryStateStore
 
 GENERATION_BYTES_MAX: Final = 3 * ROW_OVERHEAD_BYTES

@@ -1,7 +1,7 @@
 """The replicated settings: they are kept with the state, and a failed command leaves them as they were."""
 
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.rows import Tally, undo
+from respraft.keyspace.rows.ordered_map import Tally, undo
 from respraft.keyspace.settings import DEFAULTS, Settings
 from respraft.storage.state_memory import MemoryStateStore
 

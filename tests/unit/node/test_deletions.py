@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from respraft.backup.new_cluster import Founder, refound
-from respraft.cli import recover, repair
+from respraft.cli.node import recover, repair
 from respraft.commands.registry import lookup
 from respraft.config import Config, NodeConfig
 from respraft.engine.state_machine import KeyspaceMachine

@@ -9,8 +9,8 @@ from respraft.engine import budget
 from respraft.engine.catalog.definition import Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import NeedsLog
-from respraft.keyspace import sorted_sets
 from respraft.keyspace.flusher import COPIED_BYTES_MAX
+from respraft.keyspace.types import sorted_sets
 from respraft.raft.message import ReadIndexResponse
 from respraft.replica.bundle import Bundle
 from respraft.replica.gate import FOLLOWERS_MS_MIN

@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.keyspace.record import RECORDS, placed, prefix_of
+from respraft.keyspace.rows.record import RECORDS, placed, prefix_of
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState, LogWrite
 from respraft.replica.lookahead import DECODED_BYTES_MAX, Lookahead

@@ -1,7 +1,7 @@
 """A node whose state differs from that of the others: it serves nobody, and goes over to another state."""
 
 from respraft.engine.budget import TURN_BYTES_MAX
-from respraft.keyspace.record import RECORDS
+from respraft.keyspace.rows.record import RECORDS
 from respraft.raft.message import Index
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle

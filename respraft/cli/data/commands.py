@@ -1,0 +1,596 @@
+"""The subcommands that save and move data: backup, restore, backups, find, verify, export and import.
+
+This module parses the arguments, and shows the progress and the result. The work is
+in `backup/` and `migration/`, which it imports only when they are needed.
+
+Exit codes are those of `cli/main.py`. A wrong file, version, password or permission is 2, and nothing was
+changed.
+"""
+
+import argparse
+import contextlib
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+from respraft.cli import settings
+from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
+from respraft.cli.data.times import EXAMPLES
+from respraft.cli.output import Failed, add_json, plural, print_json, run_tool, say, warn
+from respraft.cli.parser import file_name, place_name
+from respraft.config import MIB, Config, ConfigError
+from respraft.config.buckets import is_in_bucket
+from respraft.exit_codes import EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
+
+if TYPE_CHECKING:
+    from respraft.backup.places import Place
+    from respraft.migration.export import Exported
+    from respraft.net.client import Server
+    from respraft.storage.state import RocksStateStore
+    from respraft.storage.state_directory import StateDirectories
+
+
+SPEED_MIB: Final = 32
+"""MiB per second at which a node sends its state, as to other nodes. The rest is for clients."""
+
+EXPORT_VERSIONS: Final = {
+    "redis": REDIS_8_8,
+    "redis-7.4": REDIS_7_4,
+    "redis-7.0": REDIS_7_0,
+    "valkey": VALKEY_9,
+}
+"""The newest RDB version for each value of --for."""
+
+STANDARD_STREAM: Final = "-"
+
+
+def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    """Add the commands to the parser of `respraft`. Each one sets `run`."""
+    backup = add_tool(
+        commands,
+        "backup",
+        summary="save the data of a running cluster in a file",
+        description="Save all data in one compressed file, while the cluster serves clients. The backup "
+        "contains each write that was acknowledged before the command began. Of a sharded cluster, it is a "
+        "directory with a file for each group, and no slot moves meanwhile.",
+    )
+    add_address(backup)
+    backup.add_argument("file", type=place_name, metavar="FILE", help="a new file; - is standard output")
+    backup.add_argument(
+        "--speed",
+        type=int,
+        default=SPEED_MIB,
+        metavar="MIB",
+        help="rate limit in MiB per second; 0: no limit (default: %(default)s)",
+    )
+    backup.add_argument(
+        "--stale",
+        action="store_true",
+        help="save what this node has, even if the cluster has no leader; the last writes may be missing",
+    )
+    _add_one_group(backup)
+    backup.set_defaults(run=_backup)
+
+    restore = commands.add_parser(
+        "restore",
+        help="make a new cluster from a backup",
+        description="Fill the empty data directory of a node from a backup. The node then founds a new "
+        "cluster with this data. The backup of a sharded cluster fills the subdirectory group-N for each "
+        "group, or only for that of --group. The backup.directory of a node gives its newest point, or "
+        "that of --until or --before.",
+    )
+    restore.add_argument(
+        "file", type=place_name, metavar="FILE", help="the backup, or a backup.directory; - is standard input"
+    )
+    point = restore.add_mutually_exclusive_group()
+    point.add_argument("--until", metavar="TIME", help=f"restore what was written before a time: {EXAMPLES}")
+    point.add_argument(
+        "--before",
+        type=_place_in_log,
+        default=(None, 0),
+        metavar="INDEX",
+        help="restore what is in front of a log entry, or of a command as `respraft find` numbers it",
+    )
+    _add_history(restore)
+    restore.add_argument(
+        "--nodes",
+        type=int,
+        metavar="N",
+        help="restore a sharded cluster for `respraft cluster --nodes N`. Give its --dir and --port too",
+    )
+    settings.add_to_tool(restore, first_file=False)
+    restore.set_defaults(run=_restore)
+    _add_points(commands)
+
+    verify = commands.add_parser(
+        "verify",
+        help="check a backup",
+        description="Restore a backup into a scratch directory, compare the checksum of each file, and read "
+        "every row. The scratch directory is removed at the end.",
+    )
+    verify.add_argument("file", type=place_name, metavar="FILE", help="the backup; - is standard input")
+    _add_scratch(verify)
+    add_json(verify)
+    verify.set_defaults(run=_verify)
+
+    export = add_tool(
+        commands,
+        "export",
+        summary="write all data as an RDB file, which Redis loads",
+        description="Write an RDB file with all keys, their TTLs and the function libraries. "
+        "The file has the oldest format that holds the data. The cluster serves clients meanwhile.",
+    )
+    add_address(export, ". Or the file of a backup")
+    export.add_argument("file", type=place_name, metavar="FILE.rdb", help="a new file; - is standard output")
+    export.add_argument(
+        "--for",
+        dest="loader",
+        choices=EXPORT_VERSIONS,
+        default="redis",
+        metavar="SERVER",
+        help=f"the server that is to load the file: {', '.join(EXPORT_VERSIONS)}. What it cannot hold is "
+        "left out (default: %(default)s, which holds everything)",
+    )
+    _add_one_group(export)
+    _add_scratch(export)
+    export.set_defaults(run=_export)
+    _add_import(commands)
+
+
+def _add_points(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    backups = commands.add_parser(
+        "backups",
+        help="list what can be restored",
+        description="List the periods that the scheduled backups and the archive in a place can restore.",
+    )
+    backups.set_defaults(run=_list_points)
+    find = commands.add_parser(
+        "find",
+        help="find writes in the archive of the log",
+        description="Print the archived writes that match all conditions, the oldest one first. Give its "
+        "column `before` to `respraft restore --before`. --command, --key and --user can be repeated.",
+    )
+    find.set_defaults(run=_find)
+    for parser in (backups, find):
+        parser.add_argument("file", type=place_name, metavar="PLACE", help="the backup.directory of a node")
+        add_json(parser)
+    find.add_argument("--since", metavar="TIME", help=f"from this time on: {EXAMPLES}")
+    find.add_argument("--until", metavar="TIME", help="before this time")
+    for option, name, metavar, text in (
+        ("--command", "names", "NAME", "this command, also inside a transaction, RAFT.IF or RAFT.ONCE"),
+        ("--key", "keys", "PATTERN", "a key, or a pattern as for KEYS. FLUSHALL, FLUSHDB and SWAPDB match"),
+        ("--user", "users", "NAME", "of this ACL user"),
+    ):
+        find.add_argument(option, dest=name, action="append", default=[], metavar=metavar, help=text)
+    find.add_argument(
+        "--limit", type=int, default=100, metavar="N", help="at most so many (default: %(default)s)"
+    )
+    _add_history(find)
+
+
+def _add_history(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--history", default="", metavar="NAME", help="one of those that `respraft backups` lists"
+    )
+
+
+def _place_in_log(text: str) -> tuple[int, int]:
+    if not (found := re.fullmatch(r"([0-9]{1,20})(?:\.([0-9]{1,7}))?", text)):
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is no log index, such as 812 or 812.3. For a time, use --until"
+        )
+    return int(found[1]), int(found[2] or 0)
+
+
+def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    load = add_tool(
+        commands,
+        "import",
+        summary="import an RDB file or an AOF, or replicate a running Redis server",
+        description="Import an RDB file or an AOF of Redis up to 8.8 or Valkey up to 9.1. Or follow a "
+        "running server, until you press Ctrl-C or until the copy is up to date. Keys with the same names "
+        "are replaced, and other keys stay. So the command can be repeated. If anything is left out, it is "
+        "listed, and the exit code is 3.",
+    )
+    load.add_argument(
+        "source",
+        metavar="SOURCE",
+        help="a file, an AOF directory, or the address of a running server, a Sentinel or a node of a "
+        "Redis Cluster, in the forms of ADDRESS; - is standard input. The connection options are only for "
+        "the cluster",
+    )
+    add_address(load, only_one=True)
+    load.add_argument(
+        "--until-equal", action="store_true", help="exit when the copy of a running server is up to date"
+    )
+    load.add_argument(
+        "--verify",
+        action="store_true",
+        help="import nothing, but compare the source and the cluster key by key, with types, values and "
+        "TTLs. Differences are listed, and the exit code is 3. With --until-equal, import first",
+    )
+    load.add_argument("--verify-after", action="store_true", help="import, and then compare as --verify does")
+    load.add_argument(
+        "--allow-incomplete", action="store_true", help="exit with code 0 even if something is left out"
+    )
+    load.add_argument(
+        "--copy-settings",
+        action="store_true",
+        help="also copy the ACL users and notify-keyspace-events of a running server",
+    )
+    load.add_argument("--master-name", metavar="NAME", help="the master, if the Sentinel monitors several")
+    for option, text in (
+        ("--sentinel-password-file", "file with the password of the Sentinel, if the master has another"),
+        ("--source-password-file", "file that contains only the password of the source"),
+        ("--source-ca", "certificate authorities to trust for the source (default: those of the system)"),
+        ("--source-cert", "client certificate for the source"),
+        ("--source-key", "its private key, unless the file of the certificate has it"),
+    ):
+        load.add_argument(option, type=file_name, metavar="FILE", help=text)
+    _add_scratch(load)
+    load.set_defaults(run=_import)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Run the command that was parsed, and return the exit code of the process."""
+    if "settings" in arguments:  # Its errors may have several lines, which `run_tool` would escape.
+        arguments.node_config = settings.configuration(arguments)
+    return run_tool(_run, arguments)
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    from respraft.backup.archive import BadBackup
+    from respraft.backup.places import place_of
+    from respraft.storage.interface import StartRefused, StorageFailed
+
+    command: Callable[[argparse.Namespace], int | None] = arguments.run
+    if "file" in arguments:
+        arguments.file = place_of(arguments.file)
+    scratch = getattr(arguments, "scratch", None)
+    if scratch is not None and not scratch.is_dir():
+        raise ConfigError(f"--scratch: {scratch} is no directory. Create it, or name another one")
+    try:
+        return command(arguments) or 0
+    except BadBackup as error:
+        name = _backup_file(arguments) if arguments.command == "export" else getattr(arguments, "file", None)
+        raise Failed(f"{name or 'the snapshot'}: {error}", EXIT_WRONG) from error
+    except StartRefused as error:
+        raise Failed(str(error), EXIT_WRONG) from error
+    except StorageFailed as error:
+        raise Failed(str(error), EXIT_STORAGE_FAILED) from error
+    except KeyboardInterrupt as error:
+        raise Failed("stopped. Nothing was changed") from error
+
+
+def _add_scratch(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--scratch",
+        type=file_name,
+        metavar="DIR",
+        help="scratch directory with space for all data (default: the directory for temporary files)",
+    )
+
+
+def _add_one_group(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--one-group", action="store_true", help="of a sharded cluster, take only the group of this node"
+    )
+
+
+def _warn_of_other_groups(server: "Server") -> None:
+    from respraft.cli.connect import warn_of_other_groups
+    from respraft.net.client import Connection
+
+    with Connection(server) as connection:
+        warn_of_other_groups(connection)
+
+
+def _backup(arguments: argparse.Namespace) -> None:
+    from respraft.backup.archive import pack
+    from respraft.backup.download import opened
+    from respraft.cli.connect import is_sharded, reach_for_all_databases
+    from respraft.cli.progress import shown
+
+    servers = _servers_before_file(arguments)
+    if arguments.speed < 0:
+        raise ConfigError(f"--speed is {arguments.speed}; it must be 0 or higher")
+    _check_new(arguments.file)
+    server = reach_for_all_databases(servers)
+    if not (arguments.one_group or arguments.stale) and is_sharded(server):
+        from respraft.cli.data.groups import back_up_groups
+
+        if str(arguments.file) == STANDARD_STREAM:
+            raise ConfigError("the backup of a sharded cluster is a directory. Name one, or add --one-group")
+        back_up_groups([server, *servers], arguments.file, arguments.speed * MIB)
+        return
+    _warn_of_other_groups(server)
+    with (
+        opened(server, stale=arguments.stale, bytes_per_second=arguments.speed * MIB) as snapshot,
+        _new_file(arguments.file, snapshot.manifest.size) as file,
+        shown(f"Saving {server.address}", snapshot.manifest.size) as advance,
+    ):
+        pack(file, snapshot.manifest, snapshot.read, advance)
+    if str(arguments.file) != STANDARD_STREAM:
+        say(f"Saved the data of {server.address} in {arguments.file}.")
+        say(f"Next: check it with `respraft verify {arguments.file}`.")
+
+
+def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
+    """Return the servers of a command whose last argument is a new file. That must not be an address."""
+    from respraft.cli.connect import servers_of
+
+    if not names_server(arguments) and re.fullmatch(r"[^/]*:\d+|localhost|[\d.]{7,}", str(arguments.file)):
+        raise ConfigError("the only argument looks like an address. Name the new file after it")
+    return servers_of(arguments, has_files=True)
+
+
+def _restore(arguments: argparse.Namespace) -> None:
+    from respraft.backup.archive import opened
+    from respraft.backup.group_set import is_set
+    from respraft.backup.restore import check_empty, restore
+    from respraft.cli.progress import shown
+    from respraft.node.preflight import check_data_dir
+
+    config: Config = arguments.node_config
+    for warning in config.warnings:
+        warn(f"warning: {warning}")
+    has_point = arguments.until is not None or arguments.before[0] is not None or arguments.history
+    if has_point or (_is_directory(arguments.file) and not is_set(arguments.file)):
+        from respraft.cli.data.points import restore_point
+
+        if (node := restore_point(arguments)) is not None:
+            _say_how_to_start(arguments, node.id)
+        return
+    if _is_directory(arguments.file):
+        from respraft.cli.data.groups import restore_groups
+
+        restore_groups(arguments)
+        return
+    if arguments.nodes is not None:
+        raise ConfigError(
+            f"--nodes is for the backup of a sharded cluster, and {arguments.file} is no directory"
+        )
+    check_data_dir(config)
+    check_empty(config.node.data_dir)
+    with (
+        _existing_file(arguments.file) as file,
+        opened(file) as backup,
+        shown(f"Restoring into {config.node.data_dir}", backup.manifest.size) as advance,
+    ):
+        node = restore(backup, config, advance)
+    manifest = backup.manifest
+    say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
+    _say_how_to_start(arguments, node.id)
+    if group := manifest.point.share.group if manifest.point and manifest.point.share else manifest.group:
+        say(f"Group {group} serves nothing until you run `respraft shard repair`.")
+
+
+def _say_how_to_start(arguments: argparse.Namespace, node_id: int) -> None:
+    config: Config = arguments.node_config
+    only_file = arguments.config and not arguments.settings
+    start = (
+        f"`respraft server --config {arguments.config}`"
+        if only_file
+        else "`respraft server`, with the same settings"
+    )
+    say(f"Next: {start}. This node founds a new cluster.")
+    others = [str(member.id) for member in config.cluster.members if member.id != node_id]
+    if others:
+        names = " and ".join(f"node {other}" for other in others)
+        print(f"Then start {names} with an empty data directory. This node adds them to the cluster.")
+
+
+def _list_points(arguments: argparse.Namespace) -> int:
+    from respraft.cli.data.points import list_points
+
+    return list_points(arguments)
+
+
+def _find(arguments: argparse.Namespace) -> int:
+    from respraft.cli.data.points import find_commands
+
+    return find_commands(arguments)
+
+
+def _is_directory(backup: "Place") -> bool:
+    return str(backup) != STANDARD_STREAM and backup.is_dir()
+
+
+def _verify(arguments: argparse.Namespace) -> None:
+    from respraft.backup.archive import opened
+    from respraft.backup.verify import verify
+    from respraft.cli.progress import shown
+
+    if _is_directory(arguments.file):
+        from respraft.cli.data.groups import verify_groups
+
+        verify_groups(arguments)
+        return
+    with (
+        _existing_file(arguments.file) as file,
+        opened(file) as backup,
+        shown(f"Checking {arguments.file}", backup.manifest.size) as advance,
+    ):
+        report = verify(backup, arguments.scratch, advance)
+    manifest = backup.manifest
+    if arguments.json:
+        origin = {name: getattr(manifest, name) for name in ("cluster_id", "node_id", "version", "taken")}
+        content = {"index": report.index, "keys": report.keys, "size_bytes": manifest.size}
+        print_json({"file": str(arguments.file), "valid": True, **origin, **content})
+        return
+    say(
+        f"{arguments.file} is complete and can be restored: {plural(report.keys, 'key')} of cluster "
+        f"{manifest.cluster_id!r} as of {manifest.taken}, up to log entry {report.index}."
+    )
+
+
+def _export(arguments: argparse.Namespace) -> None:
+    from respraft.cli.connect import reach_for_all_databases
+    from respraft.net.client import Server
+
+    backup = _backup_file(arguments)
+    servers = [] if backup else _servers_before_file(arguments)
+    with _new_file(arguments.file) as file:
+        source = backup or reach_for_all_databases(servers)
+        if arguments.one_group and not isinstance(source, Server):
+            raise ConfigError("--one-group needs the address of a node. Or name the file of one group")
+        if arguments.one_group and isinstance(source, Server):
+            _warn_of_other_groups(source)
+        newest = EXPORT_VERSIONS[arguments.loader]
+        exported = _write_rdb(
+            source, file, arguments.scratch, newest, one_group=arguments.one_group, given=servers
+        )
+    tell = warn if str(arguments.file) == STANDARD_STREAM else say
+    tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")
+    condition = " if they have the module RedisJSON: it has JSON documents" if exported.has_json else ""
+    tell(f"{exported.server} and later versions load it{condition}.")
+    if exported.hashes_without_ttls:
+        tell(f"Hashes whose fields no longer expire: {exported.hashes_without_ttls}.")
+    if exported.indexes:
+        tell(f"Search indexes that are left out, and need FT.CREATE again: {exported.indexes}.")
+    if exported.reduced_streams:
+        tell(f"Streams that lose what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}.")
+
+
+def _backup_file(arguments: argparse.Namespace) -> "Place | None":
+    """Return the backup that `export` is to read, whether it exists or not. None: it is to read a node."""
+    from respraft.backup.places import place_of
+    from respraft.net.url import is_ip_address
+
+    words = address_words(arguments)
+    if len(words) == 1 and is_in_bucket(words[0]):
+        return place_of(words[0])
+    if len(words) != 1 or ":/" in words[0]:
+        return None
+    [word] = words
+    is_address = ":" in word or word == "localhost" or is_ip_address(word) or Path(word).is_socket()
+    return place_of(word) if not is_address or Path(word).is_file() or Path(word).is_dir() else None
+
+
+def _write_rdb(
+    source: "Server | Place",
+    file: BinaryIO,
+    directory: Path | None,
+    newest: int = REDIS_8_8,
+    *,
+    one_group: bool = False,
+    given: "Sequence[Server]" = (),
+) -> "Exported":
+    """Write the data of a node, or of a backup, as an RDB file.
+
+    `directory` is for scratch files. `given` may have nodes of other groups.
+    """
+    import tempfile
+
+    from respraft.backup.group_set import naming, read_set
+    from respraft.backup.restore import open_state
+    from respraft.cli.connect import is_sharded
+    from respraft.cli.progress import counted
+    from respraft.migration.export import export_groups
+    from respraft.net.client import Server
+    from respraft.storage.state_directory import StateDirectories
+
+    with contextlib.ExitStack() as stack:
+        scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="respraft-export-", dir=directory))
+        states: list[RocksStateStore] = []
+
+        def add(origin: "Server | Place") -> None:
+            directories = StateDirectories(Path(tempfile.mkdtemp(dir=scratch)))
+            states.append(open_state(directories.path(_fetch(origin, directories))))
+            stack.callback(states[-1].close)
+
+        if not isinstance(source, Server) and _is_directory(source):
+            for part in read_set(source).parts:
+                with naming(part):
+                    add(source / part.file)
+                    part.check(states[-1])
+        elif not isinstance(source, Server) or one_group or not is_sharded(source):
+            add(source)
+        else:
+            from respraft.cli.data.paused_moves import paused_moves
+
+            with paused_moves([source, *given]) as pause:
+                for group in pause.groups.values():
+                    add(group.server)
+                pause.confirm()
+        with counted("Exporting keys", None) as advance:
+            exported = export_groups(states, file, advance, newest)
+    if exported.libraries_differ:
+        warn(
+            "the groups have different function libraries. Only those of the first group with slots are taken"
+        )
+    return exported
+
+
+def _fetch(source: "Server | Place", directories: "StateDirectories") -> int:
+    """Write the state of a node, or of a backup, to a new directory. Return its number."""
+    from respraft.backup import archive, download
+    from respraft.backup.restore import unpack
+    from respraft.cli.progress import shown
+    from respraft.net.client import Server
+
+    if not isinstance(source, Server):
+        with (
+            _existing_file(source) as file,
+            archive.opened(file) as backup,
+            shown(f"Reading {source}", backup.manifest.size) as advance,
+        ):
+            return unpack(backup, directories, advance)
+    with (
+        download.opened(source, bytes_per_second=SPEED_MIB * MIB) as snapshot,
+        shown(f"Reading {source.address}", snapshot.manifest.size) as advance,
+    ):
+        return snapshot.save(directories, advance)
+
+
+def _import(arguments: argparse.Namespace) -> int:
+    from respraft.cli.data.importing import run_import
+
+    return run_import(
+        arguments, lambda nodes, file: _write_rdb(nodes[0], file, arguments.scratch, given=nodes)
+    )
+
+
+@contextlib.contextmanager
+def _new_file(path: "Place", size: int | None = None) -> Iterator[BinaryIO]:
+    """Write a new file, which has its name when it is complete."""
+    _check_new(path)
+    if str(path) == STANDARD_STREAM:
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    with path.create(size) as file:
+        yield file
+
+
+def _check_new(path: "Place") -> None:
+    from respraft.backup.places import LocalPlace
+
+    if str(path) == STANDARD_STREAM:
+        if sys.stdout is None:
+            raise ConfigError("standard output is closed. Name a file")
+        if sys.stdout.isatty():
+            raise ConfigError("standard output is a terminal. Name a file, or redirect the output")
+        return
+    if path.path.exists() if isinstance(path, LocalPlace) else path.is_dir() or path.is_file():
+        raise ConfigError(f"{path} exists already. Choose another name, or delete it. Nothing was changed")
+    if isinstance(path, LocalPlace) and not path.parent.is_dir():
+        raise ConfigError(f"{path} cannot be written: {path.parent} is no directory. Create it first")
+
+
+@contextlib.contextmanager
+def _existing_file(path: "Place") -> Iterator[BinaryIO]:
+    if str(path) == STANDARD_STREAM:
+        if sys.stdin is None:
+            raise ConfigError("standard input is closed. Name a file")
+        yield sys.stdin.buffer
+        return
+    try:
+        file = path.open()
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+    with file:
+        yield file

@@ -1,0 +1,158 @@
+"""`respraft backup`, `restore` and `verify` for all groups of a sharded cluster."""
+
+import argparse
+import secrets
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from respraft.backup import archive, download
+from respraft.backup.group_set import GroupSet, SavedGroup, naming, new_set, read_set
+from respraft.backup.new_cluster import Founder, founder
+from respraft.backup.places import Place
+from respraft.backup.restore import check_empty, clear, restore
+from respraft.backup.verify import verify
+from respraft.cli import settings
+from respraft.cli.data.paused_moves import paused_moves
+from respraft.cli.node import cluster
+from respraft.cli.output import plural, print_json, say
+from respraft.cli.progress import shown
+from respraft.config import Config, ConfigError
+from respraft.config.keys import PORT, Given
+from respraft.net.client import Server
+from respraft.node.preflight import check_data_dir
+
+
+def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int) -> None:
+    """Write a new directory with an archive for each group."""
+    with paused_moves(servers) as pause:
+        content = GroupSet(
+            id=secrets.token_hex(16),
+            taken=datetime.now(UTC).isoformat(timespec="seconds"),
+            parts=[SavedGroup.of(group.map) for group in pause.groups.values()],
+        )
+        with new_set(path, content) as directory:
+            for part in content.parts:
+                node = pause.groups[part.group].server
+                with (
+                    download.opened(node, bytes_per_second=bytes_per_second) as snapshot,
+                    (directory / part.file).create(snapshot.manifest.size) as file,
+                    shown(f"Saving group {part.group}", snapshot.manifest.size) as advance,
+                ):
+                    manifest = replace(snapshot.manifest, set_id=content.id, group=part.group)
+                    archive.pack(file, manifest, snapshot.read, advance)
+            pause.confirm()
+    say(f"Saved the data of {plural(len(content.parts), 'group')} in the directory {path}.")
+    say(f"Next: check it with `respraft verify {path}`.")
+
+
+def verify_groups(arguments: argparse.Namespace) -> None:
+    """Check a directory, and each of its archives."""
+    path: Place = arguments.file
+    content, groups, keys, size = read_set(path), [], 0, 0
+    for part in content.parts:
+        with (
+            naming(part),
+            (path / part.file).open() as file,
+            archive.opened(file) as backup,
+            shown(f"Checking group {part.group}", backup.manifest.size) as advance,
+        ):
+            report = verify(backup, arguments.scratch, advance, check=part.check)
+        groups.append({"group": part.group, "slots": part.slots, "index": report.index, "keys": report.keys})
+        keys, size = keys + report.keys, size + backup.manifest.size
+    if arguments.json:
+        totals = {"taken": content.taken, "keys": keys, "size_bytes": size}
+        print_json({"file": str(path), "valid": True, **totals, "groups": groups})
+        return
+    say(
+        f"{path} is complete and can be restored: {plural(keys, 'key')} in {plural(len(groups), 'group')} as "
+        f"of {content.taken}. Each slot is in one archive."
+    )
+
+
+def restore_groups(arguments: argparse.Namespace) -> None:
+    """Restore all groups of a directory, or that of `node.group`. After a failure, none is restored."""
+    content = read_set(arguments.file)
+    parts = {part.group: part for part in content.parts}
+
+    def found(number: int, config: Config) -> Founder:
+        with (
+            naming(part := parts[number]),
+            (arguments.file / part.file).open() as file,
+            archive.opened(file) as backup,
+            shown(f"Restoring into {config.node.data_dir}", backup.manifest.size) as advance,
+        ):
+            return restore(backup, config, advance, part.check)
+
+    found_groups(arguments, list(parts), content.taken, found)
+
+
+def found_groups(
+    arguments: argparse.Namespace, numbers: list[int], as_of: str, found: Callable[[int, Config], Founder]
+) -> None:
+    """Let `found` fill the data directory of each wanted group, and print the next steps."""
+    chosen = arguments.node_config.node.group
+    if chosen and chosen not in numbers:
+        raise ConfigError(f"node.group is {chosen}, but the backup has only the groups {_listed(numbers)}")
+    if arguments.nodes is not None:
+        plan = _launcher_plan(arguments, numbers)
+        _restore_each(found, dict(zip(numbers, cluster.founders(plan), strict=True)))
+        say(f"Restored {plural(len(numbers), 'group')} as of {as_of}.")
+        say(f"Next: `{plan.command()}`.")
+        return
+    configs = {number: _config_of(arguments, number) for number in ([chosen] if chosen else numbers)}
+    nodes = _restore_each(found, configs)
+    for number, config in configs.items():
+        say(f"Restored group {number} as of {as_of} into {config.node.data_dir}.")
+    say(f"Next: `respraft server --group N` with the same settings, for N = {_listed(list(configs))}.")
+    if any(len(config.cluster.members) > 1 for config in configs.values()):
+        say("Start the other nodes of each group with empty data directories. The first node adds them.")
+    say("If groups were added after this backup, stop them for good, or add them to the next command.")
+    addresses = [nodes[number].client if number in nodes else f"NODE-OF-GROUP-{number}" for number in numbers]
+    say(f"A restored group serves nothing until you run: respraft shard repair {' '.join(addresses)}")
+
+
+def _restore_each(found: Callable[[int, Config], Founder], configs: dict[int, Config]) -> dict[int, Founder]:
+    for config in configs.values():
+        check_data_dir(config)
+        check_empty(config.node.data_dir)
+        founder(config)
+    nodes = {}
+    with ExitStack() as undo:
+        for number, config in configs.items():
+            existed = config.node.data_dir.exists()
+            nodes[number] = found(number, config)
+            undo.callback(clear, config.node.data_dir, existed=existed)
+        undo.pop_all()
+    return nodes
+
+
+def _config_of(arguments: argparse.Namespace, group: int) -> Config:
+    given = arguments.settings | {"node.group": Given(str(group), "the group in the backup")}
+    return settings.configuration(argparse.Namespace(**vars(arguments) | {"settings": given}))
+
+
+def _launcher_plan(arguments: argparse.Namespace, numbers: list[int]) -> cluster.Plan:
+    given: dict[str, Given] = arguments.settings
+    if arguments.config or given.keys() != {"node.data_dir", PORT}:
+        raise ConfigError(
+            "with --nodes, give the --dir and --port of `respraft cluster`, and no other setting"
+        )
+    if numbers != list(range(1, len(numbers) + 1)):
+        raise ConfigError(
+            f"the backup has the groups {_listed(numbers)}, but `respraft cluster` numbers them without "
+            "gaps. Leave out --nodes, and start each group with `respraft server --group N`"
+        )
+    return cluster.Plan(
+        nodes=arguments.nodes,
+        port=int(given[PORT].value),
+        directory=Path(given["node.data_dir"].value),
+        groups=len(numbers),
+    )
+
+
+def _listed(numbers: list[int]) -> str:
+    return ", ".join(map(str, numbers))

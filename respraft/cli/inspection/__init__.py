@@ -1,0 +1,1 @@
+"""The subcommands that examine a running server: status, bigkeys and bench."""

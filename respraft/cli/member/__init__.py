@@ -1,0 +1,1 @@
+"""`respraft member`: lists and changes the members of one Raft cluster."""

@@ -1,0 +1,149 @@
+"""`respraft recover`: make a cluster of one node after the quorum is permanently lost.
+
+A survivor has a log, but no majority that could elect it. This command appends a configuration to its log in
+which it is the only member. So the node can elect itself, and everything in its log counts as committed.
+
+    survivor's log   [ ... entry 812 | entry 813: members = {1} ]
+
+Writes may be lost: the lost nodes may have acknowledged some that had not reached this node. Nobody can tell
+how many. So the operator compares the survivors, and takes the one with the latest entry.
+
+The new cluster has another origin (`Configuration.origin`). Old nodes, and other survivors that were
+recovered as well, are refused. They come back through `respraft repair --rejoin`, or with an empty directory.
+"""
+
+import secrets
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from respraft.cli.node.entry_time import entries_up_to, written_at
+from respraft.cli.node.logged_moves import logged_moves
+from respraft.config import Config, ConfigError
+from respraft.raft.configuration import Configuration, Member
+from respraft.raft.message import KIND_CONFIGURATION, Entry
+from respraft.raft.ready import HardState
+from respraft.replica.applier import META_CONFIGURATION
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.interface import LogStore
+from respraft.storage.log import open_log
+from respraft.storage.rejoin import forget_rollback
+from respraft.storage.state_files import read_stopped
+
+_SHARDED: Final = (
+    "\nThis is a group of a sharded cluster. It serves nothing until you run `respraft shard repair` with "
+    "one node of each group."
+)
+
+
+class RecoverRefused(ConfigError):
+    """There is nothing to recover. Nothing was changed. The message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survivor:
+    """What a node knows of its cluster."""
+
+    node_id: int
+    cluster_id: str
+    index: int
+    term: int
+    time_ms: int
+    """The time of its last log entry."""
+    members: tuple[Member, ...]
+    written_at: str
+
+    def report(self) -> str:
+        """Return what an operator must know to decide."""
+        others = ", ".join([str(member.id) for member in self.members if member.id != self.node_id])
+        return (
+            f"Node {self.node_id} of cluster {self.cluster_id}. The other members are: {others or 'none'}.\n"
+            f"Its last write is from {self.written_at}: term {self.term}, entry {self.index}.\n"
+            "\n"
+            "Writes that the other nodes have acknowledged without this node will be LOST.\n"
+            "If other nodes can still start, run this command there, too, and answer no. Then recover only\n"
+            "the node with the highest term, and among these the one with the highest entry.\n"
+            "If a majority of the nodes can still start, do not recover: start them."
+        )
+
+
+def look(config: Config) -> Survivor:
+    """Return what this node knows.
+
+    Raises:
+        RecoverRefused: The node is the only member, or it belongs to no cluster.
+        StartRefused, StorageFailed: The data directory cannot be used.
+    """
+    if not config.node.data_dir.exists():
+        raise RecoverRefused(f"node.data_dir is {config.node.data_dir}, which does not exist")
+    with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
+        return _look(config, log)
+
+
+def recover(config: Config) -> str:
+    """Make this node the only member of a new cluster. Return a message for the operator.
+
+    Raises:
+        RecoverRefused, StartRefused, StorageFailed: See `look`.
+    """
+    with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
+        survivor = _look(config, log)
+        is_sharded = logged_moves(config, log).is_sharded
+        identity, before = log.identity(), _newest(config, log)
+        own = before.member(survivor.node_id)
+        peer, client = config.announced
+        alone = Member(
+            id=survivor.node_id,
+            peer=own.peer if own else peer,
+            client=own.client if own else client,
+            incarnation=identity.incarnation,
+            voter=True,
+        )
+        gone = before.ids() | set(before.old_voters) | set(before.removed_ids)
+        after = Configuration(
+            members=(alone,),
+            removed_ids=tuple(sorted(gone - {survivor.node_id})),
+            origin=secrets.randbits(63) | 1,
+        )
+        term = max(log.hard_state().term, survivor.term) + 1
+        entry = Entry(survivor.index + 1, term, survivor.time_ms, KIND_CONFIGURATION, after.encode())
+        log.append(HardState(term=term, commit=log.hard_state().commit), [entry])
+        forget_rollback(config.node.data_dir)  # No leader is left from which it could regain anything.
+    return (
+        f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
+        "Next: start it with `respraft server` and the same settings, and look at the data. Then add nodes: "
+        "start each with an empty data directory, without cluster.members, and with --join "
+        f"{alone.client}. The old nodes are refused as they are; `respraft repair --rejoin --even-if-whole` "
+        "prepares them."
+    ) + (_SHARDED if is_sharded else "")
+
+
+def _look(config: Config, log: LogStore) -> Survivor:
+    identity, last = log.identity(), log.last_index()
+    configuration = _newest(config, log)
+    if not configuration.members:
+        raise RecoverRefused(f"the node in {config.node.data_dir} belongs to no cluster yet")
+    # `skip` needs a recovery if the log has a move, also in a group of one node.
+    if configuration.ids() == {identity.node_id} and not logged_moves(config, log).last_index:
+        raise RecoverRefused(
+            f"node {identity.node_id} is the only member of its cluster. Start it with `respraft server`"
+        )
+    point = log.base()
+    term, time_ms = point.term, point.time_ms
+    if last >= log.first_index():
+        [entry] = log.entries(last, last + 1, 0)
+        term, time_ms = entry.term, entry.time_ms
+    moment = written_at(config, log, last, time_ms)
+    return Survivor(identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment)
+
+
+def _newest(config: Config, log: LogStore) -> Configuration:
+    """Return the last configuration in the log, or that of the state."""
+    newest: Configuration | None = None
+    for entry in entries_up_to(log, log.last_index()):
+        if entry.kind == KIND_CONFIGURATION:
+            newest = Configuration.decode(entry.payload)
+    if newest is not None:
+        return newest
+    stored = read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_CONFIGURATION)
+    return Configuration.decode(stored) if stored else Configuration(())

@@ -1,0 +1,1 @@
+"""`respraft shard`: parses, connects and prints for the procedures of `sharding/`."""

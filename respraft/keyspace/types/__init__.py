@@ -1,0 +1,1 @@
+"""How each data type of Redis is stored: packed into its record, or in rows."""

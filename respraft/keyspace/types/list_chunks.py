@@ -1,0 +1,108 @@
+"""Chunks: elements of a list, packed in sequence as length (4) | bytes.
+
+A chunk does not say how many elements it has; its owner knows that. These functions work on the bytes,
+because Python objects for all elements cost far more than one push or pop.
+"""
+
+from typing import Final
+
+from respraft.keyspace.types import intset
+
+LENGTH_BYTES: Final = 4
+"""What an element takes besides its own bytes."""
+
+_SHORT_MAX: Final = 0xFFFF
+"""Lengths up to this are in the last two bytes of four."""
+
+_INTEGER_LENGTH_MAX: Final = 20
+_NINE: Final = ord("9")
+
+
+def pack(elements: list[bytes]) -> bytes:
+    """Return a chunk with these elements."""
+    if len(elements) == 1:
+        return _length(len(elements[0])) + elements[0]
+    parts: list[bytes] = []
+    for element in elements:
+        parts.append(_length(len(element)))
+        parts.append(element)
+    return b"".join(parts)
+
+
+def unpack(chunk: bytes, start: int = 0) -> list[bytes]:
+    """Return the elements from the offset `start` on."""
+    elements = []
+    end = len(chunk)
+    has_short = end <= _SHORT_MAX
+    while start < end:
+        start += LENGTH_BYTES
+        if has_short:  # The fast path for most chunks.
+            following = start + (chunk[start - 2] << 8 | chunk[start - 1])
+        else:
+            following = start + _length_before(chunk, start)
+        elements.append(chunk[start:following])
+        start = following
+    return elements
+
+
+def offset(chunk: bytes, index: int) -> int:
+    """Return where an element begins, its length included; past the last element: where the chunk ends."""
+    at = 0
+    if len(chunk) <= _SHORT_MAX:
+        for _ in range(index):
+            at += LENGTH_BYTES + (chunk[at + 2] << 8 | chunk[at + 3])
+        return at
+    for _ in range(index):
+        at += LENGTH_BYTES
+        at += _length_before(chunk, at)
+    return at
+
+
+def find(chunk: bytes, element: bytes) -> list[int]:
+    """Return the indexes of all elements that equal `element`."""
+    sought = _length(len(element)) + element
+    candidate = chunk.find(sought)
+    found = []
+    at = index = 0
+    while candidate >= 0:
+        # The same bytes may also lie inside another element. Walk to the candidate to see whether one begins
+        # there.
+        while at < candidate:
+            at += LENGTH_BYTES
+            at += _length_before(chunk, at)
+            index += 1
+        if at == candidate:
+            found.append(index)
+        candidate = chunk.find(sought, candidate + 1)
+    return found
+
+
+def listpack_bytes(elements: list[bytes]) -> int:
+    """Return the bytes that elements take in a listpack of Redis, without its head and end."""
+    total = 0
+    for element in elements:
+        length = len(element)
+        if 0 < length <= _INTEGER_LENGTH_MAX and element[0] <= _NINE and intset.is_integer(element):
+            total += _integer_bytes(int(element))
+        elif length < 64:
+            total += length + 2
+        else:
+            length += 2 if length < 4096 else 5
+            total += length + (1 if length < 128 else 2 if length < 16383 else 3)
+    return total
+
+
+def _integer_bytes(number: int) -> int:
+    if 0 <= number < 128:
+        return 2
+    bits = (~number if number < 0 else number).bit_length()
+    return 3 if bits < 13 else 4 if bits < 16 else 5 if bits < 24 else 6 if bits < 32 else 10
+
+
+def _length(length: int) -> bytes:
+    return length.to_bytes(LENGTH_BYTES, "big")
+
+
+def _length_before(chunk: bytes, at: int) -> int:
+    # Arithmetic with bytes is faster than `int.from_bytes` once compiled.
+    return chunk[at - 4] << 24 | chunk[at - 3] << 16 | chunk[at - 2] << 8 | chunk[at - 1]
