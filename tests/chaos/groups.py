@@ -98,8 +98,8 @@ class RedirectedClient(Client):
         named, self._named = self._named, None
         return named or super()._choose()
 
-    def _group(self, connection: Connection) -> None:
-        super()._group(connection)
+    def _bundle(self, connection: Connection) -> None:
+        super()._bundle(connection)
         if self._named is not None:
             self._close()
         elif self._rng.random() < 0.1:
