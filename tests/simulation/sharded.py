@@ -142,7 +142,7 @@ class RaftGroup(Simulation):
     """One group."""
 
     def __init__(self, cluster: "ShardedSimulation", number: int, overrides: Mapping[str, Any]) -> None:
-        overrides = {**cluster.draw_bundle(), **overrides, **OF_EACH_GROUP}
+        overrides = {**cluster.draw_group(), **overrides, **OF_EACH_GROUP}
         super().__init__(10 * cluster.seed + number, overrides=overrides, schedule=cluster.schedule)
         self.cluster = cluster
         self.number = number
@@ -433,7 +433,7 @@ class ShardedSimulation:
         for group in self.groups.values():  # The sizes are constants of modules.
             group.sizes, group.switch = of_run, self._first.switch
 
-    def draw_bundle(self) -> dict[str, Any]:
+    def draw_group(self) -> dict[str, Any]:
         """Return the fields of `Faults` that replace those that a group draws."""
         kept = self.rng.choice((0.2, 0.5, 1.0))
         milder = {name: 0.0 for name in THINNED if self.rng.random() >= kept}
@@ -687,7 +687,7 @@ class MovingSimulation(ShardedSimulation):
     think_us = (30_000, 80_000)
     pipelines = (1, 3)
 
-    def draw_bundle(self) -> dict[str, Any]:
+    def draw_group(self) -> dict[str, Any]:
         rng = self.rng
         return {
             **{name: 0.0 for name in THINNED if rng.random() >= 0.05},
