@@ -334,6 +334,9 @@ def _server(arguments: argparse.Namespace) -> int:
             _LOG.warning("%s", warning)
         _warn_of_slow_python()
         _LOG.info("the data directory is %s", config.node.data_dir.absolute())
+        from respraft.server.stats.memory import collect_rarely
+
+        collect_rarely()
         from respraft.cli.node.server import serve
 
         return serve(config)

@@ -50,8 +50,13 @@ def peak_bytes() -> int:
     return max(resident_bytes(), resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
 
 
+def collect_rarely() -> None:
+    """Call this before the server's modules are imported, which it speeds up too."""
+    gc.set_threshold(*GC_THRESHOLDS)
+
+
 def quiet_garbage_collector() -> None:
     """Exclude the existing objects from garbage collection, and collect rarely. Call this after the start."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    collect_rarely()
