@@ -43,7 +43,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile wheel tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
-	test-lowest costly soak applications differential moving redis-suite systems fuzz generate docs clean
+	test-lowest endurance costly soak applications differential moving redis-suite systems fuzz generate docs clean
 
 help:
 	@awk -F ':.*## ' '/^## / { printf "%s%s\n", seen++ ? "\n" : "", substr($$0, 4) } \
@@ -112,6 +112,9 @@ mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put
 
 chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Inject faults into real clusters, and write a report. MINUTES=60; ARGS="--only kill,part"
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
+
+endurance: $(COMPILED)/.installed $(INSTALLED_TEST) ## Look for leaks in a sharded cluster with backups, moves and faults. MINUTES=60
+	$(RUN_COMPILED) $(BIN)/python -m tests.chaos.endurance --minutes $(MINUTES) $(ARGS)
 
 differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
 	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
