@@ -13,7 +13,6 @@ from itertools import repeat
 from pathlib import Path
 from typing import Final
 
-from respraft.server.stats.memory import quiet_garbage_collector
 from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.move_faults import CRASHES
@@ -72,7 +71,6 @@ def main() -> int:
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
     )
     arguments = parser.parse_args()
-    quiet_garbage_collector()
     kind: type[Run] = RecordedSimulation if arguments.conformance else Simulation
     if arguments.sharded:
         kind = ShardedSimulation
