@@ -1,6 +1,7 @@
 """Run the simulator: `python -m tests.simulation --seeds 1000`, or `--seed 8123` to repeat one run."""
 
 import argparse
+import json
 import logging
 import multiprocessing
 import subprocess
@@ -16,7 +17,7 @@ from typing import Final
 from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.move_faults import CRASHES
-from tests.simulation.mutations import MUTATIONS
+from tests.simulation.mutations import MUTATIONS, SEEDS_FILE
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
@@ -62,6 +63,7 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=1, help="number of processes")
     parser.add_argument("--events", type=int, help="how many of the last events to print (0: all)")
     parser.add_argument("--mutations", action="store_true", help="print how many seeds find each mutation")
+    parser.add_argument("--refresh-seeds", action="store_true", help="note a seed that finds each mutation")
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
     kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
@@ -80,6 +82,8 @@ def main() -> int:
         kind = ProcedureSimulation
     if arguments.bad_entries:
         kind = BadEntrySimulation
+    if arguments.refresh_seeds:
+        return _refresh_seeds(arguments.jobs)
     if arguments.mutations:
         return _table(arguments.seeds, arguments.ticks, arguments.jobs)
     if arguments.seed is not None:
@@ -168,6 +172,28 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
 
 def _found(place: int, seeds: int, ticks: int) -> list[int]:
     return [result.seed for result in ALL_MUTATIONS[place].found(range(seeds), ticks=ticks)]
+
+
+def _finding_seed(place: int) -> int | None:
+    mutation = ALL_MUTATIONS[place]
+    if mutation.rare:
+        return mutation.first
+    logging.disable()
+    result = mutation.hunt(ticks=TICKS)
+    return None if result is None else result.seed
+
+
+def _refresh_seeds(jobs: int) -> int:
+    """Rewrite the file of seeds, except for rare mutations. Return 1 if a mutation is not found."""
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as pool:
+        found = list(pool.map(_finding_seed, range(len(ALL_MUTATIONS))))
+    seeds = {}
+    for mutation, seed in zip(ALL_MUTATIONS, found, strict=True):
+        seeds[mutation.breaks] = mutation.first if seed is None else seed
+        if seed != mutation.first:
+            print(f"{mutation.breaks}: {'NOT FOUND' if seed is None else seed}")
+    SEEDS_FILE.write_text(json.dumps(seeds, indent=2) + "\n", encoding="utf-8")
+    return int(None in found)
 
 
 def _table(seeds: int, ticks: int, jobs: int) -> int:

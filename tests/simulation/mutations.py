@@ -3,11 +3,13 @@
 They show that the checkers work. A mutation replaces one or a few functions while it is active.
 """
 
+import json
 import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final
 
 from msgspec import structs
@@ -53,6 +55,8 @@ from tests.simulation.simulation import Result, Run, Simulation, run_seed
 Replacement = tuple[Any, Any, Any]
 """A module or class, an attribute's name, and the new value. Or a dict, a key, and the new value."""
 
+SEEDS_FILE: Final = Path(__file__).with_name("mutation_seeds.json")
+
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
@@ -63,7 +67,6 @@ class Mutation:
         seeds: The error must be found within this many seeds. This is more than needed.
         replacements: Returns what to replace.
         overrides: Fields of `Faults` that make the error likely to show.
-        first: The first seed to try. It found the error when this was written.
         rare: The error needs many seeds with all settings that were tried. Only `make mutations` runs it.
         shows: A pattern that the failure must have. So a replacement that only crashes does not count.
         kind: What runs a seed.
@@ -73,10 +76,14 @@ class Mutation:
     seeds: int
     replacements: Callable[[], Sequence[Replacement]]
     overrides: Mapping[str, Any] = field(default_factory=dict)
-    first: int = 0
     rare: bool = False
     shows: str = ""
     kind: type[Run] = Simulation
+
+    @property
+    def first(self) -> int:
+        """The first seed to try. It has found the error when `--refresh-seeds` last ran."""
+        return json.loads(SEEDS_FILE.read_text(encoding="utf-8")).get(self.breaks, 0)
 
     @contextmanager
     def active(self) -> Iterator[None]:
@@ -830,42 +837,36 @@ _OWN_TIME: Final = {
 }
 
 MUTATIONS: Final = (
-    Mutation("votes are not written to disk", 30, _vote_not_persisted, first=4),
-    Mutation("promises are sent before they are on disk", 30, _promises_before_the_disk, first=3),
-    Mutation("logs are compared by length, then term", 150, _length_before_term, _LONGER_LOSERS, first=38),
-    Mutation("a node votes twice in a term", 30, _two_votes_per_term, _EVEN, first=4),
-    Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN, first=7),
-    Mutation("a wiped node votes", 150, _wiped_node_votes, _WIPES, first=3),
-    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=5),
+    Mutation("votes are not written to disk", 30, _vote_not_persisted),
+    Mutation("promises are sent before they are on disk", 30, _promises_before_the_disk),
+    Mutation("logs are compared by length, then term", 150, _length_before_term, _LONGER_LOSERS),
+    Mutation("a node votes twice in a term", 30, _two_votes_per_term, _EVEN),
+    Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN),
+    Mutation("a wiped node votes", 150, _wiped_node_votes, _WIPES),
+    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES),
     Mutation("another cluster removes a node", 30, _removed_by_another_cluster, _FOREIGNERS),
-    Mutation(
-        "entries of older terms are committed by counting", 30, _commit_by_older_term, _SHORT_REIGNS, first=1
-    ),
-    Mutation(
-        "a commit counts entries that the leader has not written", 30, _commit_counts_own_unwritten, first=3
-    ),
+    Mutation("entries of older terms are committed by counting", 30, _commit_by_older_term, _SHORT_REIGNS),
+    Mutation("a commit counts entries that the leader has not written", 30, _commit_counts_own_unwritten),
     Mutation("half of the voters commit an entry", 30, _upper_middle_is_committed),
     Mutation(
         "a follower commits old entries at the end of its log",
         150,
         _stale_tail_is_committed,
         _LONG_LOSERS,
-        first=6,
     ),
     Mutation(
         "a follower confirms old entries at the end of its log",
         150,
         _stale_tail_is_confirmed,
         _SHORT_REIGNS,
-        first=13,
         rare=True,
     ),
-    Mutation("a late append removes the entries after it", 30, _cut_without_conflict, _OWN_TIME, first=7),
-    Mutation("a follower does not compare the base of an append", 30, _log_not_compared, first=9),
-    Mutation("replaced entries count as written", 30, _acknowledged_though_replaced, first=3),
-    Mutation("entries are applied before they are on disk", 30, _applied_before_durable, first=1),
-    Mutation("a lost append is not sent again", 30, _lost_append_is_lost, first=2),
-    Mutation("the log's time jumps at an election", 30, _time_jumps, first=10),
+    Mutation("a late append removes the entries after it", 30, _cut_without_conflict, _OWN_TIME),
+    Mutation("a follower does not compare the base of an append", 30, _log_not_compared),
+    Mutation("replaced entries count as written", 30, _acknowledged_though_replaced),
+    Mutation("entries are applied before they are on disk", 30, _applied_before_durable),
+    Mutation("a lost append is not sent again", 30, _lost_append_is_lost),
+    Mutation("the log's time jumps at an election", 30, _time_jumps),
     Mutation(
         "the cluster's time does not follow the wall clocks",
         30,
@@ -873,27 +874,24 @@ MUTATIONS: Final = (
         {"jumps": 3.0, "levels": (3, 3)},
         shows="the wall clocks show",
     ),
-    Mutation("the log's time is the leader's wall clock", 30, _time_is_wall_clock, first=3),
+    Mutation("the log's time is the leader's wall clock", 30, _time_is_wall_clock),
     Mutation(
         "a restarted leader ignores what voters know of the log's time",
         150,
         _time_of_voters_not_heard,
         _RESTARTS,
-        first=15,
     ),
     Mutation(
         "reads run before an entry of the leader's term is committed",
         150,
         _reads_before_own_term,
         _SHORT_REIGNS,
-        first=17,
     ),
     Mutation(
         "a read joins a round that was sent earlier",
         150,
         _read_joins_older_round,
         _OWN_TIME,
-        first=3,
         rare=True,
     ),
     Mutation(
@@ -910,39 +908,34 @@ MUTATIONS: Final = (
         _DEAF_WITH_ANOTHER,
         shows="no order explains",
     ),
-    Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=4),
-    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=73),
-    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=38),
-    Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=17),
-    Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=54),
+    Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE),
+    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE),
+    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES),
+    Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED),
+    Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS),
     Mutation(
         "a promise lasts for the voter's own election timeout",
         150,
         _bound_by_own_configuration,
         _NEW_SETTINGS,
-        first=135,
     ),
-    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=64),
-    Mutation("reads run before their index is applied", 30, _read_before_applied, first=3),
-    Mutation("reads expire keys with the node's clock", 150, _reads_expire_by_own_clock, _DRIFTING, first=20),
-    Mutation("the sequence of batches is not checked", 30, _sequence_not_checked, first=3),
-    Mutation("a gap in the sequence of batches is accepted", 30, _gap_accepted, _GAPS, first=3),
-    Mutation("sessions are lost at a restart", 30, _sessions_lost_at_restart, first=1),
-    Mutation("a batch is applied from its local copy", 150, _results_from_local_copy, first=10),
-    Mutation("an unknown outcome is reported as a refusal", 150, _unknown_called_refused, first=10),
-    Mutation("batches are not sent again to a new leader", 150, _never_sent_again, first=4),
+    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF),
+    Mutation("reads run before their index is applied", 30, _read_before_applied),
+    Mutation("reads expire keys with the node's clock", 150, _reads_expire_by_own_clock, _DRIFTING),
+    Mutation("the sequence of batches is not checked", 30, _sequence_not_checked),
+    Mutation("a gap in the sequence of batches is accepted", 30, _gap_accepted, _GAPS),
+    Mutation("sessions are lost at a restart", 30, _sessions_lost_at_restart),
+    Mutation("a batch is applied from its local copy", 150, _results_from_local_copy),
+    Mutation("an unknown outcome is reported as a refusal", 150, _unknown_called_refused),
+    Mutation("batches are not sent again to a new leader", 150, _never_sent_again),
     Mutation("two clients get each other's replies", 30, _replies_change_places),
     Mutation("a revision lacks the position in the entry", 30, _revision_without_the_place),
-    Mutation("an installed snapshot rolls the state back", 150, _install_rolls_back, _SNAPSHOTS, first=5),
-    Mutation(
-        "only the old voters decide in a joint configuration", 60, _quorum_of_the_old_alone, _CHANGES, first=8
-    ),
-    Mutation("voters change without a joint configuration", 30, _no_joint_phase, _CHANGES, first=1),
-    Mutation("a learner gets a vote before it has caught up", 30, _promotion_too_early, _CHANGES, first=2),
-    Mutation(
-        "a rejoined node leaves the lost one in the configuration", 30, _replaced_one_stays, _REJOINS, first=4
-    ),
-    Mutation("sessions of removed nodes stay", 60, _removed_ids_are_forgotten, _CHANGES, first=25),
+    Mutation("an installed snapshot rolls the state back", 150, _install_rolls_back, _SNAPSHOTS),
+    Mutation("only the old voters decide in a joint configuration", 60, _quorum_of_the_old_alone, _CHANGES),
+    Mutation("voters change without a joint configuration", 30, _no_joint_phase, _CHANGES),
+    Mutation("a learner gets a vote before it has caught up", 30, _promotion_too_early, _CHANGES),
+    Mutation("a rejoined node leaves the lost one in the configuration", 30, _replaced_one_stays, _REJOINS),
+    Mutation("sessions of removed nodes stay", 60, _removed_ids_are_forgotten, _CHANGES),
     Mutation("a node drops effects when it has no answers", 30, _effects_without_answers_are_dropped),
-    Mutation("state and applied index are written separately", 150, _state_and_index_in_two_writes, first=69),
+    Mutation("state and applied index are written separately", 150, _state_and_index_in_two_writes),
 )

@@ -218,7 +218,6 @@ LOCAL_MUTATIONS: Final = (
         _stale_maps_are_evicted_by_prefix,
         WORKERS,
         shows=f"{_RECOUNT}|{_DIFFERS}",
-        first=3,
     ),
     Mutation(
         "a deleted collection keeps its bytes in the cache",
@@ -232,7 +231,6 @@ LOCAL_MUTATIONS: Final = (
         60,
         _undone_deletions_are_remembered,
         _BUSY_CHURN,
-        first=66,
         shows=f"{_RECOUNT}|{_DIFFERS}|is miscounted",
     ),
     Mutation(
@@ -240,7 +238,6 @@ LOCAL_MUTATIONS: Final = (
         40,
         _dry_runs_stay_at_the_limit,
         _CROWD,
-        first=1,
         shows=_DIFFERS,
     ),
     Mutation(
@@ -248,7 +245,6 @@ LOCAL_MUTATIONS: Final = (
         60,
         _bundles_are_overlooked_after_a_start,
         _RESTARTS,
-        first=10,
         shows="in the row b.o",
     ),
     Mutation(
@@ -264,7 +260,6 @@ LOCAL_MUTATIONS: Final = (
         _an_overflowed_state_is_used_again,
         _CHURN,
         shows="stack overflow",
-        first=6,
     ),
     Mutation(
         "the order of pairs depends on addresses",
@@ -278,7 +273,6 @@ LOCAL_MUTATIONS: Final = (
         40,
         _refused_consumers_stay,
         _REFUSING,
-        first=1,
         shows="no client has received",
     ),
     Mutation(
@@ -286,7 +280,6 @@ LOCAL_MUTATIONS: Final = (
         40,
         _a_try_has_one_key,
         WORKERS,
-        first=4,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(
@@ -294,7 +287,6 @@ LOCAL_MUTATIONS: Final = (
         60,
         _nil_without_a_barrier,
         WORKERS,
-        first=23,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(
@@ -302,7 +294,6 @@ LOCAL_MUTATIONS: Final = (
         20,
         _pushes_of_other_nodes_wake_nobody,
         WORKERS,
-        first=6,
         shows="which would get|stays blocked",
     ),
 )

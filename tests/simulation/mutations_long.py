@@ -129,7 +129,6 @@ REPLY_MUTATIONS: Final = (
         _reads_forget_earlier_replies,
         LONG,
         shows="a bundle of",
-        first=1,
     ),
     Mutation(
         "a dropped RAFT.ONCE is not recorded",
@@ -137,7 +136,6 @@ REPLY_MUTATIONS: Final = (
         _dropped_requests_are_not_recorded,
         _REPEATED,
         shows="GAP|told otherwise",
-        first=1,
     ),
     Mutation(
         "a dropped copy of an executed RAFT.ONCE says that nothing was changed",
@@ -145,7 +143,6 @@ REPLY_MUTATIONS: Final = (
         _dropped_copies_ignore_the_stored_reply,
         _REPEATED,
         shows="told otherwise",
-        first=1,
     ),
 )
 
@@ -165,7 +162,6 @@ LONG_MUTATIONS: Final = (
         100,
         _reads_pass_the_verdict,
         LONG,
-        first=9,
         shows="no order",
     ),
     Mutation(
@@ -174,7 +170,6 @@ LONG_MUTATIONS: Final = (
         _old_sessions_are_stored,
         LONG,
         shows="only some|twice|different states",
-        first=2,
     ),
     Mutation(
         "a batch that has a sequence gets BUSY behind a long write",
@@ -188,7 +183,6 @@ LONG_MUTATIONS: Final = (
         200,
         _a_lost_reply_means_executed,
         {**LONG, "clients": 2, "bundle_max": 1, "long_faults": 0.3},
-        first=19,
         shows="was confirmed, but not applied",
     ),
     *REPLY_MUTATIONS,

@@ -23,10 +23,9 @@ def _mutation(
     breaks: str,
     edit: Callable[[], Sequence[Replacement]],
     shows: str,
-    first: int,
     kind: type[ProcedureSimulation] = ProcedureSimulation,
 ) -> Mutation:
-    return Mutation(breaks, 300, edit, first=first, shows=shows, kind=kind)
+    return Mutation(breaks, 300, edit, shows=shows, kind=kind)
 
 
 def _never(owner: object, name: str) -> Callable[[], Sequence[Replacement]]:
@@ -38,49 +37,34 @@ PROCEDURE_MUTATIONS: Final = (
         "a group discards the proof of a newer owner",
         _never(ownership, "is_set_back"),
         "two owners",
-        first=20,
     ),
     _mutation(
         "a restarted group serves without asking",
         _edit(Ownership.standing, "if self.is_confirmed", "if True"),
         "two owners",
-        first=9,
     ),
     _mutation(
         "a group does not wait for ever if its setting says so",
         _edit(Ownership.decide, "0 < self._wait_s <=", "(self._wait_s or 6) <="),
         "two owners",
-        first=20,
         kind=_WaitsForEver,
     ),
-    _mutation(
-        "an emptied group serves although others call it", _never(Ownership, "claim"), "two owners", first=6
-    ),
-    _mutation(
-        "a replaced group does not give way", _never(ownership, "is_displaced"), "two owners|goes on", first=9
-    ),
-    _mutation("a group does not learn of its removal", _never(ownership, "is_removed"), "goes on", first=6),
-    _mutation(
-        "a removed or replaced group is trusted", _never(Groups, "_check_sender"), "is trusted", first=7
-    ),
+    _mutation("an emptied group serves although others call it", _never(Ownership, "claim"), "two owners"),
+    _mutation("a replaced group does not give way", _never(ownership, "is_displaced"), "two owners|goes on"),
+    _mutation("a group does not learn of its removal", _never(ownership, "is_removed"), "goes on"),
+    _mutation("a removed or replaced group is trusted", _never(Groups, "_check_sender"), "is trusted"),
     _mutation(
         "a group that stops keeps its blocked clients",
         _never(Groups, "_report_standing"),
         "keeps a client waiting",
-        first=20,
         kind=_LongCuts,
     ),
     _mutation(
         "a repair forgets the keys of a range on its way",
         _edit(repair.repaired, "_unconfirmed(known)", "()"),
         "a write is lost",
-        first=16,
     ),
-    _mutation(
-        "a source serves while its TAKE is on the way", _never(directory, "may_take"), "two owners", first=100
-    ),
-    _mutation(
-        "a copy from before a repair goes on", _never(directory, "lacks_repair"), "No group serves", first=4
-    ),
-    _mutation("a repair tells no addresses", _never(addresses, "outdated"), "has old addresses", first=5),
+    _mutation("a source serves while its TAKE is on the way", _never(directory, "may_take"), "two owners"),
+    _mutation("a copy from before a repair goes on", _never(directory, "lacks_repair"), "No group serves"),
+    _mutation("a repair tells no addresses", _never(addresses, "outdated"), "has old addresses"),
 )

@@ -93,11 +93,9 @@ def _refusals_are_believed() -> Sequence[Replacement]:
 
 REQUEST_MUTATIONS: Final = (
     Mutation("a later leader does not know earlier requests", 30, _requests_are_forgotten, _REQUESTS),
-    Mutation("a request is valid in every term", 30, _requests_are_for_any_term, _LATE, first=48),
-    Mutation("a leader does not let new members open sessions", 30, _leader_misses_members, _GROWTH, first=3),
-    Mutation(
-        "a leader does not check the batches of other nodes", 30, _batches_are_not_read, _NEWER, first=5
-    ),
+    Mutation("a request is valid in every term", 30, _requests_are_for_any_term, _LATE),
+    Mutation("a leader does not let new members open sessions", 30, _leader_misses_members, _GROWTH),
+    Mutation("a leader does not check the batches of other nodes", 30, _batches_are_not_read, _NEWER),
     Mutation("a link does not need the secret", 10, _any_secret_will_do, _UNKNOWN_PEERS),
     Mutation("a node believes an attacker that it was removed", 10, _refusals_are_believed, _UNKNOWN_PEERS),
 )

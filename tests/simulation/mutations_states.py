@@ -254,55 +254,41 @@ def _deleted_collections_stay() -> Sequence[Replacement]:
 
 
 STATE_MUTATIONS: Final = (
-    Mutation("random choices are the node's own", 30, _random_choices_are_the_nodes_own, _ALL_TYPES, first=2),
+    Mutation("random choices are the node's own", 30, _random_choices_are_the_nodes_own, _ALL_TYPES),
     Mutation("rows of deleted collections stay", 30, _deleted_collections_stay, _ALL_TYPES),
-    Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS, first=2),
-    Mutation(
-        "a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE, first=26
-    ),
+    Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS),
+    Mutation("a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE),
     Mutation("the log is compacted without a flush", 30, _cut_without_a_flush, _LATE),
     Mutation(
         "batches that a snapshot contains are sent again",
         60,
         _sent_again_after_the_session_was_lost,
         _CUTS,
-        first=13,
     ),
     Mutation("the base of the log has no term", 30, _base_has_no_term, _CUTS),
-    Mutation(
-        "the log is compacted although a transfer needs it", 60, _cut_past_a_transfer, _TRANSFERS, first=1
-    ),
+    Mutation("the log is compacted although a transfer needs it", 60, _cut_past_a_transfer, _TRANSFERS),
     Mutation(
         "a leader does not ask whether a snapshot has arrived",
         60,
         _state_is_not_asked_for,
         _LOSSES,
-        first=107,
     ),
     Mutation(
         "a leader waits for a receiver that has died",
         300,
         _dead_receivers_are_waited_for,
         _CRASHES,
-        first=3,
     ),
-    Mutation("an incomplete state has no mark", 60, _steps_have_no_mark, _GATHERED, first=4),
-    Mutation(
-        "the mark of an incomplete state is removed too early", 60, _mark_goes_first, _GATHERED, first=1
-    ),
-    Mutation(
-        "the applied index is written before its records", 60, _index_goes_down_first, _GATHERED, first=1
-    ),
-    Mutation(
-        "a flush does not wait for changes in memory", 60, _a_flush_waits_for_nothing, _GATHERED, first=3
-    ),
-    Mutation("damaged chunks of a snapshot are accepted", 60, _damaged_chunks_are_taken, _TRANSFERS, first=4),
+    Mutation("an incomplete state has no mark", 60, _steps_have_no_mark, _GATHERED),
+    Mutation("the mark of an incomplete state is removed too early", 60, _mark_goes_first, _GATHERED),
+    Mutation("the applied index is written before its records", 60, _index_goes_down_first, _GATHERED),
+    Mutation("a flush does not wait for changes in memory", 60, _a_flush_waits_for_nothing, _GATHERED),
+    Mutation("damaged chunks of a snapshot are accepted", 60, _damaged_chunks_are_taken, _TRANSFERS),
     Mutation(
         "a snapshot is completed with parts of another one",
         150,
         _another_state_is_carried_on,
         _ALIKE,
-        first=51,
     ),
     Mutation("replaced values stay", 30, _replaced_values_stay),
     Mutation(
@@ -311,6 +297,5 @@ STATE_MUTATIONS: Final = (
         lambda: [(Resignation, "look", lambda _self, _now_ms: None)],
         {"stalls": 0.4, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)},
         shows="its disk hangs",
-        first=3,
     ),
 )

@@ -1,7 +1,7 @@
 """Tests of the checkers: the simulator finds each deliberate error within a stated number of seeds.
 
 The search starts with a seed that is known to find the error. A change of the simulator may move this seed.
-Then the search takes longer, and `first` should be corrected.
+Then the search takes longer, until you run `python -m tests.simulation --refresh-seeds`.
 
 Rare errors take longer than all others together. `make mutations` also runs these.
 """
