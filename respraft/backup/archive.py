@@ -189,7 +189,10 @@ def opened(file: BinaryIO) -> Iterator[Backup]:
         ):
             yield Backup(archive, _manifest(_next(archive, MANIFEST).read(_TEXT_BYTES_MAX)))
     except (zstandard.ZstdError, tarfile.TarError) as error:
-        raise BadBackup(f"it is not a backup of respraft, or it is damaged: {error}") from error
+        raise BadBackup(
+            f"it is not a backup of respraft, or it is damaged: {error}. "
+            "An RDB or AOF file of Redis needs `respraft import`"
+        ) from error
 
 
 def _next(archive: tarfile.TarFile, name: str, size: int | None = None) -> BinaryIO:

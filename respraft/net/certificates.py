@@ -47,6 +47,8 @@ class Certificates:
         self._files = FileWatch(*names, kept="The TLS files have changed, but the old ones stay in use")
         self._loaded = _read(config)
         self._warned_s = -math.inf
+        self.refusal = ""
+        """Why peers refuse the certificate although it is valid in time, as `watch` has last found."""
 
     @property
     def expiries(self) -> dict[str, int]:
@@ -83,6 +85,7 @@ class Certificates:
         has_just_expired = any(self._warned_s < each <= now_s for each in self.expiries.values())
         if has_just_expired or now_s >= self._warned_s + REMINDER_S:
             self._warned_s = now_s
+            self.refusal = self._refusal_by_peers()
             for warning in self.warnings():
                 _log.warning("%s", warning)
 
@@ -95,15 +98,19 @@ class Certificates:
             for key, left_s in self.expiring()
         ]
         name = f"tls.certificate_file: the certificate in {config.certificate_file}"
-        has_expired = any(each <= now_s for each in loaded.expiries.values())
         if now_s < loaded.begins_s:
             found.append(f"{name} is not valid before {_date(loaded.begins_s)}. Check the clock of this host")
-        elif self._for_peers and config.ca_file and not has_expired and (reason := _refusal(loaded)):
+        elif reason := self._refusal_by_peers():
             found.append(
                 f"{name} is refused by nodes with this tls.ca_file: {reason}. It must be signed by a CA in "
                 f"{config.ca_file}, and be valid for serverAuth and clientAuth"
             )
         return found
+
+    def _refusal_by_peers(self) -> str:
+        loaded = self._loaded
+        is_valid = loaded.begins_s <= time.time() < min(loaded.expiries.values(), default=math.inf)
+        return _refusal(loaded) if self._for_peers and self._config.ca_file and is_valid else ""
 
 
 def certificates_of(config: Config) -> Certificates | None:

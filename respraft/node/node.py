@@ -34,6 +34,7 @@ from respraft.node.housekeeping import Housekeeping, as_buffered
 from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
+from respraft.node.rivals import Rivals
 from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread
 from respraft.node.startup import check_format, check_state, start_replica
@@ -126,6 +127,7 @@ class ConsensusNode(Generic[M]):
         self._has_driver = False  # `listen` has created driver, network and states.
         self._watching: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
+        self.rivals: Final = Rivals(time.monotonic)
         self._announcer = StatusLog(config, clock=time.monotonic)
         self._housekeeping = Housekeeping(config.raft.keep_bytes, time.monotonic())
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
@@ -328,6 +330,7 @@ class ConsensusNode(Generic[M]):
         objection = self.replica.check_peer(_identity_of(peer))
         if objection is None:
             return None
+        self.rivals.note(peer.node_id, objection.text)
         return Objection(objection.text, removed=objection.removed, older_copy=objection.older_copy)
 
     def origin(self) -> int:
@@ -364,6 +367,7 @@ class ConsensusNode(Generic[M]):
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_up(_identity_of(peer))
+        self.rivals.forget(peer.node_id)
         self._announcer.compare_arithmetic(self._arithmetic, peer)
         if self._bus is not None:
             self._bus.link_up(peer.node_id)
@@ -378,6 +382,7 @@ class ConsensusNode(Generic[M]):
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
         self.driver.wake()
+        self.rivals.note(peer, objection.text)
         if objection.older_copy:
             self.replica.membership.give_up_vote()
             give_up_copy(self.config.node.data_dir, objection.text)

@@ -181,10 +181,12 @@ _REMOVED: Final = (
     "node id {} was removed from this cluster, and its id cannot be used again. Stop this node. To use its "
     "machine in the cluster again, delete the data directory and let the node join under a new id"
 )
+OF_OTHER_CLUSTER: Final = "belongs to another cluster with the same name"
+"""A refused node knows this objection by these words, also from an earlier release."""
 _OTHER_CLUSTER: Final = (
-    "node id {} belongs to another cluster with the same name (cluster.id), or to the one that this cluster "
-    "was recovered from. Check its addresses. To become a member of this cluster, it has to join with an "
-    "empty data directory"
+    f"node id {{}} {OF_OTHER_CLUSTER} (cluster.id), or to the one that this cluster "
+    "was recovered from. Check its addresses, and which cluster has the data that you want. To become a "
+    "member of this one, it has to join with an empty data directory"
 )
 OLDER_RELEASE: Final = (
     "node id {} supports feature level {}, but the cluster uses level {}. Start the node with a newer release"

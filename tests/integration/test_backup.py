@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory, Settings
-from tests.integration.commands import address, done, refused, respraft
+from tests.integration.commands import address, done, in_process, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.test_membership import settled
 
@@ -125,6 +125,34 @@ def test_a_new_cluster_has_the_data_and_none_of_the_old_members(cluster: Cluster
         assert described(client) == before
     cluster.start(1)
     assert not (cluster.nodes[1].data / "new-cluster.json").exists()
+
+
+def test_both_sides_report_the_split_brain_of_a_restored_member(cluster: Cluster, tmp_path: Path) -> None:
+    def status(node_id):
+        ended = in_process("status", address(cluster, node_id))
+        return ended.returncode, "split brain" in " ".join(ended.stdout.split())
+
+    done("backup", address(cluster, 1), tmp_path / "backup")
+    assert not status(1)[1]
+    cluster.kill(2)
+    cluster.wipe(2)
+    assert "Restore no other node" in done("restore", tmp_path / "backup", "--config", config(cluster, 2))
+    cluster.start(2)
+    eventually(lambda: status(1) == status(2) == (1, True))
+    cluster.client(1).set("of the side that stays", 1)
+    cluster.kill(2)
+    done("repair", "--rejoin", "--even-if-whole", "--config", config(cluster, 2))
+    assert cluster.start(2).client(2).exists("of the side that stays")
+
+
+def test_files_in_the_style_of_redis_name_their_command(tmp_path: Path) -> None:
+    for name in ("dump.rdb", "old.backup"):
+        (tmp_path / name).write_bytes(b"REDIS0012")
+    assert "`respraft import`" in refused("restore", tmp_path / "dump.rdb", "--dir", tmp_path / "new")
+    ended = respraft("server", "--check", "--dir", tmp_path)
+    said = " ".join((ended.stdout + ended.stderr).split())
+    assert "dump.rdb. To get its data, use `respraft import`" in said
+    assert "old.backup. To get its data, use `respraft restore`" in said
 
 
 def fill(client: Any) -> None:

@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 import redis
+import trustme
 
 from tests.integration.certificates import Files
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
-from tests.integration.commands import address, done, refused
+from tests.integration.commands import address, done, in_process, refused
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 
@@ -72,6 +73,18 @@ def test_certificates_are_replaced_while_the_cluster_runs(make_cluster: ClusterF
         eventually(lambda: "the old ones stay in use" in cluster.log_text(1))
         assert serial_number(cluster, files) != before
         assert client.get("a") == b"1"
+
+
+def test_status_names_a_new_certificate_that_peers_will_refuse(make_cluster, files) -> None:
+    cluster = make_cluster(nodes=1, settings=files.settings("optional")).start()
+
+    def is_named():
+        return "refuse the certificate of node 1" in in_process("status", address(cluster, 1)).stdout
+
+    files.issue(trustme.CA())
+    eventually(is_named)
+    files.issue()
+    eventually(lambda: not is_named())
 
 
 def test_a_running_cluster_changes_to_tls(make_cluster: ClusterFactory, files: Files) -> None:

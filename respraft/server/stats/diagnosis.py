@@ -392,6 +392,15 @@ def _refusing_nodes(cluster: Cluster) -> Iterator[str]:
 # -- Members and links -------------------------------------------------------------------------------
 
 
+def _split_brain(cluster: Cluster) -> Iterator[str]:
+    if rivals := {peer for node in cluster.nodes for peer in node.rivals}:
+        yield (
+            f"Another cluster with the same name runs on {named(rivals)}, as after `restore` or `recover`. "
+            "Both may accept writes, which is a split brain. Decide which one has the right data, and stop "
+            'the other at once: see "End a split brain" in docs/recovery.md.'
+        )
+
+
 def _absences(cluster: Cluster) -> Iterator[str]:
     rest = f"and {cluster.spare} more may fail" if cluster.spare > 0 else "but no further node may fail"
     refuses = any(any(check(cluster)) for weight, check in _CHECKS if weight < Weight.WARNING)
@@ -629,6 +638,12 @@ def _hosts(cluster: Cluster) -> Iterator[str]:
                 f"The certificate in tls.{key} of node {node.id} {expiry_text(left_s)}. With an expired one, "
                 "open connections stay, but new ones are refused. Replace the file before you restart a node."
             )
+        if node.certificate_refusal:
+            yield (
+                f"New links between nodes refuse the certificate of node {node.id}: "
+                f"{node.certificate_refusal}. It must be signed by a CA in tls.ca_file, and be valid for "
+                "serverAuth and clientAuth. Replace it before you restart a node."
+            )
         if HARD_LINKS in node.host_problems:
             yield (
                 f"The file system of node {node.id} has no hard links, so backups, snapshots and long "
@@ -697,7 +712,8 @@ def _all_clocks(cluster: Cluster) -> Iterator[str]:
 
 
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
-    (Weight.WARNING, _stuck_nodes),  # These two are the cause of the next ones.
+    (Weight.WARNING, _split_brain),  # These three are the cause of the next ones.
+    (Weight.WARNING, _stuck_nodes),
     (Weight.WARNING, _bad_entry),
     (Weight.DOWN, _no_quorum),
     (Weight.DOWN, _none_ready),

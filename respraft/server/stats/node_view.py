@@ -148,6 +148,10 @@ class NodeView:
     """Its `cluster.feature_level_max`."""
     overridden: tuple[str, ...] = ()
     """Keys of `OVERRIDES`."""
+    rivals: tuple[int, ...] = ()
+    """Peers that belong to another cluster with the same name (`node/rivals.py`)."""
+    certificate_refusal: str = ""
+    """Why a node with the same CA file refuses its certificate."""
     backups: BackupStatus | None = None
     """None: it makes none."""
     age_ms: int = 0

@@ -131,6 +131,8 @@ class Stats:
             large_revisions=revision > EXACT_MAX,
             held_level=self._node.config.cluster.feature_level_max,
             overridden=self.overridden(),
+            rivals=self._node.rivals.present(),
+            certificate_refusal=self._node.certificates.refusal if self._node.certificates else "",
             backups=self.backups(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,

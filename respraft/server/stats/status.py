@@ -30,7 +30,7 @@ from respraft.version import VERSION
 
 LONG_COMMANDS_SHOWN: Final = 8
 
-DETAIL_CHARACTERS_MAX: Final = 400
+DETAIL_CHARACTERS_MAX: Final = 500
 
 
 class NodeState(StrEnum):
