@@ -25,7 +25,7 @@ class Collector(Client):
         super().__init__(number, places, record, seed, think_s)
         self._elements = elements
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         commands = [self._elements.draw(self._rng) for _ in range(self._rng.randint(1, PIPELINE_MAX))]
         answered = 0
         for reply in self._exchange(connection, commands):
@@ -45,7 +45,7 @@ class Collector(Client):
 class Scribbler(Client):
     """Sends commands of all kinds, which may fail."""
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         database = self._rng.choice(all_types.DATABASES)
         count = self._rng.randint(1, PIPELINE_MAX)
         commands: list[Command] = [all_types.draw_command(self._rng) for _ in range(count)]

@@ -21,7 +21,7 @@ class AccountClient(Client):
         super().__init__(number, places, record, seed, think_s)
         self._customer = Customer(accounts, b"client-%d" % number, self._rng)
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         stamp = self._record.stamps.__next__
         operations = self._customer.draw(PIPELINE_MAX, stamp)
         sent = [_as_sent(operation) for operation in operations]

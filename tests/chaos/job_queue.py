@@ -83,7 +83,7 @@ class QueueProducer(Client):
         super().__init__(number, places, record, seed, think_s)
         self._queue = queue
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         queue = self._queue
         burst = self._rng.choice((1, 1, 1, 3, 3, 10, 10, 40, 150)) if queue.length < BACKLOG_MAX else 0
         jobs = [next(queue.numbers) for _ in range(burst)]
@@ -110,7 +110,7 @@ class QueueWorker(Client):
         self._held: dict[int, bytes] = {}  # Jobs, with the list that has them.
         self._unknown_outcome: set[int] = set()
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         if self._held and self._rng.random() < 0.6:
             self._acknowledge(connection)
         else:
@@ -150,7 +150,7 @@ class ColdReader(Client):
         super().__init__(number, places, record, seed, think_s=0.05)
         self._keys = keys
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         command = (b"MGET", *self._rng.sample(self._keys, COLD_KEYS))
         for reply in self._exchange(connection, [command]):
             if self._executed(command, reply):

@@ -129,7 +129,7 @@ class Clerk(Client):
         self._world = world
         self._ledger = ledger
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         if self._rng.random() < 0.3:
             self._book(connection, [[0]])
         else:
@@ -190,7 +190,7 @@ class LongClerk(Clerk):
     reply_s = 60.0
     think_s = 0.0
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         rng, began_s = self._rng, time.monotonic()
         loops = rng.choice(LONG_LOOPS)
         if rng.random() < 0.3:

@@ -51,7 +51,7 @@ class Publisher(Client):
         super().__init__(number, places, record, seed, think_s)
         self._news = news
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         command = (b"PUBLISH", CHANNEL, b"%d" % next(self._news.numbers))
         for reply in self._exchange(connection, [command]):
             self._executed(command, reply)
@@ -66,7 +66,7 @@ class Subscriber(Client):
         super().__init__(number, places, record, seed, think_s=0.0)
         self._news = news
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         piece: list[int] = []
         self._news.pieces.append(piece)
         try:

@@ -92,7 +92,7 @@ class Producer(Client):
         super().__init__(number, places, record, seed, think_s)
         self._jobs = jobs
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         queues = [self._rng.choice(list(self._jobs.made)) for _ in range(self._rng.choice((1, 1, 4)))]
         jobs = [next(self._jobs.numbers) for _ in queues]
         commands = [production(queue, job) for queue, job in zip(queues, jobs, strict=True)]
@@ -115,7 +115,7 @@ class Consumer(Client):
         self._jobs = jobs
         self.queue: Final = (POPPED, MOVED, STREAM)[number % 3]
 
-    def _group(self, connection: Connection) -> None:
+    def _bundle(self, connection: Connection) -> None:
         command = self._take()
         replies = list(self._exchange(connection, [command], waits=True))
         reply: Any = replies[0] if replies else None
