@@ -63,8 +63,8 @@ def test_after_each_wasted_hold_more_batches_leave_at_once() -> None:
     assert held(1)
 
 
-def test_two_bundles_of_clients_become_one() -> None:
-    """Without holds, two bundles of clients would alternate forever."""
+def test_two_sets_of_clients_become_one() -> None:
+    """Without holds, two sets of clients would alternate forever."""
     cluster = Cluster()
     leader = cluster.leader()
     for client in range(4):

@@ -62,20 +62,20 @@ class Node:
         self.keyspace = Keyspace()
         self.loop = Loop()
         self.tries = 0
-        """Groups with commands."""
+        """Bundles with commands."""
         self.barriers = 0
-        """Groups without commands."""
+        """Bundles without commands."""
         self.looks = 0
         self.look_s = 0.0
         """How long it takes to look at the keys."""
         self.behind: list[str] = []
         """Acknowledged commands. This node applies them when it has to: before a log entry or a barrier."""
         self.refusal: Refusal | None = None
-        """The answer to all groups."""
+        """The answer to all bundles."""
         self.has_long_write = False
-        """Groups with writes wait, until `refuse_held` or `withdraw`."""
+        """Bundles with writes wait, until `refuse_held` or `withdraw`."""
         self.stands_still = False
-        """The event loop makes no pass, so groups and effects wait."""
+        """The event loop makes no pass, so bundles and effects wait."""
         self.clock_error_ms = 0
         """How far this node's estimate of the log's time is ahead."""
         self.keyspace.machine.want_effects(ALL_EFFECTS | PENDING_CHANGED)
