@@ -15,12 +15,14 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from respraft import version
+from respraft.server.stats.memory import collect_rarely
 
 PROCESS: Final = ("tests/integration/", "tests/compat/")
 """Tests that start real servers. They get the marker `process`, and also `slow` unless they have `quick`."""
 
 COMPILED: Final = (
     "tests/project/test_build.py",
+    "tests/project/test_replay.py",
     "tests/unit/commands/",
     "tests/unit/engine/",
     "tests/unit/lua/",
@@ -50,6 +52,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--quick", action="store_true", help="leave out slow tests, unless a path, -k or -m selects tests"
     )
+
+
+def pytest_configure() -> None:
+    """Give tests the thresholds that a server has for its garbage collector."""
+    collect_rarely()
 
 
 @pytest.hookimpl(tryfirst=True)  # Before -m looks at the markers.

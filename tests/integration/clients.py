@@ -5,6 +5,7 @@ A client thread sends one command at a time. An error on a node that was killed 
 """
 
 import threading
+import time
 from collections.abc import Sequence
 
 import redis
@@ -14,11 +15,14 @@ from tests.integration.eventually import eventually
 
 _JOIN_TIMEOUT_S = 90.0
 
+THINK_S = 0.01
+"""The pause of a client that runs beside starting nodes and tools. Without one, it takes their cores."""
+
 
 class Incrementer:
-    """A client that runs INCR on one key without pause, on one node at a time."""
+    """A client that runs INCR on one key, on one node at a time."""
 
-    def __init__(self, cluster: Cluster, key: str, home: int) -> None:
+    def __init__(self, cluster: Cluster, key: str, home: int, think_s: float = 0) -> None:
         """Begin at once, connected to node `home`."""
         self.replies: list[int] = []  # Of acknowledged INCRs, in order.
         self.unknown = 0  # INCRs whose outcome a SIGKILL hid.
@@ -26,6 +30,7 @@ class Incrementer:
         self._cluster = cluster
         self._key = key
         self._home = home
+        self._think_s = think_s
         self._connected_to = 0
         self._stopping = False
         self._thread = threading.Thread(target=self._run, name=f"incr-{key}-{home}", daemon=True)
@@ -65,6 +70,7 @@ class Incrementer:
             self._connected_to = home
             while not self._stopping and self._home == home:
                 self.replies.append(client.incr(self._key))
+                time.sleep(self._think_s)
 
     def _flee(self, dead: int) -> None:
         self.unknown += 1

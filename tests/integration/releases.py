@@ -1,9 +1,13 @@
 """The code of earlier releases, clusters that run it, and all that a client can read from a node."""
 
+import atexit
 import hashlib
 import io
+import shutil
 import subprocess
+import tempfile
 import zipfile
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,15 +34,28 @@ _READS: Final = {
 
 
 def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
-    """Unpack the code and the example configuration of a commit, or other parts of it. Or skip the test."""
-    words = ["git", "archive", "--format=zip", commit, *parts]
+    """Return a directory with links to parts of a commit, which nobody may change. Or skip the test."""
+    home = directory / commit
+    home.mkdir(parents=True, exist_ok=True)
+    for part in parts:
+        if not (home / part).exists():
+            (home / part).symlink_to(_unpacked(commit, part))
+    return home
+
+
+@cache
+def _unpacked(commit: str, part: str) -> Path:
+    """All tests of a process share these files, so that Python compiles each release only once."""
+    words = ["git", "archive", "--format=zip", commit, part]
     try:
         zipped = subprocess.run(words, cwd=REPOSITORY, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError) as error:
         pytest.skip(f"commit {commit} is not in the history of this clone: {error}")
+    shared = Path(tempfile.mkdtemp(prefix=f"respraft-{commit}-"))
+    atexit.register(shutil.rmtree, shared, ignore_errors=True)
     with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
-        archive.extractall(directory / commit)
-    return directory / commit
+        archive.extractall(shared)
+    return shared / part
 
 
 def open_cluster(directory: Path, code: Path, nodes: int = 1) -> Cluster:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import pytest
 import redis
 
+from tests.integration.clients import THINK_S
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory, Settings
 from tests.integration.commands import address, done, in_process, refused, respraft
 from tests.integration.eventually import eventually
@@ -35,7 +36,7 @@ class Writer(threading.Thread):
         self._ending = threading.Event()
 
     def run(self) -> None:
-        while not self._ending.is_set():
+        while not self._ending.wait(THINK_S):
             key = f"{self.name}:{len(self.written)}"
             sent_s = time.monotonic()
             self._client.set(key, key)

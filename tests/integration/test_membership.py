@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import redis
 
-from tests.integration.clients import Incrementer, assert_counted_once, assert_no_errors, progress
+from tests.integration.clients import THINK_S, Incrementer, assert_counted_once, assert_no_errors, progress
 from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 
@@ -84,14 +84,14 @@ def test_a_cluster_grows_from_one_to_five_and_shrinks_under_load(make_cluster: C
     reply = run(cluster, 1, "RAFT.CLUSTER", "INIT", "demo")
     assert reply == "OK demo"
     cluster.wait_ready(1)
-    clients = [Incrementer(cluster, "n", 1) for _ in range(2)]
+    clients = [Incrementer(cluster, "n", 1, THINK_S) for _ in range(2)]
     progress(clients, 20)
 
     for number in (2, 3, 4, 5):
         cluster.newcomer(number)
         assert run(cluster, number, "RAFT.CLUSTER", "JOIN", address(cluster, number - 1)) == "OK"
         assert voters(cluster, number) == set(range(1, number + 1))
-        clients.append(Incrementer(cluster, "n", number))
+        clients.append(Incrementer(cluster, "n", number, THINK_S))
         progress(clients, 20)
 
     leader = cluster.leader()
@@ -127,7 +127,7 @@ def is_turned_away(cluster: Cluster, node_id: int) -> bool:
 def test_a_wiped_node_comes_back_under_a_new_id(cluster: Cluster) -> None:
     victim = cluster.followers()[0]
     others = cluster.others(victim)
-    clients = [Incrementer(cluster, "n", home) for home in others]
+    clients = [Incrementer(cluster, "n", home, THINK_S) for home in others]
     progress(clients, 20)
     cluster.kill(victim)
     cluster.wipe(victim)
@@ -174,7 +174,7 @@ def is_removed(cluster: Cluster, node_id: int) -> bool:
 def test_a_node_moves_to_other_addresses(cluster: Cluster) -> None:
     moved = cluster.followers()[0]
     others = cluster.others(moved)
-    clients = [Incrementer(cluster, "n", home) for home in others]
+    clients = [Incrementer(cluster, "n", home, THINK_S) for home in others]
     progress(clients, 20)
     cluster.stop(moved)
     node = cluster.nodes[moved]

@@ -12,6 +12,7 @@ from typing import Any, Final
 import pytest
 import redis
 
+from tests.integration.clients import THINK_S
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import address, done, refused
 from tests.integration.eventually import eventually
@@ -136,7 +137,7 @@ class Writer(threading.Thread):
     def run(self) -> None:
         client = self._client
         script = client.register_script("redis.call('INCR', KEYS[1]) return redis.call('SPOP', KEYS[2])")
-        while not self._ending.is_set():
+        while not self._ending.wait(THINK_S):
             self.rounds += 1
             number = self.rounds
             client.set(f"new:{number % 500}", number, ex=100_000)

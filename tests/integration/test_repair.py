@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from respraft.exit_codes import EXIT_WRONG
-from tests.integration.clients import Incrementer, progress
+from tests.integration.clients import THINK_S, Incrementer, progress
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory, NodeProcess
 from tests.integration.eventually import eventually
 from tests.integration.test_damage import _flip_middle_byte
@@ -22,7 +22,7 @@ COMPACT_SOON: Final = {"raft": {"compact_entries": 100, "keep_entries": 10}}
 def test_a_damaged_log_is_given_up_and_the_node_comes_back(cluster: Cluster) -> None:
     victim, other = cluster.followers()
     write(cluster, other)
-    on_other = Incrementer(cluster, "counter", other)
+    on_other = Incrementer(cluster, "counter", other, THINK_S)
     progress([on_other], 20)
     cluster.kill(victim)
     _flip_middle_byte(cluster.nodes[victim].data / "raft")

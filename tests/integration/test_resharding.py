@@ -15,6 +15,7 @@ from respraft.keyspace.slots import slot_of
 from respraft.sharding import plans
 from respraft.sharding.tool import all_groups
 from tests.integration import wire
+from tests.integration.clients import THINK_S
 from tests.integration.cluster import STEADY, merged
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
@@ -43,7 +44,7 @@ def working(*jobs):
 
     def repeat(job):
         calls = 0
-        while not done.is_set() or not calls:
+        while not done.wait(THINK_S) or not calls:
             calls += 1
             job(calls)
 

@@ -23,6 +23,7 @@ import respraft
 from examples.counter import Counter
 from respraft.config import TlsConfig
 from respraft.net.certificates import Certificates
+from tests.integration.clients import THINK_S
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
@@ -126,7 +127,7 @@ def counting(cluster: Cluster, node_id: int, counts: list[int]) -> Iterator[None
 
     def write() -> None:
         with cluster.client(node_id) as client:
-            while not done.is_set():
+            while not done.wait(THINK_S):
                 counts.append(int(client.execute_command("INCR", "n")))
 
     with ThreadPoolExecutor(1) as threads:

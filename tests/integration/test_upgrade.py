@@ -14,7 +14,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.version import VERSION
 from tests.fixtures.make import FIXTURES
 from tests.fixtures.record import FAR_MS, drawn, send, strings, text
-from tests.integration.clients import Incrementer, assert_counted_once, progress
+from tests.integration.clients import THINK_S, Incrementer, assert_counted_once, progress
 from tests.integration.cluster import PATIENT, REPOSITORY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.releases import COMMITS, FIRST, code_of, contents, open_cluster, plain_client
@@ -82,7 +82,7 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     for node in cluster.nodes.values():
         node.code = old
     cluster.start()
-    clients = [Incrementer(cluster, "counter", home) for home in (1, 2)]
+    clients = [Incrementer(cluster, "counter", home, THINK_S) for home in (1, 2)]
     # The way back is open until the last node has the new release, because the feature level rises then.
     kept = cluster.leader()
     replace_code(cluster, REPOSITORY, clients, kept=kept)
