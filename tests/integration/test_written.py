@@ -13,7 +13,7 @@ import redis
 
 from respraft.config.loader import load
 from tests.fixtures.record import WRITTEN, run_library, run_respraft, shown, unpacked
-from tests.fixtures.release import MOVED_KEY, shown_groups
+from tests.fixtures.release import MOVED_KEY, flushes_in, shown_groups, shown_with_scores
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.groups import Sharded
 from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
@@ -88,6 +88,16 @@ def test_a_backup_of_a_sharded_cluster_has_its_slots_and_keys(name: str, tmp_pat
             run_respraft(REPOSITORY, "restore", part, "--config", home / "respraft.toml")
         run_respraft(REPOSITORY, "shard", "repair", *groups.start().addresses())
         assert shown_groups(groups) == json.loads((archive / "backup.json").read_text())
+
+
+@pytest.mark.parametrize("name", [name for name in VERSIONS if name != "0.4.0"])
+def test_archived_entries_are_found_and_replayed(name: str, tmp_path: Path) -> None:
+    archive = unpacked(name, tmp_path) / "archived"
+    [flush] = flushes_in(archive / "place")
+    with Cluster(tmp_path, nodes=1) as cluster:
+        options = "--before", flush["before"], "--config", cluster.nodes[1].directory / "respraft.toml"
+        run_respraft(REPOSITORY, "restore", archive / "place", *options)
+        assert shown_with_scores(cluster.start()) == json.loads((archive / "data.json").read_text())
 
 
 def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) -> None:
