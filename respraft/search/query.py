@@ -236,7 +236,7 @@ class QueryParser:
         return found
 
     def _weighted(self, found: _Operand) -> _Operand:
-        """Parse `$weight: number}`."""
+        """Parse `$weight: number}`. It replaces a weight that the same operand has."""
         weight = 1.0
         while not (self._is_whole and self._takes(b"}")):
             self._takes(b"$")
@@ -248,7 +248,9 @@ class QueryParser:
             if not 0 <= weight < inf:
                 raise self._error("a weight that is not negative")
             self._takes(b";")
-        return _around(lambda node: Weighted(node, weight), found)
+        return _around(
+            lambda node: Weighted(node.operand if isinstance(node, Weighted) else node, weight), found
+        )
 
     def _of_fields(self) -> _Operand:
         names = [self._name()]

@@ -2,6 +2,7 @@
 
 A term scores `weight * idf * f * (K1 + 1) / (f + K1 * (1 - B + B * length / average))`, and terms add up.
 The frequency `f` of a word spans all TEXT fields, with their weights. That of a tag is 1.
+A pattern or a fuzzy word scores by one term: the first that a document has, in the order of bytes.
 """
 
 from collections.abc import Iterable
@@ -10,6 +11,7 @@ from typing import Final
 from respraft.commands.search.matching import Matcher
 from respraft.costs import DECIMAL_ELEMENTS
 from respraft.json.text import Spend
+from respraft.search import stems
 from respraft.search.arithmetic import log
 from respraft.search.nodes import (
     EVERYTHING,
@@ -27,8 +29,11 @@ from respraft.search.nodes import (
 )
 from respraft.search.schema import NO_INDEX, TEXT, Schema
 
-K1: Final = 1.2
+K1: Final = 1.2000000476837158
+"""1.2 as a float32, which Redis uses."""
 B: Final = 0.75
+STEM_DIVISOR: Final = 5
+"""A stem counts a fifth of the weight of its field, and at least 1."""
 
 
 class Scorer:
@@ -80,17 +85,23 @@ class Scorer:
         elif isinstance(node, Text):
             self._add_text(node, keys, weight)
         elif isinstance(node, (Terms, Part)) and self._scores_tags:
+            self._spend(len(keys) // 8)
+            wanted = set(keys)
             for tag in sorted(node.terms) if isinstance(node, Terms) else self._matcher.expanded(node):
                 having = self._matcher.frequencies(node.field, tag)
                 self._spend(len(having) // 8)
                 self._add_term(
-                    dict.fromkeys(having, 1), having.keys() & keys, weight * self._idf(len(having))
+                    dict.fromkeys(having, 1), wanted.intersection(having), weight * self._idf(len(having))
                 )
+                if isinstance(node, Part):
+                    wanted.difference_update(having)
 
     def _add_text(self, text: Text, keys: list[bytes], weight: float) -> None:
         fields_of: dict[bytes, list[int]] = {}  # In which fields the query seeks each term.
+        is_expanded = False
         for leaf in scoring(text.operand):
             if isinstance(leaf, Terms) or (isinstance(leaf, (Part, Fuzzy)) and not text.is_phrase):
+                is_expanded = not isinstance(leaf, Terms)
                 for term in leaf.terms if isinstance(leaf, Terms) else self._matcher.expanded(leaf):
                     fields_of.setdefault(term, []).append(leaf.field)
         wanted = set(keys)
@@ -98,7 +109,8 @@ class Scorer:
         for term in sorted(fields_of.keys() - self._stops):
             frequencies: dict[bytes, int] = {}
             having: set[bytes] = set()
-            for field, factor in self._weights.items():
+            for field, full in self._weights.items():
+                factor = max(1, full // STEM_DIVISOR) if term.startswith(stems.MARK) else full
                 in_field = self._matcher.frequencies(field, term)
                 self._spend(1 + len(in_field) // 4)
                 for key, count in in_field.items():
@@ -111,6 +123,8 @@ class Scorer:
                     self.matched.setdefault(key, []).append(term)
             if having:
                 self._add_term(frequencies, having, weight * self._idf(len(frequencies)))
+            if is_expanded:
+                wanted -= having
 
     def _add_term(self, frequencies: dict[bytes, int], keys: Iterable[bytes], factor: float) -> None:
         keys = list(keys)

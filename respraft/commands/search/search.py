@@ -1,6 +1,6 @@
 """FT.SEARCH: its options, the order of its results, and its reply.
 
-Results are in the order of SORTBY, or else of KNN, or else of their scores, and then of their keys. A query
+Results are in the order of SORTBY, or else of their scores, then of KNN, and then of their keys. A query
 without words has scores only if they are asked for.
 """
 
@@ -70,7 +70,7 @@ def search(ctx: Context, args: Args) -> Reply:
     request = Request(ctx, args)
     options = _parse_options(request, Arguments(args[3:]))
     query = _parse_query(request, args[2], options)
-    is_by_score = options.sorted_by is None and query.nearest is None and options.count > 0
+    is_by_score = options.sorted_by is None and options.count > 0
     is_by_score &= options.has_scores or any(isinstance(node, Text) for node in scoring(query.scored))
     request.begin(scores=is_by_score or options.has_scores)
     end = options.offset + options.count
@@ -83,7 +83,11 @@ def search(ctx: Context, args: Args) -> Reply:
         total = len(keys)
         if is_by_score and (total > 1 or options.has_scores):
             scores = request.scores(query, keys)
-            keys = request.best(scores, end)
+            if query.nearest is None:
+                keys = request.best(scores, end)
+            else:
+                ctx.budget.spend(total * total.bit_length() // 16)
+                keys.sort(key=scores.__getitem__, reverse=True)
         else:
             keys = _sorted(request, query, options, keys) if options.count else []
     keys = keys[options.offset : end]

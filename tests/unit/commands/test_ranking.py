@@ -84,19 +84,22 @@ class Shop:
 
 def bm25(documents, word):
     """Return the score of each document that has a word. A word and its stem are terms of their own."""
-    counts = {key: Counter() for key in documents}
+    counts, unweighted = ({key: Counter() for key in documents} for _ in range(2))
+    [k1] = struct.unpack("f", struct.pack("f", 1.2))
     for key, document in documents.items():
         for name, weight in WEIGHTS.items():
             for each in document.get(name, b"").decode().replace("the", "").split():
                 counts[key][each] += weight
+                unweighted[key][each] += 1
     average = sum(each.total() for each in counts.values()) / len(counts)
     inflected = {each for each, stem in STEMS.items() if stem == STEMS[word] != each}
     scores = Counter()
     for words in [*[{each} for each in {word, STEMS[word]}], inflected]:
-        having = {key: f for key, each in counts.items() if (f := sum(each[one] for one in words))}
+        source = unweighted if words is inflected else counts
+        having = {key: f for key, each in source.items() if (f := sum(each[one] for one in words))}
         idf = math.log(1 + (len(counts) - len(having) + 0.5) / (len(having) + 0.5))
         for key, f in having.items():
-            scores[key] += idf * f * 2.2 / (f + 1.2 * (0.25 + 0.75 * counts[key].total() / average))
+            scores[key] += idf * f * (k1 + 1) / (f + k1 * (0.25 + 0.75 * counts[key].total() / average))
     return scores
 
 
@@ -211,7 +214,7 @@ def test_replies_have_the_same_bytes_on_each_python():
             reply = encode(shop.keyspace(line), RESP2)
             assert not reply.startswith(b"-"), reply
             digest.update(reply)
-    assert digest.hexdigest()[:16] == "88311aebf9a71d34"
+    assert digest.hexdigest()[:16] == "9380d6c6570358dc"
 
 
 @pytest.fixture
@@ -399,3 +402,30 @@ def test_an_aggregate_loads_only_the_rows_that_it_returns(keyspace, monkeypatch)
 def test_what_steps_keep_counts_as_memory(keyspace, steps):
     args = f"FT.AGGREGATE i * {steps} GROUPBY 0 REDUCE COUNT 0 PARAMS 2 p".encode().split()
     assert "256 MiB" in str(keyspace.apply([*args, bytes(4 << 20)]))
+
+
+@pytest.mark.parametrize(
+    ("query", "same"),
+    [
+        ("bol*", '"bold"'),
+        ("%bolx%", '"bold"'),
+        ("@t:{xy*}", "@t:{xy1}"),
+        ("((bold)=>{$weight: 7})=>{$weight: 2}", "bold=>{$weight: 2}"),
+    ],
+)
+def test_a_pattern_scores_by_one_term_and_an_operand_has_one_weight(keyspace, query, same):
+    keyspace("HSET d4 w 'bolt bold' t xy1,xy2")
+    assert scored(keyspace, query) == scored(keyspace, same) != {}
+
+
+def test_a_stem_counts_a_fifth_of_the_weight_of_its_field(keyspace):
+    keyspace("FT.DROPINDEX i DD"), keyspace("FT.CREATE i SCHEMA title TEXT WEIGHT 10 body TEXT")
+    keyspace("HSET d1 title owls body 'x y'"), keyspace("HSET d2 title x body 'owls owls'")
+    scores = scored(keyspace, "owl")
+    assert scores[b"d1"] == scores[b"d2"]
+
+
+@pytest.mark.parametrize(("query", "found"), [("red", "d3 d1"), ("~wine", "d3 d2 d1"), ("*", "d2 d3 d1")])
+def test_neighbours_are_in_the_order_of_their_scores_and_then_of_their_distances(keyspace, query, found):
+    reply = keyspace(f"FT.SEARCH i '({query})=>[KNN 3 @v $q]' NOCONTENT PARAMS 2 q c DIALECT 2")
+    assert reply.resp2[1:] == found.encode().split()

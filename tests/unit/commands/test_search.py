@@ -177,7 +177,8 @@ def test_queries_agree_with_a_filter_under_churn(keyspace, kind, seed, level, mo
         by_number = sorted(wanted, key=lambda key: present[key].get("n", 9))
         assert keys(keyspace, text, "SORTBY n") == by_number, text
         nearest = sorted([key for key in wanted if "v" in present[key]], key=lambda key: square(present[key]))
-        assert keys(keyspace, f"{text}=>[KNN 3 @v $o]") == nearest[:3], text
+        by_distance = "SORTBY __v_score" if level == 5 else ""
+        assert keys(keyspace, f"{text}=>[KNN 3 @v $o]", by_distance) == nearest[:3], text
         assert keyspace("FT.INFO i")[b"num_docs"] == len(present)
         matched += len(wanted)
     assert matched > 60
