@@ -169,6 +169,9 @@ def _parse_field(rest: Arguments, schema: Schema) -> Field:
             raise unknown(option, is_whole=schema.is_ranked)
         elif option not in field.flags:
             field.flags.append(option)
+    keeps_case = schema.is_json and kind in (TAG, TEXT)
+    if schema.is_ranked and keeps_case and SORTABLE in field.flags and UNNORMALIZED not in field.flags:
+        field.flags.insert(field.flags.index(SORTABLE) + 1, UNNORMALIZED)
     return field
 
 

@@ -58,6 +58,8 @@ class Steps:
         """The properties that steps use without a LOAD. `compile` finds them."""
         self.used: Final[set[bytes]] = set()
         """All properties of documents that steps use. The others are loaded only for the reply."""
+        self.mentioned: Final[dict[bytes, None]] = {}
+        """The properties that steps use or make, in the order that a reply has them."""
         self.is_grouped = False
         self.total: int | None = None
         """After `run`: how many rows have reached the last SORTBY or LIMIT. None: there is none."""
@@ -171,6 +173,7 @@ class Steps:
             self.implied.append(name)
         elif name not in self._known and not self._takes_any:
             raise ReplyError("ERR", f"Property `{shown(name)}` not loaded nor in pipeline. LOAD it")
+        self.mentioned[name] = None
         self._known.add(name)
 
     def _is_loadable(self, name: bytes) -> bool:
@@ -181,6 +184,7 @@ class Steps:
         expression = compiled(text, self._parameters, self._use, self._work)
         self._known.add(name)
         self._applied.add(name)
+        self.mentioned[name] = None
         return partial(self._apply, expression, name)
 
     def _plan_filter(self, text: bytes) -> _Step:
@@ -258,13 +262,13 @@ class Steps:
         yield from self._sorted(kept, arrangement)[arrangement.offset : end]
 
     def _sorted(self, rows: list[Row], arrangement: _Arrangement) -> list[Row]:
-        """Rows without a property come last in both directions. Equal ones keep their order."""
+        """Rows without a property come last in both directions. A null is below all values."""
         for name, descends in reversed(arrangement.descending.items()):
             size = sum([size_of(row.get(name)) for row in rows])
             self._work.spend(len(rows) + size * len(rows).bit_length() // (4 * BYTES_PER_ELEMENT))
-            having = [row for row in rows if row.get(name) is not None]
+            having = [row for row in rows if name in row]
             having.sort(key=partial(_order_by, name), reverse=descends)
-            rows = having + [row for row in rows if row.get(name) is None]
+            rows = having + [row for row in rows if name not in row]
         return rows
 
     def kept(self, row: Row) -> Row:
@@ -290,4 +294,4 @@ def _property(word: bytes, what: str) -> bytes:
 
 
 def _order_by(name: bytes, row: Row) -> tuple[Any, ...]:
-    return order_of(row[name])
+    return () if row[name] is None else order_of(row[name])

@@ -99,14 +99,15 @@ def run(
     named = {name: name for name in shown} | steps.loads
     rows = steps.run(_rows(request, steps, keys, computed, named))
     if not steps.is_grouped:
+        order = [*named, *steps.mentioned]
         named |= {b"$": b"$"} if steps.loads_all and request.schema.is_json else {}
         late = {name: source for name, source in named.items() if name not in steps.used}
         contents = Contents(request, late, computed, is_whole=steps.loads_all, as_numbers=True)
         for at, row in enumerate(rows):
-            request.ctx.budget.spend(len(named) // 4)
+            request.ctx.budget.spend(len(order) // 4)
             row.pop(MATCHED, None)
             whole = steps.kept(contents.of(cast(bytes, row.pop(_ROW_KEY)))) | row
-            rows[at] = {name: whole[name] for name in named if name in whole} | whole
+            rows[at] = {name: whole[name] for name in order if name in whole} | whole
     replies = [{name: reply_of(value) for name, value in row.items()} for row in rows]
     return len(rows) if steps.total is None else steps.total, replies
 

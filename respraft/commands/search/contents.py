@@ -19,6 +19,9 @@ ARRAYS_DIALECT: Final = 3
 
 _WHOLE_MAX: Final = 1 << 53
 
+_NULL: Final = object()
+"""A JSON null, where None is a missing field."""
+
 
 class Contents:
     def __init__(
@@ -38,7 +41,7 @@ class Contents:
                 `computed`.
             computed: Distances and scores, by their names and by key.
             is_whole: All fields of a hash follow.
-            as_numbers: Return numbers as doubles, and not as text.
+            as_numbers: Return numbers and JSON booleans as doubles, and keep JSON nulls.
         """
         ctx, schema = request.ctx, request.schema
         self._ctx: Final = ctx
@@ -85,14 +88,16 @@ class Contents:
             spend_on_elements(ctx, found, len(found))
             for name, value in found.items():
                 content.setdefault(name, value)
-        return {name: value for name, value in content.items() if value is not None}
+        return {
+            name: None if value is _NULL else value for name, value in content.items() if value is not None
+        }
 
-    def _json(self, document: Document, path: Path) -> bytes | float | None:
+    def _json(self, document: Document, path: Path) -> object:
         if not path.segments:
             return b"[%b]" % document.text() if self._as_arrays else document.text()
         values = document.values(path)
         if not (self._as_arrays and values):
-            return self._first(values)
+            return _NULL if self._as_numbers and values[:1] == [None] else self._first(values)
         array = b"[%b]" % b",".join([text_of(self._ctx, value) for value in values])
         if not self._as_numbers:
             return array
@@ -103,7 +108,7 @@ class Contents:
 
     def _first(self, values: list[Any]) -> bytes | float | None:
         value = values[0] if values else None
-        if self._as_numbers and values and is_number(value):
+        if self._as_numbers and (is_number(value) or type(value) is bool):
             return float(values[0])
         if type(value) is str:
             self._ctx.budget.touch(len(value))

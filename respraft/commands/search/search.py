@@ -19,6 +19,7 @@ from respraft.search.arguments import Arguments, shown
 from respraft.search.nodes import EVERYTHING, And, Text, scoring
 from respraft.search.query import Query
 from respraft.search.schema import GEO, NUMERIC, TEXT, VECTOR
+from respraft.search.values import reply_of
 
 RESULTS_MAX: Final = 1_000_000
 """The count of LIMIT, as in Redis."""
@@ -100,7 +101,7 @@ def search(ctx: Context, args: Args) -> Reply:
         order = _order(request, options.sorted_by, keys) if options.sorted_by else {}
         columns[b"sortkey"] = [_sort_key(order.get(key)) for key in keys]
     if options.has_content:
-        columns[b"extra_attributes"] = list(map(_contents(request, query, options).of, keys))
+        columns[b"extra_attributes"] = _contents(request, query, options, keys)
     results = [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
     flat = [total, *[each for result in results for each in result.values()]]
     return ByProtocol(flat, as_resp3(total, results))
@@ -200,10 +201,16 @@ def _sort_key(value: bytes | float | None) -> bytes | None:
     return None if value is None else b"$" + value if isinstance(value, bytes) else b"#%.17g" % value
 
 
-def _contents(request: Request, query: Query, options: _Options) -> Contents:
+def _contents(request: Request, query: Query, options: _Options, keys: list[bytes]) -> list[dict[bytes, Any]]:
     wanted = options.returned
     if wanted is None:  # Redis puts these in front of the document.
         sorted_by = [options.sorted_by] if options.sorted_by else []
         wanted = {name: name for name in [*query.distances, *sorted_by, *[b"$"] * request.schema.is_json]}
     distances = {name: request.matcher.distances.get(name, {}) for name in query.distances}
-    return Contents(request, wanted, distances, is_whole=options.returned is None)
+    is_whole = options.returned is None
+    as_numbers = request.schema.is_ranked and (request.schema.is_json or not is_whole)
+    rows = map(Contents(request, wanted, distances, is_whole=is_whole, as_numbers=as_numbers).of, keys)
+    if not as_numbers:
+        return list(rows)
+    request.ctx.budget.spend(len(keys) * len(wanted) // 2)
+    return [{name: reply_of(value) for name, value in row.items()} for row in rows]

@@ -429,3 +429,51 @@ def test_a_stem_counts_a_fifth_of_the_weight_of_its_field(keyspace):
 def test_neighbours_are_in_the_order_of_their_scores_and_then_of_their_distances(keyspace, query, found):
     reply = keyspace(f"FT.SEARCH i '({query})=>[KNN 3 @v $q]' NOCONTENT PARAMS 2 q c DIALECT 2")
     assert reply.resp2[1:] == found.encode().split()
+
+
+def members(level):
+    """Return a keyspace of level 5 with a JSON index that was created at a level."""
+    keyspace = Keyspace()
+    keyspace.machine.use_level(level)
+    keyspace("FT.CREATE j ON JSON SCHEMA $.s AS s TAG SORTABLE $.paid AS paid TAG $.n AS n NUMERIC")
+    keyspace.machine.use_level(5)
+    keyspace("""JSON.SET j1 $ '{"s":"ada","paid":true,"n":0.30000000000000004}'""")
+    keyspace("""JSON.SET j2 $ '{"s":"Bo","paid":false,"n":null}'""")
+    return keyspace
+
+
+@pytest.mark.parametrize(
+    ("level", "results"),
+    [
+        (4, [b"j1", {b"paid": b"true", b"n": b"0.30000000000000004"}, b"j2", {b"paid": b"false"}]),
+        (5, [b"j2", {b"paid": b"0", b"n": None}, b"j1", {b"paid": b"1", b"n": b"0.3"}]),
+    ],
+)
+def test_only_a_new_index_sorts_and_returns_json_values_as_redis_does(level, results):
+    assert members(level)("FT.SEARCH j * SORTBY s RETURN 2 paid n").resp2[1:] == results
+
+
+@pytest.mark.parametrize(
+    ("steps", "values"),
+    [
+        ("GROUPBY 1 @s", [b"Bo", b"ada"]),
+        ("FILTER @paid", [b"1"]),
+        ("FILTER @paid==0", [b"0"]),
+        ("LOAD 1 n FILTER @n>0", [b"0.3"]),
+        ("GROUPBY 1 @n SORTBY 1 @n", [None, b"0.3"]),
+    ],
+)
+def test_steps_see_the_case_the_booleans_and_the_nulls_of_json(steps, values):
+    _, *rows = members(5)(f"FT.AGGREGATE j * {steps}").resp2
+    assert [value for row in rows for value in row.values()] == values
+
+
+def test_return_prints_a_number_and_a_whole_hash_keeps_its_text(keyspace):
+    keyspace("HSET d2 n 2.50")
+    assert keyspace("FT.SEARCH i pie RETURN 1 n").resp2[2] == {b"n": b"2.5"}
+    assert keyspace("FT.SEARCH i pie").resp2[2][b"n"] == b"2.50"
+
+
+def test_properties_are_in_the_order_in_which_steps_name_them(keyspace):
+    _, row = keyspace("FT.AGGREGATE i pie LOAD 1 w APPLY @n AS x SORTBY 1 @t").resp2
+    assert list(row) == [b"w", b"n", b"x", b"t"]
