@@ -6,11 +6,21 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
-from respraft.costs import DECIMAL_ELEMENTS
+from respraft.costs import DECIMAL_ELEMENTS, TEXT_BYTES_PER_ELEMENT
 from respraft.resp.errors import ReplyError
 from respraft.search import arithmetic
 from respraft.search.entries import point_in
-from respraft.search.values import VALUE_BYTES, Value, Work, number_in, number_of, size_of, text_of
+from respraft.search.times import seconds_in
+from respraft.search.values import (
+    BYTES_PER_ELEMENT,
+    VALUE_BYTES,
+    Value,
+    Work,
+    number_in,
+    number_of,
+    size_of,
+    text_of,
+)
 from respraft.search.words import LOWER_CASE, folded
 
 ARGUMENTS_MAX: Final = 256
@@ -19,8 +29,10 @@ PARTS_MAX: Final = 1024
 
 _UPPER_CASE: Final = {ord(lower): chr(code) for code, lower in reversed(LOWER_CASE.items()) if lower != "ß"}
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_YEAR_1000: Final = -30610224000
+"""Hosts pad earlier years in different ways."""
 _SPECIFIER: Final = re.compile(rb"%(.?)", re.DOTALL)
-_TIME_PARTS: Final = b"aAbBdDeFHIjmMpRSTuwyYzZ%"
+_TIME_PARTS: Final = b"aAbBdDeFGHIjmMpRSTuUVwWyYzZ%"
 """Those that `strftime` writes alike on all hosts. A node sets no locale."""
 
 
@@ -63,6 +75,18 @@ def _substring(_work: Work, value: Value, offset: Value, count: Value) -> bytes:
     return text[start : start + max(0, len(text) - start + length if length < 0 else length)]
 
 
+def _occurrences(work: Work, value: Value, sought: Value) -> float:
+    """Count those that overlap, too."""
+    text, part = _string(value), _string(sought)
+    if len(part) < 2:
+        return float(text.count(part))
+    count, at = 0, -1
+    while (at := text.find(part, at + 1)) >= 0:
+        work.spend(1 + len(part) // BYTES_PER_ELEMENT)
+        count += 1
+    return float(count)
+
+
 def _format(work: Work, pattern: Value, *values: Value) -> bytes:
     work.spend(_string(pattern).count(b"%"))
     work.hold(sum(map(size_of, (pattern, *values))), multiplied=True)
@@ -86,11 +110,11 @@ def _split(work: Work, value: Value, separators: Value = b",", stripped: Value =
     return [part for part in [each.strip(around) for each in parts] if part]
 
 
-def _moment(value: Value) -> datetime | None:
+def _moment(value: Value, earliest: int = 0) -> datetime | None:
     seconds = number_in(value)
     return (
         _EPOCH + timedelta(seconds=int(seconds))
-        if seconds is not None and 0 <= seconds < 253402300800
+        if seconds is not None and earliest <= seconds < 253402300800
         else None
     )
 
@@ -104,7 +128,7 @@ def _of_time(part: Callable[[datetime], float]) -> Function:
 
 
 def _time_text(work: Work, value: Value, pattern: Value = b"%FT%TZ") -> Value:
-    moment = _moment(value)
+    moment = _moment(value, _YEAR_1000)
     work.spend(2 * _string(pattern).count(b"%"))
 
     def fill(found: re.Match[bytes]) -> bytes:
@@ -114,6 +138,11 @@ def _time_text(work: Work, value: Value, pattern: Value = b"%FT%TZ") -> Value:
 
     text = _SPECIFIER.sub(fill, _string(pattern))
     return None if moment is None else text
+
+
+def _parse_time(work: Work, text: Value, pattern: Value) -> Value:
+    work.spend(3 * len(_string(pattern)) + len(_string(text)) // TEXT_BYTES_PER_ELEMENT)
+    return seconds_in(_string(text), _string(pattern))
 
 
 def _distance(_work: Work, *values: Value) -> float:
@@ -140,13 +169,14 @@ FUNCTIONS: Final[dict[bytes, Function]] = {
     b"upper": Function(_upper),
     b"strlen": Function(lambda _work, text: float(len(_string(text)))),
     b"startswith": Function(lambda _work, text, start: float(_string(text).startswith(_string(start))), 2, 2),
-    b"contains": Function(lambda _work, text, part: float(_string(text).count(_string(part))), 2, 2),
+    b"contains": Function(_occurrences, 2, 2),
     b"substr": Function(_substring, 3, 3),
     b"format": Function(_format, 1, ARGUMENTS_MAX),
     b"split": Function(_split, 1, 3),
     b"to_number": Function(lambda _work, value: number_of(value)),
     b"to_str": Function(lambda _work, value: text_of(value)),
     b"timefmt": Function(_time_text, 1, 2, 3),
+    b"parsetime": Function(_parse_time, 2, 2, 3),
     b"minute": _of_time(lambda moment: moment.replace(second=0).timestamp()),
     b"hour": _of_time(lambda moment: moment.replace(minute=0, second=0).timestamp()),
     b"day": _of_time(lambda moment: moment.replace(hour=0, minute=0, second=0).timestamp()),

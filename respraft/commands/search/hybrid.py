@@ -102,6 +102,7 @@ def hybrid(ctx: Context, args: Args) -> Reply:
 
 def _parse(request: Request, rest: Arguments) -> _Options:
     options = _Options()
+    rest.one_of(b"2")  # The number of queries is optional.
     if not rest.one_of(b"SEARCH"):
         raise ReplyError("ERR", "Bad arguments for FT.HYBRID: SEARCH must follow the index")
     options.text = rest.take("SEARCH")

@@ -277,6 +277,12 @@ def test_sort_keys(keyspace):
         ('format("%s: %s%%", lower("ÄB"), strlen(@w))', "äb: 15%"),
         ('startswith(@w, "green") + contains(@w, "p")', "4"),
         ('case(@n - 2, "yes", "no")', "no"),
+        ('contains("banana", "ana")', "2"),
+        ('timefmt(-86400, "%F, week %V of %G")', "1969-12-31, week 01 of 1970"),
+        ('parsetime("2023-11-14T22:13:20Z", "%FT%TZ")', "1700000000"),
+        ('parsetime("1/2/70  0:01 and more", "%D %R")', "86460"),
+        ('parsetime("20000301", "%Y%m%d")', "951868800"),
+        ('parsetime("2023-13-01", "%F") == NULL', "1"),
         ("timefmt(day(1700000000))", "2023-11-14T00:00:00Z"),
         ('floor(geodistance(@at, "10.75,59.91") / 1000)', "305"),
     ],
@@ -313,6 +319,7 @@ def test_hybrid_adds_the_reciprocal_ranks(keyspace):
         ("FT.CREATE j SCHEMA g GEOSHAPE", "respraft has no"),
         ("FT.AGGREGATE i * APPLY @none AS x", "not loaded"),
         ("FT.AGGREGATE i * APPLY 'sin(1)' AS x", "respraft has no such function"),
+        ("""FT.AGGREGATE i * FILTER 'parsetime("May", "%b")'""", "respraft has only"),
         ("FT.AGGREGATE i * FILTER '1 +'", "Syntax error"),
         ("FT.AGGREGATE i * FILTER " + "(" * 100, "64 levels"),
         ("FT.AGGREGATE i *" + " FILTER 1" * 101, "100 steps"),
@@ -477,3 +484,8 @@ def test_return_prints_a_number_and_a_whole_hash_keeps_its_text(keyspace):
 def test_properties_are_in_the_order_in_which_steps_name_them(keyspace):
     _, row = keyspace("FT.AGGREGATE i pie LOAD 1 w APPLY @n AS x SORTBY 1 @t").resp2
     assert list(row) == [b"w", b"n", b"x", b"t"]
+
+
+def test_hybrid_takes_the_number_of_its_queries(keyspace):
+    queries = "SEARCH red VSIM @v $q PARAMS 2 q a"
+    assert keyspace(f"FT.HYBRID i 2 {queries}")[b"results"] == keyspace(f"FT.HYBRID i {queries}")[b"results"]
