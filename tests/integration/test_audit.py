@@ -57,6 +57,7 @@ def test_a_command_leaves_these_lines(node, commands, expected):
     assert "hush" not in node.log_text(1)
 
 
+@pytest.mark.quick
 def test_a_client_that_leaves_at_once_has_its_line_with_the_index_of_its_entry(node):
     before = len(lines(node))
     with socket.create_connection((LOOPBACK, node.nodes[1].client_port)) as client:

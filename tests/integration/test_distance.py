@@ -41,6 +41,7 @@ def trickle(cluster, node_id, commands, sending=lambda _place: None):
     return replies
 
 
+@pytest.mark.quick
 def test_each_read_of_a_connection_sees_its_earlier_writes_and_no_later_one(apart):
     def run(node_id):
         rng, key, count = random.Random(node_id), f"own:{node_id}", 0

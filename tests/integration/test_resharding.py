@@ -134,6 +134,7 @@ def test_a_node_of_a_later_group_takes_no_keys_before_it_has_a_map(tmp_path):
             assert client.set("a", "v")
 
 
+@pytest.mark.quick
 def test_a_pipeline_keeps_its_order_while_its_slot_moves_back_and_forth(pair, shard):
     first, key = pair.addresses()[0], "list"
     with pair[1].client(1) as client:
@@ -161,6 +162,7 @@ def test_a_pipeline_keeps_its_order_while_its_slot_moves_back_and_forth(pair, sh
         assert list(map(int, client.lrange(key, 0, -1))) == pushed
 
 
+@pytest.mark.quick
 def test_waiting_clients_are_told_when_their_slot_leaves(pair, shard):
     slot = slot_of(b"a")
     streams = [socket.create_connection((LOOPBACK, pair.port(1)), 60) for _ in range(4)]

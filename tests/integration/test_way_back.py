@@ -29,6 +29,7 @@ def may(cluster, *command, **login):
     return False
 
 
+@pytest.mark.quick
 def test_the_files_of_one_node_bring_an_administrator_back(tmp_path):
     with Cluster(tmp_path, nodes=2, settings=PATIENT).start() as cluster:
         assert may(cluster, "SET", "key", "kept")
