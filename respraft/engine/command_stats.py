@@ -136,7 +136,9 @@ class Meter:
         if not number:
             return
         took_us = (self.clock_s() - start_s) * 1_000_000
-        each_us = took_us / (number + sum(map(len, self.inside)))
+        for transaction in self.inside:
+            number += len(transaction)
+        each_us = took_us / number
         self._add(commands, each_us)
         for transaction in self.inside:
             self._add(transaction, each_us)

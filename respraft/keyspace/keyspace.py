@@ -330,7 +330,8 @@ class Keyspace:
         else:
             first = NEVER
             for database in self.databases:
-                first = min(first, database.first_expiry)
+                if database.first_entry:  # Otherwise it has NEVER, which is slow to compare.
+                    first = min(first, database.first_expiry)
         return None if first == NEVER else first
 
     def sizes(self) -> dict[int, tuple[int, int]]:

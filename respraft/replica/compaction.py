@@ -48,7 +48,8 @@ class Compaction:
 
     def applied(self, entries: Sequence[Entry]) -> None:
         """Count entries that have been applied."""
-        self._bytes += sum([size_of(entry.payload) for entry in entries]) + len(entries) * ENTRY_BYTES
+        for entry in entries:
+            self._bytes += size_of(entry.payload) + ENTRY_BYTES
         self._index = entries[-1].index
         if (
             self._bytes - self._mark_bytes[-1] >= MARK_BYTES
