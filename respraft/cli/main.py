@@ -355,10 +355,10 @@ def _check(config: Config, of_certificates: list[str]) -> int:
 
 
 def _cluster(arguments: argparse.Namespace) -> int:
-    from respraft.cli.node.cluster import Plan, run
+    from respraft.cli.node.cluster import LaunchPlan, run
 
     return run(
-        Plan(
+        LaunchPlan(
             nodes=arguments.nodes, port=arguments.port, directory=arguments.directory, groups=arguments.groups
         )
     )

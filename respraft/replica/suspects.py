@@ -49,7 +49,7 @@ from respraft.replica.proposer import Proposer
 from respraft.replica.ruling import Blame, Mark, MarkStore, Ruling
 from respraft.replica.state_machine import FAILURES, Effect, EntryRun, Machine
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples, SuspectStatus
-from respraft.watchdog.activity import Step
+from respraft.watchdog.activity import RunningStep
 from respraft.worker.interface import TaskState
 
 WATCHDOG_SHARE: Final = 0.75
@@ -134,7 +134,9 @@ class Suspects:
         self._last: tuple[SuspectStatus, float] | None = None
         self._answers: list[Answer] = []
 
-    def resume(self, store: MarkStore, step: Step | None, shown: Index | None, *, has_hung: bool) -> None:
+    def resume(
+        self, store: MarkStore, step: RunningStep | None, shown: Index | None, *, has_hung: bool
+    ) -> None:
         """Take over what the previous process has left, before the first turn. This sets `Activity.shown`.
 
         Args:

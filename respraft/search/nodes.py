@@ -15,7 +15,7 @@ class Terms:
 
 
 @dataclass(frozen=True)
-class Part:
+class WordPart:
     """The field's cell contains these bytes: a prefix, a suffix, an infix or a phrase (`entries.Cell`)."""
 
     field: int
@@ -105,7 +105,7 @@ class Maybe:
 
 
 Node: TypeAlias = (
-    Terms | Part | Fuzzy | Range | Circle | Missing | Near | Not | And | Or | Text | Weighted | Maybe
+    Terms | WordPart | Fuzzy | Range | Circle | Missing | Near | Not | And | Or | Text | Weighted | Maybe
 )
 
 EVERYTHING: Final = And(())

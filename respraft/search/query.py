@@ -38,11 +38,11 @@ from respraft.search.nodes import (
     Node,
     Not,
     Or,
-    Part,
     Range,
     Terms,
     Text,
     Weighted,
+    WordPart,
     joined,
     plain,
 )
@@ -320,10 +320,10 @@ class QueryParser:
         self._match(found.re)
         word = as_term(self._term(found[2]), keeps_case=False)
         leaves = [self._leaf(field, word, found[1], found[3]) for field in fields]
-        if self._is_ranked and leaves and isinstance(pattern := leaves[0], Part):
+        if self._is_ranked and leaves and isinstance(pattern := leaves[0], WordPart):
             self._spend(len(self.stops) // 4)
             skipped = frozenset([each for each in self.stops - {word} if pattern.part in b"\0%b\0" % each])
-            leaves = [Part(field, pattern.part, skipped) for field in fields]
+            leaves = [WordPart(field, pattern.part, skipped) for field in fields]
         if self.stems and word not in self.stops:
             leaves = [self._with_stem(leaf, word) for leaf in leaves]
         node = self._as_text(joined(Or, leaves))
@@ -350,7 +350,7 @@ class QueryParser:
         words = [word for word in words if word not in skipped]
         alternatives = []
         for field in fields if words else ():
-            order: list[Node] = [Part(field, b"\0".join([b"", *words, b""]), skipped)] * (len(words) > 1)
+            order: list[Node] = [WordPart(field, b"\0".join([b"", *words, b""]), skipped)] * (len(words) > 1)
             alternatives.append(joined(And, [*[self._leaf(field, word) for word in words], *order]))
         return self._as_text(joined(Or, alternatives), is_phrase=True)
 
@@ -385,7 +385,7 @@ class QueryParser:
             text = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
             raise ReplyError("ERR", text)
         if term and (star_before or star_after):
-            return Part(field, b"\0" * (not star_before) + term + b"\0" * (not star_after))
+            return WordPart(field, b"\0" * (not star_before) + term + b"\0" * (not star_after))
         return Terms(field, frozenset([term]))
 
     # Numbers and vectors.

@@ -46,7 +46,7 @@ class BlobFile(NamedTuple):
     """The numbers of the table files that refer to this blob file, and to no older one."""
 
 
-class Plan(NamedTuple):
+class ReclaimPlan(NamedTuple):
     """Compactions that are worth their cost."""
 
     ranges: list[Span]
@@ -93,7 +93,7 @@ class Regions:
                 found[region] = _joined(found.get(region), part)
         return found
 
-    def plan(self, spans: Iterable[Span], cost_per_byte: int) -> Plan | None:
+    def plan(self, spans: Iterable[Span], cost_per_byte: int) -> ReclaimPlan | None:
         """Return the compactions that cost at most so many bytes for a dead one; None: there are none."""
         ranges: list[Span] = []
         rest: list[Span] = []
@@ -106,7 +106,9 @@ class Regions:
             cost, previous = cost + self._sizes[region], region
         cost = min(cost, sum(self._sizes))
         return (
-            Plan(ranges, rest, cost) if weight(ranges) >= max(DEAD_BYTES_MIN, cost / cost_per_byte) else None
+            ReclaimPlan(ranges, rest, cost)
+            if weight(ranges) >= max(DEAD_BYTES_MIN, cost / cost_per_byte)
+            else None
         )
 
     def _touched(self, low: bytes, high: bytes) -> range:
@@ -115,7 +117,7 @@ class Regions:
 
 def plan_for_blobs(
     blobs: Sequence[BlobFile], files: Sequence[TableFile], cost_per_byte: int, room: int
-) -> Plan | None:
+) -> ReclaimPlan | None:
     """Return the next compaction for the garbage that is worth its cost; None: there is none.
 
     Args:
@@ -139,7 +141,7 @@ def plan_for_blobs(
 
 def plan_to_empty(
     blobs: Sequence[BlobFile], wanted: int, files: Sequence[TableFile], room: int
-) -> Plan | None:
+) -> ReclaimPlan | None:
     """Return the next compaction towards emptying the `wanted` oldest blob files; None: there is no room."""
     oldest = blobs[:wanted]
     _, tables = _referring(oldest, files)
@@ -150,7 +152,7 @@ def plan_to_empty(
     count = max(1, bisect_right(sizes, min(room, max(MOVED_BYTES_MAX, tables))))
     span, _ = _referring(blobs[:count], files)
     cost = tables + sizes[-1] - sum(each.garbage for each in oldest)
-    return Plan([span], [], cost, min(1.0, (count + 0.5) / len(blobs)))  # RocksDB rounds down.
+    return ReclaimPlan([span], [], cost, min(1.0, (count + 0.5) / len(blobs)))  # RocksDB rounds down.
 
 
 def _referring(oldest: Sequence[BlobFile], files: Sequence[TableFile]) -> tuple[Span, int]:

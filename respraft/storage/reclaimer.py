@@ -36,7 +36,7 @@ from respraft.storage.dead_rows import BULKY_BYTES, ROW_BYTES, Sample, Span, spa
 from respraft.storage.pacing import give_way
 from respraft.storage.reclaim_plan import (
     DEAD_BYTES_MIN,
-    Plan,
+    ReclaimPlan,
     Regions,
     TableFile,
     plan_for_blobs,
@@ -251,7 +251,7 @@ class Reclaimer:
     def _room(self) -> int:
         return shutil.disk_usage(self._path).free - FREE_BYTES_MIN
 
-    def _empty_blob_files(self, plan: Plan | None) -> bool:
+    def _empty_blob_files(self, plan: ReclaimPlan | None) -> bool:
         if plan is None:
             return False
         try:
@@ -288,7 +288,7 @@ class Reclaimer:
                 _log.warning("cannot free the disk space of deleted rows in %s: %s", self._path, error)
                 wait_s = REST_S_MAX
 
-    def _take_plan(self, now_s: float) -> Plan | None:
+    def _take_plan(self, now_s: float) -> ReclaimPlan | None:
         if not self._waiting:
             return None
         files, free = self._files(), shutil.disk_usage(self._path).free
@@ -296,7 +296,7 @@ class Reclaimer:
             return None
         regions, in_blobs = Regions(files), blob_bytes(self._database)
 
-        def plan_for(cost_per_byte: int) -> Plan | None:
+        def plan_for(cost_per_byte: int) -> ReclaimPlan | None:
             plan = regions.plan(self._waiting, cost_per_byte)
             return None if plan is None or free < FREE_BYTES_MIN + _space_needed(plan, in_blobs) else plan
 
@@ -306,7 +306,7 @@ class Reclaimer:
                 self._waiting, self._compacting = plan.rest, plan.ranges
         return plan
 
-    def _choose(self, now_s: float, plan_for: Callable[[int], Plan | None]) -> Plan | None:
+    def _choose(self, now_s: float, plan_for: Callable[[int], ReclaimPlan | None]) -> ReclaimPlan | None:
         """Return the plan for the cost per byte that is allowed now. The caller carries it out."""
         plan = plan_for(IDLE_COST_PER_BYTE if self._is_idle else COST_PER_BYTE)
         if plan is not None or now_s < max(self._grown_s + SETTLED_S, self._spare_s + SPARE_EVERY_S):
@@ -381,7 +381,7 @@ def _is_behind(files: list[TableFile]) -> bool:
     return sum(file.level == 0 for file in files) >= FLUSHED_FILES_MAX
 
 
-def _space_needed(plan: Plan, in_blobs: int) -> float:
+def _space_needed(plan: ReclaimPlan, in_blobs: int) -> float:
     """Return about how much a compaction writes before it deletes its input: the live rows of one job.
 
     Up to `in_blobs` bytes of the dead rows may be in blob files, and do not make a table file smaller.

@@ -24,7 +24,7 @@ MAPPED_BYTES: Final = RECORD_BYTES + SHOWN.size
 _IDLE: Final = struct.Struct(f"{RECORD_BYTES}x")
 
 
-class Step(NamedTuple):
+class RunningStep(NamedTuple):
     """One log entry, or the reads of one turn."""
 
     number: int
@@ -51,15 +51,15 @@ class Step(NamedTuple):
         return f"Start the node again{then if self.entry else ''}"
 
 
-def step_in(record: bytes) -> Step | None:
+def step_in(record: bytes) -> RunningStep | None:
     """Return the step that a record shows. None: the node is between steps."""
     if len(record) < RECORD_BYTES:
         return None
     number, entry, term, progress, command, called = _RECORD.unpack_from(record)
-    return Step(number, entry, term, _text(command), _text(called), progress) if number else None
+    return RunningStep(number, entry, term, _text(command), _text(called), progress) if number else None
 
 
-def record_of(step: Step) -> bytes:
+def record_of(step: RunningStep) -> bytes:
     """Return the record that shows a step."""
     return _RECORD.pack(*step[:3], step.progress, step.command.encode(), step.called.encode())
 
@@ -83,7 +83,7 @@ class Activity:
         self._called = b""
 
     @property
-    def step(self) -> Step | None:
+    def step(self) -> RunningStep | None:
         """The present step."""
         return step_in(bytes(self.record))
 

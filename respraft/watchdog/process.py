@@ -30,7 +30,7 @@ from typing import Final, NamedTuple
 
 from respraft.exit_codes import EXIT_STUCK
 from respraft.logs import log_to_stderr
-from respraft.watchdog.activity import Step, step_in
+from respraft.watchdog.activity import RunningStep, step_in
 from respraft.watchdog.stall import Place, Stall, answer, listen, place_of_file, places_of
 
 SAMPLE_S: Final = 0.25
@@ -57,7 +57,7 @@ _log: Final = logging.getLogger("respraft.watchdog")
 class Sample(NamedTuple):
     """What a node does at one moment."""
 
-    step: Step | None
+    step: RunningStep | None
     state: str = _RUNNING
     """The state of the event loop's thread, as the kernel names it."""
     processor_s: float = 0.0
@@ -154,7 +154,7 @@ def watch(pid: int, record: Path, limit_s: int, places: Sequence[Place]) -> None
             return
 
 
-def _end(pid: int, step: Step, limit_s: float) -> None:
+def _end(pid: int, step: RunningStep, limit_s: float) -> None:
     _log.critical(
         "this node is stuck for %g s (node.watchdog_s) in %s. The node stops. %s",
         limit_s,

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from respraft.watchdog.activity import RECORD_BYTES, Step, record_of, step_in
+from respraft.watchdog.activity import RECORD_BYTES, RunningStep, record_of, step_in
 
 Place: TypeAlias = tuple[socket.AddressFamily, Any]
 """The family and the address of a datagram socket."""
@@ -28,7 +28,7 @@ _REQUEST: Final = struct.Struct(f"<{_TOKEN_BYTES}s{_REPLY.size - _TOKEN_BYTES}s"
 class Stall(NamedTuple):
     """A step that has kept the event loop for seconds."""
 
-    step: Step
+    step: RunningStep
     seconds: int
     limit_s: int
     """The setting `node.watchdog_s`."""

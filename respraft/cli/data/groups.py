@@ -135,7 +135,7 @@ def _config_of(arguments: argparse.Namespace, group: int) -> Config:
     return settings.configuration(argparse.Namespace(**vars(arguments) | {"settings": given}))
 
 
-def _launcher_plan(arguments: argparse.Namespace, numbers: list[int]) -> cluster.Plan:
+def _launcher_plan(arguments: argparse.Namespace, numbers: list[int]) -> cluster.LaunchPlan:
     given: dict[str, Given] = arguments.settings
     if arguments.config or given.keys() != {"node.data_dir", PORT}:
         raise ConfigError(
@@ -146,7 +146,7 @@ def _launcher_plan(arguments: argparse.Namespace, numbers: list[int]) -> cluster
             f"the backup has the groups {_listed(numbers)}, but `respraft cluster` numbers them without "
             "gaps. Leave out --nodes, and start each group with `respraft server --group N`"
         )
-    return cluster.Plan(
+    return cluster.LaunchPlan(
         nodes=arguments.nodes,
         port=int(given[PORT].value),
         directory=Path(given["node.data_dir"].value),

@@ -74,7 +74,7 @@ SERVER_COMMAND: Final = (sys.executable, "-m", "respraft", "server", "--config")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class LaunchPlan:
     """Which cluster to start. Raises ConfigError if that is not possible."""
 
     nodes: int
@@ -122,16 +122,16 @@ class Plan:
         """Return the ids of all nodes."""
         return range(1, self.nodes + 1)
 
-    def parts(self) -> "list[Plan]":
+    def parts(self) -> "list[LaunchPlan]":
         """Return a plan for each group."""
         return [dataclasses.replace(self, group=group + 1) for group in range(self.groups)] or [self]
 
-    def all_nodes(self) -> "list[tuple[Plan, int]]":
+    def all_nodes(self) -> "list[tuple[LaunchPlan, int]]":
         """Return the plan of each node's group, and its id."""
         return [(part, node_id) for part in self.parts() for node_id in self.node_ids()]
 
 
-def run(plan: Plan, command: Sequence[str] = SERVER_COMMAND) -> int:
+def run(plan: LaunchPlan, command: Sequence[str] = SERVER_COMMAND) -> int:
     """Run the cluster until SIGINT, SIGTERM or SIGHUP, and return the exit code.
 
     Args:
@@ -157,7 +157,7 @@ def run(plan: Plan, command: Sequence[str] = SERVER_COMMAND) -> int:
     return 0 if cluster.asked_to_stop else 1
 
 
-def founders(plan: Plan) -> list[Config]:
+def founders(plan: LaunchPlan) -> list[Config]:
     """Return the configuration of node 1 of each group, for a restore. Raises ConfigError."""
     from respraft.backup.restore import check_empty
 
@@ -168,7 +168,7 @@ def founders(plan: Plan) -> list[Config]:
     return [loader.parse(config_text(part, 1)) for part in plan.parts()]
 
 
-def config_text(plan: Plan, node_id: int) -> str:
+def config_text(plan: LaunchPlan, node_id: int) -> str:
     """Return the configuration file of one node. Other keys appear as comments with their defaults."""
     members = ",\n".join(
         f'    {{ id = {each}, peer = "{HOST}:{plan.ports(each)["peer"]}", '
@@ -202,7 +202,7 @@ def config_text(plan: Plan, node_id: int) -> str:
 class _Node:
     """The process of one node, and how much of its log was shown."""
 
-    plan: Plan
+    plan: LaunchPlan
     node_id: int
     process: subprocess.Popen[bytes]
     log_offset: int
@@ -221,7 +221,7 @@ class _Node:
 class _Cluster:
     """The running nodes."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: LaunchPlan) -> None:
         self.asked_to_stop = False
         self._plan = plan
         self._nodes: list[_Node] = []
@@ -318,7 +318,7 @@ class _Cluster:
                 _say(_end_report(node, status))
 
 
-def _refuse_if_running(plan: Plan) -> None:
+def _refuse_if_running(plan: LaunchPlan) -> None:
     """Raise ConfigError if nodes of an earlier start are running. Remove pid files of ended processes."""
     running: list[int] = []
     for pid_path in sorted(
@@ -351,7 +351,7 @@ def _is_server(pid: int, config_path: Path) -> bool:
     return os.fsencode(config_path.resolve()) in arguments
 
 
-def _refuse_other_groups(plan: Plan) -> None:
+def _refuse_other_groups(plan: LaunchPlan) -> None:
     if any(plan.directory.glob("group-*/raft")):
         raise ConfigError(
             f"{plan.directory} has the data of `respraft server --group N`. Choose another --dir. To restore "
@@ -366,7 +366,7 @@ def _refuse_other_groups(plan: Plan) -> None:
         )
 
 
-def _shard(plan: Plan, ready: Sequence[_Node]) -> str:
+def _shard(plan: LaunchPlan, ready: Sequence[_Node]) -> str:
     """Form the sharded cluster unless it exists, or repair it. Return why that has failed, or ""."""
     from respraft.cli.shard.groups import create, describe
 
@@ -399,7 +399,7 @@ def _repair(servers: Sequence[Server]) -> None:
     finish(repair(BlockingTool(servers), servers, refuse_loss))
 
 
-def _refuse_taken_ports(plan: Plan) -> None:
+def _refuse_taken_ports(plan: LaunchPlan) -> None:
     for part, node_id in plan.all_nodes():
         for section, port in part.ports(node_id).items():
             with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
@@ -422,7 +422,7 @@ def _write_secret(path: Path) -> None:
         path.write_text(f"{secrets.token_hex(32)}\n", encoding="ascii")
 
 
-def _write_config(plan: Plan, node_id: int) -> Path:
+def _write_config(plan: LaunchPlan, node_id: int) -> Path:
     """Write the configuration of a node, unless it exists, and return its path."""
     path = plan.home(node_id) / "respraft.toml"
     text = config_text(plan, node_id)
@@ -453,7 +453,7 @@ def _differences(found: Config, wanted: Config) -> list[tuple[str, object, objec
     return [(key, is_value, should_be) for key, is_value, should_be in pairs if is_value != should_be]
 
 
-def _is_ready(plan: Plan, node_id: int) -> bool:
+def _is_ready(plan: LaunchPlan, node_id: int) -> bool:
     connection = http.client.HTTPConnection(HOST, plan.ports(node_id)["http"], timeout=_HTTP_SECONDS_MAX)
     try:
         connection.request("GET", "/readyz")
@@ -464,7 +464,7 @@ def _is_ready(plan: Plan, node_id: int) -> bool:
         connection.close()
 
 
-def _welcome(plan: Plan, ready: Sequence[_Node], late: set[_Node]) -> str:
+def _welcome(plan: LaunchPlan, ready: Sequence[_Node], late: set[_Node]) -> str:
     lines = [""]
     if late:
         names = ", ".join(sorted(node.name for node in late))

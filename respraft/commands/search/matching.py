@@ -48,9 +48,9 @@ from respraft.search.nodes import (
     Node,
     Not,
     Or,
-    Part,
     Range,
     Terms,
+    WordPart,
 )
 from respraft.search.schema import TEXT
 from respraft.search.words import is_within
@@ -82,7 +82,7 @@ class Matcher:
         """Whether scores follow. They read all rows of a term anyway."""
         self._args: Final = args
         self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
-        self._expanded: Final[dict[Fuzzy | Part, list[bytes]]] = {}
+        self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
         self._ctx: Final = ctx
         self._index: Final = index
         self._spend: Final = ctx.budget.spend
@@ -165,10 +165,10 @@ class Matcher:
                     found[key] = count
         return found
 
-    def expanded(self, node: Fuzzy | Part) -> list[bytes]:
+    def expanded(self, node: Fuzzy | WordPart) -> list[bytes]:
         """Return the terms of the index that a fuzzy word or a pattern stands for."""
         if node not in self._expanded:
-            prefix = node.part[1:] if isinstance(node, Part) and _is_prefix(node) else b""
+            prefix = node.part[1:] if isinstance(node, WordPart) and _is_prefix(node) else b""
             revised = [
                 term
                 for key in self._revised
@@ -184,8 +184,8 @@ class Matcher:
             self._expanded[node] = sorted(fitting - self._index.schema.stops() if is_text else fitting)
         return self._expanded[node]
 
-    def _fits(self, node: Fuzzy | Part, term: bytes) -> bool:
-        if isinstance(node, Part):
+    def _fits(self, node: Fuzzy | WordPart, term: bytes) -> bool:
+        if isinstance(node, WordPart):
             return (b"\0%b\0" % term).find(node.part) >= 0
         word, other = (each.decode("utf-8", "surrogateescape") for each in (node.word, term))
         if abs(len(word) - len(other)) <= node.edits:
@@ -241,7 +241,7 @@ class Matcher:
         if isinstance(node, Terms):
             self._spend(len(node.terms) // 2)
             return self._one_by_one(self._index.with_term(node.field, term) for term in sorted(node.terms))
-        if isinstance(node, Part) and _is_prefix(node):
+        if isinstance(node, WordPart) and _is_prefix(node):
             return self._one_by_one(iter([self._index.with_term(node.field, node.part[1:], is_prefix=True)]))
         if isinstance(node, Range):
             return self._one_by_one(iter([self._index.with_number(node.field, node.low, node.high)]))
@@ -291,8 +291,8 @@ class Matcher:
             return self._filter(Terms(node.field, terms), keys) if terms else []
         if isinstance(node, Circle):
             return [key for key in keys if self._is_inside(node, self.cell(key, node.field))]
-        assert isinstance(node, (Terms, Part, Range, Missing)), "the node is `plain`"
-        if isinstance(node, (Terms, Part)) and isinstance(self._index, indexes.RankedIndex):
+        assert isinstance(node, (Terms, WordPart, Range, Missing)), "the node is `plain`"
+        if isinstance(node, (Terms, WordPart)) and isinstance(self._index, indexes.RankedIndex):
             return self._with_terms(self._index, node, keys)
         cells = {key: cell[0] for key in keys if (cell := self.cell(key, node.field)) is not None}
         if isinstance(node, Missing):
@@ -300,7 +300,9 @@ class Matcher:
         self._spend(sum(map(len, cells.values())) // _bytes_per_element(node))
         return list(compress(cells, map(_test_of(node), cells.values())))
 
-    def _with_terms(self, index: indexes.RankedIndex, node: Terms | Part, keys: list[bytes]) -> list[bytes]:
+    def _with_terms(
+        self, index: indexes.RankedIndex, node: Terms | WordPart, keys: list[bytes]
+    ) -> list[bytes]:
         """Words and stems are looked up in their rows. All else is sought in the terms of the field."""
         field = node.field
         if isinstance(node, Terms) and index.schema.fields[field].kind == TEXT and _is_exact(node):
@@ -410,7 +412,7 @@ def _fewest(operands: list[_Candidates]) -> _Candidates:
             yield from [None] * TURN_KEYS
 
 
-def _is_prefix(node: Part) -> bool:
+def _is_prefix(node: WordPart) -> bool:
     return node.part.rfind(0) == 0
 
 
@@ -418,21 +420,21 @@ def _is_exact(node: Node) -> bool:
     """Tell whether all candidates match."""
     if isinstance(node, Terms):
         return max(map(len, node.terms)) < indexes.TERM_BYTES_MAX
-    if isinstance(node, Part):
+    if isinstance(node, WordPart):
         return _is_prefix(node) and len(node.part) <= indexes.TERM_BYTES_MAX and not node.skipped
     if isinstance(node, Or):
         return all(map(_is_exact, node.operands)) and EVERYTHING not in node.operands
     return isinstance(node, Range) or node == EVERYTHING
 
 
-def _test_of(node: Terms | Part | Range) -> Callable[[Any], bool]:
+def _test_of(node: Terms | WordPart | Range) -> Callable[[Any], bool]:
     if isinstance(node, Range):
         return lambda numbers: any(node.low <= number <= node.high for number in numbers)
     if isinstance(node, Terms) and len(node.terms) > 1:
         return lambda terms: not all(map(node.terms.isdisjoint, terms_of(terms)))
-    if isinstance(node, Part) and node.skipped:
+    if isinstance(node, WordPart) and node.skipped:
         return lambda terms: _without(node.skipped, terms).find(node.part) >= 0
-    part = node.part if isinstance(node, Part) else b"\0%b\0" % min(node.terms)
+    part = node.part if isinstance(node, WordPart) else b"\0%b\0" % min(node.terms)
     return lambda terms: terms.find(part) >= 0
 
 
@@ -441,9 +443,9 @@ def _without(skipped: frozenset[bytes], terms: bytes) -> bytes:
     return b"\0".join([b"", *filter(None, pieces), b""])
 
 
-def _bytes_per_element(node: Terms | Part | Range) -> int:
+def _bytes_per_element(node: Terms | WordPart | Range) -> int:
     """Return how much of a cell `_test_of` looks at in the time of one element."""
     is_searched = (
-        not node.skipped if isinstance(node, Part) else isinstance(node, Terms) and len(node.terms) == 1
+        not node.skipped if isinstance(node, WordPart) else isinstance(node, Terms) and len(node.terms) == 1
     )
     return STEPS_PER_ELEMENT * (SEARCHED_BYTES_PER_STEP if is_searched else 4)

@@ -20,10 +20,10 @@ from respraft.search.nodes import (
     Maybe,
     Node,
     Or,
-    Part,
     Terms,
     Text,
     Weighted,
+    WordPart,
     plain,
     scoring,
 )
@@ -84,7 +84,7 @@ class Scorer:
                 self._add(operand, self._matcher.matching(plain(operand), keys), weight)
         elif isinstance(node, Text):
             self._add_text(node, keys, weight)
-        elif isinstance(node, (Terms, Part)) and self._scores_tags:
+        elif isinstance(node, (Terms, WordPart)) and self._scores_tags:
             self._spend(len(keys) // 8)
             wanted = set(keys)
             for tag in sorted(node.terms) if isinstance(node, Terms) else self._matcher.expanded(node):
@@ -93,14 +93,14 @@ class Scorer:
                 self._add_term(
                     dict.fromkeys(having, 1), wanted.intersection(having), weight * self._idf(len(having))
                 )
-                if isinstance(node, Part):
+                if isinstance(node, WordPart):
                     wanted.difference_update(having)
 
     def _add_text(self, text: Text, keys: list[bytes], weight: float) -> None:
         fields_of: dict[bytes, list[int]] = {}  # In which fields the query seeks each term.
         is_expanded = False
         for leaf in scoring(text.operand):
-            if isinstance(leaf, Terms) or (isinstance(leaf, (Part, Fuzzy)) and not text.is_phrase):
+            if isinstance(leaf, Terms) or (isinstance(leaf, (WordPart, Fuzzy)) and not text.is_phrase):
                 is_expanded = not isinstance(leaf, Terms)
                 for term in leaf.terms if isinstance(leaf, Terms) else self._matcher.expanded(leaf):
                     fields_of.setdefault(term, []).append(leaf.field)

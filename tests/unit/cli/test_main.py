@@ -19,7 +19,7 @@ import respraft
 from respraft import __version__, version
 from respraft.cli import main
 from respraft.cli.node import cluster as launcher
-from respraft.cli.node.cluster import Plan, config_text
+from respraft.cli.node.cluster import LaunchPlan, config_text
 from respraft.config import Config, ConfigError
 from respraft.config.loader import load, parse
 from tests.integration.ports import free_base
@@ -52,7 +52,7 @@ from pathlib import Path
 from respraft.cli.node import cluster as launcher
 from respraft.config import ConfigError
 try:
-    plan = launcher.Plan(nodes=int(sys.argv[1]), port=int(sys.argv[2]), directory=Path(sys.argv[3]))
+    plan = launcher.LaunchPlan(nodes=int(sys.argv[1]), port=int(sys.argv[2]), directory=Path(sys.argv[3]))
     sys.exit(launcher.run(plan, (sys.executable, sys.argv[4])))
 except ConfigError as error:
     sys.exit(f"respraft: {error}")
@@ -127,7 +127,7 @@ def launch(tmp_path: Path) -> Iterator[Launch]:
 @pytest.fixture
 def port() -> int:
     """A client port for node 1. All ports of a cluster of seven nodes are free."""
-    plan = Plan(nodes=launcher.NODES_MAX, port=1, directory=Path("unused"))
+    plan = LaunchPlan(nodes=launcher.NODES_MAX, port=1, directory=Path("unused"))
     return free_base(port - 1 for node in plan.node_ids() for port in plan.ports(node).values())
 
 
@@ -259,7 +259,7 @@ def test_files_of_another_cluster_are_not_changed(
     assert path.read_text() == before
 
 
-def written(plan: Plan) -> Config:
+def written(plan: LaunchPlan) -> Config:
     """Return the configuration of node 1. It needs the secret that the launcher writes."""
     plan.directory.mkdir(exist_ok=True)
     plan.secret_path.write_text("a secret for this test\n")
@@ -268,7 +268,7 @@ def written(plan: Plan) -> Config:
 
 @pytest.mark.parametrize("nodes", [1, 3, 7])
 def test_the_launcher_writes_the_requested_configuration(nodes: int, tmp_path: Path) -> None:
-    plan = Plan(nodes=nodes, port=7001, directory=tmp_path)
+    plan = LaunchPlan(nodes=nodes, port=7001, directory=tmp_path)
     config = written(plan)
 
     assert config.node.data_dir == tmp_path / "node-1"
@@ -280,7 +280,7 @@ def test_the_launcher_writes_the_requested_configuration(nodes: int, tmp_path: P
 
 
 def test_the_defaults_in_its_comments_are_correct(tmp_path: Path) -> None:
-    plan = Plan(nodes=3, port=7001, directory=tmp_path)
+    plan = LaunchPlan(nodes=3, port=7001, directory=tmp_path)
     text = config_text(plan, 1)
     uncommented = re.sub(r"(?m)^# (\w+ = (?:\d+|false))$", r"\1", text)
     as_written = written(plan)
@@ -290,7 +290,7 @@ def test_the_defaults_in_its_comments_are_correct(tmp_path: Path) -> None:
 
 
 def test_the_name_of_the_directory_may_contain_any_character(tmp_path: Path) -> None:
-    plan = Plan(nodes=1, port=7001, directory=tmp_path / 'a "quoted" back\\slash ä')
+    plan = LaunchPlan(nodes=1, port=7001, directory=tmp_path / 'a "quoted" back\\slash ä')
 
     assert written(plan).node.data_dir == plan.home(1)
 
@@ -306,7 +306,7 @@ def test_the_name_of_the_directory_may_contain_any_character(tmp_path: Path) -> 
 )
 def test_an_impossible_plan_is_refused(nodes: int, port: int, said: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=re.escape(said)):
-        Plan(nodes=nodes, port=port, directory=tmp_path)
+        LaunchPlan(nodes=nodes, port=port, directory=tmp_path)
 
 
 def test_the_version_is_shown(capsys: pytest.CaptureFixture[str]) -> None:

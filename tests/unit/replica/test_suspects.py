@@ -15,7 +15,7 @@ from respraft.replica.message import SuspectReport
 from respraft.replica.payload import parse_ruling
 from respraft.replica.ruling import Ruling
 from respraft.replica.suspects import SILENT_MS
-from respraft.watchdog.activity import Step
+from respraft.watchdog.activity import RunningStep
 from respraft.worker.interface import TaskState
 from tests.support.marks import MemoryMarks
 from tests.unit.replica.cluster import Cluster
@@ -36,7 +36,7 @@ class Struck(Cluster):
             self.crash(away)
         self.ask(1, "INCR n")
         self.index = self.nodes[1].replica.applied_index
-        self.step = Step(1, self.index, self.nodes[1].core.term, "INCR", "")
+        self.step = RunningStep(1, self.index, self.nodes[1].core.term, "INCR", "")
         self.ask(1, "SET later 1")
         self.advance(200)
 

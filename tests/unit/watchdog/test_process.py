@@ -8,11 +8,11 @@ import sys
 
 import pytest
 
-from respraft.watchdog.activity import Activity, Step
+from respraft.watchdog.activity import Activity, RunningStep
 from respraft.watchdog.process import SAMPLE_S, SLOW_STEP_FACTOR, Reporter, Sample, Stopwatch, sample_of
 from respraft.watchdog.stall import Stall, listen, place_of_file
 
-STEP = Step(1, 7, 2, "SET", "")
+STEP = RunningStep(1, 7, 2, "SET", "")
 
 
 def seconds(samples):
@@ -103,11 +103,11 @@ def test_the_record_follows_entries_commands_and_their_calls():
     activity.begin(7, 2)
     activity.command(b"EVAL")
     activity.call(b"XGROUP|CREATE")
-    assert activity.step == Step(1, 7, 2, "EVAL", "XGROUP CREATE", 2)
+    assert activity.step == RunningStep(1, 7, 2, "EVAL", "XGROUP CREATE", 2)
     activity.command(b"EVAL")
-    assert activity.step == Step(1, 7, 2, "EVAL", "", 3)
+    assert activity.step == RunningStep(1, 7, 2, "EVAL", "", 3)
     activity.begin(8, 2)
     activity.command(b"EVAL")
-    assert activity.step == Step(2, 8, 2, "EVAL", "", 4)
+    assert activity.step == RunningStep(2, 8, 2, "EVAL", "", 4)
     activity.end()
     assert activity.step is None

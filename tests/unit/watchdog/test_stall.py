@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from respraft.watchdog.activity import Step
+from respraft.watchdog.activity import RunningStep
 from respraft.watchdog.stall import Stall, answer, ask, listen, places_of
 
-STALL = Stall(Step(1, 7, 2, "EVAL", "XGROUP CREATE", 9), 3, 20)
+STALL = Stall(RunningStep(1, 7, 2, "EVAL", "XGROUP CREATE", 9), 3, 20)
 
 
 @pytest.fixture
