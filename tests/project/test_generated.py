@@ -32,8 +32,8 @@ def test_the_file_is_not_stale(path):
 
 
 def test_wrong_values_and_blocks_are_corrected():
-    stale = "1,000<!-- keyspace.record.DATABASES -->, 2 bytes<!-- client.inline_bytes_max -->"
-    right = "16<!-- keyspace.record.DATABASES -->, 64 KiB<!-- client.inline_bytes_max -->"
+    stale = "1,000<!-- keyspace.rows.record.DATABASES -->, 2 bytes<!-- client.inline_bytes_max -->"
+    right = "16<!-- keyspace.rows.record.DATABASES -->, 64 KiB<!-- client.inline_bytes_max -->"
     assert generate.filled(stale) == right
     assert "class Counter" in generate.filled("<!-- examples/counter.py -->\n<!-- /examples/counter.py -->")
 
