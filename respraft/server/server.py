@@ -82,6 +82,8 @@ from respraft.sharding.standing import Standing
 TICK_S: Final = 1.0
 """How often to update the rates, close idle clients and repeat what peers are told."""
 
+_SERVING: Final = Standing.SERVING
+
 NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
 
@@ -243,14 +245,15 @@ class Server:
             answer=partial(run_for_peer, self),
             understood=lambda: node.replica.compat.fans_out_client_commands,
         )
+        self._ownership = Ownership(
+            needs_map=self.config.node.sharded or self.config.node.group > 0,
+            wait_s=self.config.cluster.group_wait_ms / 1000,
+        )
         self.groups = Groups(
             node,
             self.effects,
             self.replica_waits,
-            ownership=Ownership(
-                needs_map=self.config.node.sharded or self.config.node.group > 0,
-                wait_s=self.config.cluster.group_wait_ms / 1000,
-            ),
+            ownership=self._ownership,
             slots=lambda: self.slots,
             status=self.stats.raft_status,
             when_changed=self._slots_changed,
@@ -358,6 +361,8 @@ class Server:
 
     def standing(self) -> Standing:
         """Return whether this node may serve keys."""
+        if self.slots is None and self._ownership.serves_without_map:
+            return _SERVING
         return self.groups.standing()
 
     def check_serving(self) -> tuple[bool, str]:
@@ -415,8 +420,8 @@ class Server:
 
     def submit(self, commands: Bundle, /) -> Refusal | None:
         """Give a client's commands to the node."""
-        standing = self.groups.standing()
-        if standing is not Standing.SERVING and commands.count and not self.replica.membership.closed:
+        standing = self.standing()
+        if standing is not _SERVING and commands.count and not self.replica.membership.closed:
             if standing is Standing.ASKING:
                 self._parked.add(commands, self.config.client.park_ms / 1000)
                 return None
@@ -444,7 +449,7 @@ class Server:
         if self._is_asking() or (
             isinstance(client, ClientConnection) and client.id not in self.clients.by_id
         ):
-            refusal = Refusal.NO_LEADER if self.groups.ownership.asked_s is None else Refusal.NO_SLOTS
+            refusal = Refusal.NO_LEADER if self._ownership.asked_s is None else Refusal.NO_SLOTS
         else:
             refusal = self.submit(commands)
         if refusal is not None:
@@ -488,7 +493,7 @@ class Server:
         clients = self.clients
         self.scheduler.limit_in_flight(is_limited=not self.replica.gate.is_closed)
         self.accounts.renew_if_changed()  # The ACL may forbid some answers by now.
-        if self.groups.standing() is not Standing.SERVING and self.slots is not None:
+        if self.standing() is not _SERVING and self.slots is not None:
             answers = [_revoked(answer) for answer in answers]
         answers = self.blocked.take_answers(answers)
         clients.answer_late()  # Consumers come first, so that they block again before the next pushes.

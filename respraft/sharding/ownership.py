@@ -41,6 +41,8 @@ class Ownership:
         """When the node has caught up with its group, and begun to wait for the others."""
         self.is_confirmed = False
         self.is_claimed = False
+        self.serves_without_map = False
+        """It is confirmed, and its `standing` without a map is SERVING. Each command asks for this."""
 
     def standing(self, present: ShardMap | None, origin: int) -> Standing:
         """Return whether a node serves that has this map and this `Configuration.origin`."""
@@ -60,10 +62,12 @@ class Ownership:
     def confirm(self) -> None:
         """Note that this process need not doubt its map."""
         self.is_confirmed = True
+        self.serves_without_map = self.standing(None, NO_ORIGIN) is Standing.SERVING
 
     def claim(self) -> bool:
         """Note that another group expects a map on this node, which has none. Tell whether that is news."""
         was_claimed, self.is_claimed = self.is_claimed, True
+        self.serves_without_map = False
         return not was_claimed
 
     def answered(self, group: int, named: list[int]) -> None:

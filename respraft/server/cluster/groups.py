@@ -212,11 +212,9 @@ class Groups(EffectReceiver):
     def standing(self) -> Standing:
         """Return whether this node may serve keys. Call it after each turn that applies entries."""
         slots = self._slots()
-        if slots is not None:
-            return self.ownership.standing(slots.map, self._node.origin())
-        if not self.ownership.is_confirmed and self._node.replica.has_session:
-            self.ownership.confirm()  # A later map does not come from its disk.
-        return self.ownership.standing(None, NO_ORIGIN)
+        if slots is None and self._node.replica.has_session:  # A later map does not come from its disk.
+            self.ownership.confirm()
+        return self.ownership.standing(None if slots is None else slots.map, self._node.origin())
 
     def peers(self) -> list[str]:
         status = self._status()

@@ -189,3 +189,12 @@ def test_only_a_member_or_its_successor_is_trusted():
     assert is_trusted(card, 7, VERSIONS_A_LIFE) and is_trusted(removed, 7, VERSIONS_A_LIFE)
     assert not (is_trusted(card, 7, 4) or is_trusted(None, 2, 5))
     assert not (is_trusted(removed, 2, 9) or is_trusted(removed, NO_ORIGIN, 0))
+
+
+@pytest.mark.parametrize("needs_map", [False, True])
+@pytest.mark.parametrize("events", ["", "confirm", "claim", "confirm claim", "claim confirm"])
+def test_only_a_confirmed_node_that_nobody_claims_serves_without_a_map(needs_map, events):
+    ownership = Ownership(needs_map=needs_map, wait_s=0)
+    for event in events.split():
+        getattr(ownership, event)()
+    assert ownership.serves_without_map == (events == "confirm" and not needs_map)
