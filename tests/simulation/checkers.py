@@ -729,6 +729,10 @@ class Linearizability:
         return "\n".join([f"no order explains the replies of {key.decode()}:", *lines])
 
 
+class Unserved(AssertionError):
+    """A client of a healthy cluster has no answer."""
+
+
 class Liveness:
     """After the faults have ended, a leader is elected in bounded time and every client gets an answer."""
 
@@ -781,8 +785,8 @@ class Liveness:
     def served(self, bundles: Sequence[SentBundle]) -> None:
         """A healthy cluster must answer these bundles."""
         for bundle in bundles:
-            answered = bundle.outcome is Outcome.ANSWERED
-            assert answered, f"n{bundle.node_id}: {bundle.outcome.name} for {bundle}"
+            if bundle.outcome is not Outcome.ANSWERED:
+                raise Unserved(f"n{bundle.node_id}: {bundle.outcome.name} for {bundle}")
 
     def agreed(self, nodes: Sequence[SimulatedNode]) -> None:
         """All nodes must have applied the same entries by now."""

@@ -59,6 +59,7 @@ from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.wait_queues import CHECK_S
 from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls
 from tests.simulation.chaos import Chaos, calm
+from tests.simulation.checkers import Unserved
 from tests.simulation.client import (
     ACCOUNTS_DATABASE,
     ELEMENTS_DATABASE,
@@ -354,8 +355,7 @@ class Simulation:
         catch_up_ms = self._catch_up_ms()
         settled = self.liveness.settled
         self.wait(settle_ms + catch_up_ms, lambda: settled(self.configuration, self.members()))
-        last = [self._ask(node, database) for node in self.members() for database in (0, 1)]
-        self.wait(answer_ms + catch_up_ms, lambda: self._served(last))
+        self._ask_all(answer_ms + catch_up_ms)
         if self.workers:
             self._end_workers(answer_ms + catch_up_ms + int(2000 * CHECK_S))
         configured = len(self.configuration.voters()) if self.configuration else len(self._voters())
@@ -488,6 +488,27 @@ class Simulation:
         self._asked += 1
         value = b"<last.%d>" % self._asked
         return client.ask(node, database, [(b"SET", KEYS[0], value), *((b"GET", key) for key in KEYS)])
+
+    def _ask_all(self, most_ms: int) -> None:
+        """Require an answer of each member in two databases.
+
+        A follower that gets one entry in a round trip can fall behind the retries of so many clients. Then
+        they pause until all members have caught up, and ask one after the other.
+        """
+        last = [self._ask(node, database) for node in self.members() for database in (0, 1)]
+        try:
+            self.wait(most_ms, partial(self._served, last))
+        except Unserved:
+            raft, ends = self.faults.raft, [node.core.last_index for node in self.members() if node.up]
+            is_narrow = raft.append_bytes_max == 1 and 1 in (
+                raft.inflight_appends_max,
+                raft.inflight_bytes_max,
+            )
+            if not (is_narrow and max(ends) - min(ends) > len(last)):
+                raise
+            self.wait(most_ms + self._catch_up_ms(), lambda: self.liveness.agreed(self.members()))
+            for each in last:
+                self.wait(most_ms, partial(self._served, [each]))
 
     def _served(self, bundles: list[SentBundle]) -> None:
         """Repeat bundles without an answer. A late answer is no error if the next one arrives in time.

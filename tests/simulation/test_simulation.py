@@ -11,6 +11,7 @@ from typing import Final
 
 import pytest
 
+from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.faults import WITHOUT_NEWER
 from tests.simulation.simulation import Simulation, run_seed
 
@@ -59,6 +60,11 @@ def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause() -> None:
+    result = run_seed(484, kind=BadEntrySimulation)
+    assert result.passed, result.failure
+
+
 @pytest.mark.slow
 def test_a_leader_learns_no_time_from_a_rival_that_refuses_its_vote() -> None:
     result = run_seed(700354, ticks=500)
