@@ -534,7 +534,8 @@ class Suspects:
 
     def _announce(self, entry: Entry, now_ms: float) -> None:
         index, ruling, blame = parse_ruling(entry)
-        if self._ruling_of(index) is not entry:
+        is_announced = self._last is not None and self._last[0].index == index  # Its ruling may be compacted.
+        if is_announced or self._ruling_of(index) is not entry:
             return
         blame = blame or next((each.promise for each in self._promises_for(index).values()), None)
         term: Term = self._core.log.term(index) if index >= self._core.log.base.index else 0

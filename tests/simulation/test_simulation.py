@@ -60,9 +60,12 @@ def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause() -> None:
+def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog) -> None:
+    """This run also has a second ruling on a skipped entry, after the first one was compacted."""
     result = run_seed(484, kind=BadEntrySimulation)
     assert result.passed, result.failure
+    assert "entry 9 (expiry) was dropped" in caplog.text
+    assert "entry 9 (expiry) has stopped some nodes" not in caplog.text
 
 
 @pytest.mark.slow
