@@ -79,7 +79,7 @@ docs: $(INSTALLED_DOCS) ## Build the manual as a site with search, in build/site
 ## Build and install
 
 compile: export RESPRAFT_COMPILE = 1
-compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes two minutes
+compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes three minutes
 	@$(RUN_COMPILED) $(BIN)/python -m respraft --version
 
 wheel: | $(BIN)/python ## Build a wheel in dist/, which installs at once on hosts with the same Python and processor

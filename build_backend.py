@@ -62,7 +62,7 @@ def build_wheel(
     obstacle = _obstacle()
     if obstacle is None:
         _say(
-            "Compiling the hot modules of respraft. That takes about two minutes on two cores. "
+            "Compiling the hot modules of respraft. That takes about three minutes on two cores. "
             "With RESPRAFT_COMPILE=0, respraft is installed at once, and is slower."
         )
         name, status = _build_compiled(Path(wheel_directory))

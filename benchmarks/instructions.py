@@ -1,8 +1,9 @@
 """Instructions and system calls of one command, on all three nodes: `python -m benchmarks.instructions`.
 
-The drift of a host hides a gain of 5 % in time, and these counts do not drift. The nodes run under valgrind's
-callgrind. Their clocks are slowed down about as much, so that ticks keep their share of the work.
-Under valgrind, each reading of a clock is a system call.
+The drift of a host hides a gain of 5 % in time, and these counts vary less. Keep the host idle: on a busy
+one, a run has more ticks and smaller batches. The nodes run under valgrind's callgrind. Their clocks are
+slowed down about as much, so that ticks keep their share of the work. Under valgrind, each reading of a clock
+is a system call.
 """
 
 import argparse
