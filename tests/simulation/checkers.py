@@ -461,6 +461,7 @@ class LogTime:
         self._drift = drift + SMALL_CORRECTION_MAX * (1 + drift)
         self._steady: tuple[Entry, int] | None = None  # The last entry that a steady clock has stamped.
         self._born_us: dict[tuple[Index, Term], int] = {}
+        self._last_stamps: dict[Term, tuple[int, int]] = {}  # With the time at which each was made.
         self._fresh_terms: set[Term] = set()
         self._known_term: dict[Term, Term] = {}
 
@@ -486,6 +487,7 @@ class LogTime:
     def appended(self, entry: Entry, observed_us: int, *, is_steady: bool = False) -> None:
         """A leader appends an entry. It read its clock at `observed_us`."""
         self._born_us[entry.index, entry.term] = observed_us
+        self._last_stamps[entry.term] = entry.time_ms, observed_us
         if is_steady and self._steady is not None and self._steady[0].term == entry.term:
             step_ms, real_ms = entry.time_ms - self._steady[0].time_ms, (observed_us - self._steady[1]) / 1000
             is_real = abs(step_ms - real_ms) <= real_ms * self._drift + self.SLACK_MS
@@ -523,6 +525,11 @@ class LogTime:
             # Each election may have set the time back. The new leader may know the time of before.
             elections = range(min(before.term, known) + 1, entry.term + 1)
             most_ms += sum(self._vote_ms.get(term, 0.0) for term in elections)
+            # So may a slow heartbeat. A leader that never heard the later term continues the earlier time.
+            if known < before.term and known in self._last_stamps:
+                stamp_ms, stamped_us = self._last_stamps[known]
+                continued_ms = stamp_ms + (born_us - stamped_us) / 1000 * self._speed_max
+                most_ms = max(most_ms, continued_ms - before.time_ms)
         assert step_ms <= most_ms, f"time jumps by {step_ms} ms, not {most_ms:.0f}, at entry {entry.index}"
 
 

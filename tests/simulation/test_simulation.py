@@ -69,6 +69,12 @@ def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog) -
 
 
 @pytest.mark.slow
+def test_a_leader_continues_the_time_from_before_a_term_that_slow_heartbeats_have_set_back() -> None:
+    result = run_seed(60, ticks=200)
+    assert result.passed, result.failure
+
+
+@pytest.mark.slow
 def test_a_leader_learns_no_time_from_a_rival_that_refuses_its_vote() -> None:
     result = run_seed(700354, ticks=500)
     assert result.passed, result.failure
