@@ -315,7 +315,8 @@ class Recorder:
                     model.respond(server, model.RequestVote(message.term, name, *asked))
                 case wire.VoteResponse(granted=True):
                     model.respond(server, model.RequestVoteReply(message.term, name, True))
-                case wire.AppendResponse(reject_index=0):
+                # The refusal of an older leader's append at index 0 has both indexes 0, and confirms nothing.
+                case wire.AppendResponse(reject_index=0) if message.match_index:
                     term, match_index = message.term, message.match_index
                     known = node.agreed[1] if node.agreed[0] == term else 0
                     text = f"entry {match_index} is confirmed, but the logs match only up to {known}"
