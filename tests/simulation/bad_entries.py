@@ -183,12 +183,6 @@ class BadEntrySimulation(Simulation):
         self.wait(RECOVERY_MS, self._recovered)
         self._pass_ms(2 * QUARANTINE_MS)
         super().settle(before)
-        self.wait(RECOVERY_MS, self._is_idle)
-
-    def _is_idle(self):
-        """Expiry runs in workers after its pause, although no client asks for anything."""
-        self.liveness.agreed(self.members())
-        assert not any(node.workers.open for node in self.members()), "upkeep does not end"
 
     def _recovered(self):
         last = max([index for index, defect in self._defects.items() if defect], default=0)

@@ -84,6 +84,9 @@ from tests.simulation.workers import Worker, feed
 from tests.support.accounts import Accounts
 from tests.support.elements import Elements
 
+UPKEEP_MS: Final = 20_000
+"""How long workers may go on after the last command."""
+
 TICKS: Final = 500
 """How long the faults last by default: 5 s, which is enough for dozens of elections."""
 
@@ -307,6 +310,7 @@ class Simulation:
         self.start_faults()
         self._pass_ms(self._ticks * TICK_MS)
         self.settle(self.stop_faults())
+        self.wait(UPKEEP_MS, self._is_idle)
         self.check_states()
         if self.accounts.operations:
             node = self.members()[0]
@@ -363,6 +367,12 @@ class Simulation:
         if self.faults.stalls:
             self._hang_leader(answer_ms + catch_up_ms)
         self.wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self.members()))
+
+    def _is_idle(self) -> None:
+        """Upkeep runs in workers, although no client asks for anything."""
+        self.liveness.agreed(self.members())
+        for node in self.members():
+            assert not node.workers.open, f"n{node.id} has not ended a worker"
 
     def check_states(self) -> None:
         """Check the state of each member at the end, and that a replay of the log gives the same."""
