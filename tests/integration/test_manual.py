@@ -18,18 +18,18 @@ pytestmark = pytest.mark.quick
 REVISION = re.compile(r"\b\d{16}\b(?<!\.\d{16})")
 """It differs in each run. The first reply that has one says which it is."""
 
-LEFT_OUT = {"change-feed.md": "It shows pushes.", "raft-commands.md": "It abridges replies of several nodes."}
+LEFT_OUT = ("RAFT.WATCH", "RAFT.SERVER", "RAFT.NODE", "RAFT.SNAPSHOT")
+"""Blocks that begin so show pushes, several nodes, or sizes and times."""
 
 
 def examples_of(page):
     blocks = re.findall(r"^```(\w*)\n(.*?)^```", page.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-    text = "".join(block for language, block in blocks if not language and "->  " in block)
+    with_replies = [block for language, block in blocks if not language and "->  " in block]
+    text = "".join(block for block in with_replies if not block.startswith(LEFT_OUT))
     return [line.partition("->  ") for line in re.sub(r"\n +", " ", text).splitlines() if line]
 
 
-PAGES = [
-    page for page in sorted(REPOSITORY.glob("docs/*.md")) if examples_of(page) and page.name not in LEFT_OUT
-]
+PAGES = [page for page in sorted(REPOSITORY.glob("docs/*.md")) if examples_of(page)]
 
 
 def shown(reply, depth=0):
@@ -38,9 +38,10 @@ def shown(reply, depth=0):
     return "nil" if reply is None else str(reply)
 
 
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("manual"), nodes=1) as cluster:
+@pytest.fixture
+def node(tmp_path):
+    """Each page has its own, because FLUSHALL keeps the records of RAFT.ONCE."""
+    with Cluster(tmp_path, nodes=1) as cluster:
         yield cluster.start().wait_for_features()
 
 
