@@ -2,7 +2,7 @@
 
 It asks one node for the list of members, and then each member at the address that it announces. Behind a
 tunnel, such an address may lead nowhere, or to a node of another cluster. That says nothing about the member.
-Then the report counts that the other nodes have of it (`monitoring/node_reports.py`).
+Then the report counts that the other nodes have of it (`server/stats/node_reports.py`).
 
 While a node does not answer, its watchdog is asked whether it is stuck (`watchdog/stall.py`).
 """

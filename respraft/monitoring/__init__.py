@@ -1,1 +1,1 @@
-"""The HTTP port: health checks, /metrics, and the status page."""
+"""What operators see: health checks, /metrics, the status page, and the diagnosis of a cluster."""

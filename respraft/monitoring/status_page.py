@@ -27,7 +27,7 @@ from respraft.engine.catalog.definition import Definition
 from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
-from respraft.monitoring.node_reports import Report, Reports
+from respraft.monitoring.diagnosis import Diagnosis, Weight, end_of_log, judge, level_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
 from respraft.server.clients.auth import Accounts
@@ -37,7 +37,7 @@ from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
-from respraft.server.stats.diagnosis import Diagnosis, Weight, end_of_log, judge, level_of
+from respraft.server.stats.node_reports import Report, Reports
 from respraft.server.stats.node_view import NodeView
 from respraft.server.stats.status import NodeStatus
 

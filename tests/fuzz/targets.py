@@ -32,7 +32,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.rows.record import RECORDS, count_key, encode_counts, placed, prefix_of
 from respraft.migration.commands import commands_of, divided
 from respraft.monitoring.cluster_events import ClusterEvents
-from respraft.monitoring.node_reports import Report, Reports
+from respraft.monitoring.diagnosis import judge
 from respraft.peer.codec import HANDSHAKE, Codec, FrameReader, PeerProtocolError, encode_frame
 from respraft.peer.fragments import Reassembly
 from respraft.peer.snapshot_transfer import CODEC
@@ -55,8 +55,8 @@ from respraft.server.cluster.consistency_check import DIGEST_BYTES, ConsistencyC
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.commands.table import COMMANDS
 from respraft.server.pubsub.remote_subscribers import RemoteSubscribers
-from respraft.server.stats.diagnosis import judge
 from respraft.server.stats.events import EventLog
+from respraft.server.stats.node_reports import Report, Reports
 from respraft.server.stats.node_view import UP, NodeView
 from respraft.storage import log_record
 from respraft.storage.interface import StorageFailed

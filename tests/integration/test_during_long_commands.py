@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 import pytest
 
 from respraft.cli.survey import survey
-from respraft.server.stats.diagnosis import judge
+from respraft.monitoring.diagnosis import judge
 from tests.integration.cluster import PATIENT, STEADY, Cluster, merged
 from tests.integration.commands import address
 from tests.integration.eventually import eventually

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from respraft.cli.survey import survey, survey_any
-from respraft.server.stats.diagnosis import judge, level_of
+from respraft.monitoring.diagnosis import judge, level_of
 from respraft.server.stats.node_view import UP, NodeView
 from respraft.version import VERSION
 from tests.chaos.proxy import Proxy, Rule

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from respraft.cli.survey import survey
-from respraft.server.stats.diagnosis import Diagnosis, judge
+from respraft.monitoring.diagnosis import Diagnosis, judge
 from tests.integration.cluster import Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually

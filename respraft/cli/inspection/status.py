@@ -14,8 +14,8 @@ from respraft.cli.survey import at, survey_any
 from respraft.config.values import MIB
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.logs import printable
+from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge, level_of, restorable_age_ms
 from respraft.net.client import Server, ServerFailed
-from respraft.server.stats.diagnosis import Diagnosis, end_of_log, judge, level_of, restorable_age_ms
 from respraft.server.stats.node_view import NodeView
 
 GIB: Final = 1024 * MIB

@@ -12,10 +12,10 @@ from typing import Final
 from respraft.cli.output import Failed, say
 from respraft.cli.survey import survey
 from respraft.exit_codes import EXIT_WRONG
+from respraft.monitoring.diagnosis import Cluster
+from respraft.monitoring.link_findings import named
 from respraft.net.client import Server
 from respraft.raft.message import Index
-from respraft.server.stats.diagnosis import Cluster
-from respraft.server.stats.link_findings import named
 from respraft.server.stats.node_view import NodeView
 
 CATCH_UP_S: Final = 2.0

@@ -10,8 +10,8 @@ from respraft.cli.shard.groups import BlockingTool, describe, finish
 from respraft.cli.survey import SILENCE_S, at, survey_any
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import SLOTS, ShardMap
+from respraft.monitoring.diagnosis import judge
 from respraft.net.client import Server, ServerFailed
-from respraft.server.stats.diagnosis import judge
 from respraft.sharding.plans import parse_slots
 from respraft.sharding.repair import contradiction
 from respraft.sharding.standing import Standing

@@ -21,7 +21,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.health import LOG, SILENT
 from respraft.replica.replica import Replica
-from respraft.server.stats.diagnosis import SLOW_FSYNC_MS
+from respraft.server.stats.node_view import SLOW_FSYNC_MS
 
 CHECK_S: Final = 1.0
 

@@ -22,6 +22,9 @@ CONNECTED: Final = "connected"
 """Other nodes have a link to it, but there is no report: it has just started, or its release passes none
 on."""
 
+SLOW_FSYNC_MS: Final = 50
+"""A disk that needs longer than this for most writes of the log is slow."""
+
 DNS: Final = "dns"
 MEMORY: Final = "memory"
 HARD_LINKS: Final = "hard_links"

@@ -17,8 +17,8 @@ from respraft.cli.inspection.status import picture
 from respraft.cli.main import main, make_parser
 from respraft.cli.member.actions import Member, quorum_after_removal
 from respraft.cli.progress import counted
+from respraft.monitoring.diagnosis import judge
 from respraft.net.client import PASSWORD_VARIABLE, Server
-from respraft.server.stats.diagnosis import judge
 from respraft.server.stats.node_view import NodeView
 from tests.integration.commands import in_process
 from tests.integration.ports import LOOPBACK

@@ -14,13 +14,13 @@ import pytest
 from respraft.config import ClientConfig
 from respraft.keyspace.shard_map import Card, GroupNode, Move, Phase, Plan, ShardMap, SlotRange
 from respraft.monitoring.cluster_events import ClusterEvents
-from respraft.monitoring.node_reports import Reports
 from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
 from respraft.resp.replies import OK
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.commands.table import COMMANDS
 from respraft.server.stats import metrics
 from respraft.server.stats.events import EventLog
+from respraft.server.stats.node_reports import Reports
 from respraft.server.stats.status import view_of
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import STATUS, make_accounts, member

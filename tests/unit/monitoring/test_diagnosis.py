@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from respraft.monitoring.diagnosis import judge
+from respraft.monitoring.link_findings import LinkFindings
 from respraft.peer.failure import Cause
 from respraft.replica.status import SuspectStatus
-from respraft.server.stats.diagnosis import judge
-from respraft.server.stats.link_findings import LinkFindings
 from respraft.server.stats.node_view import (
     CONNECTED,
     REFUSING,

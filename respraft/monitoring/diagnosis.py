@@ -14,12 +14,12 @@ from typing import Final
 from respraft.compat import at_level
 from respraft.config.values import MIB
 from respraft.engine.long.commands import WRITE
+from respraft.monitoring.link_findings import LinkFindings, Pair, named, pair_of
 from respraft.net.certificates import expiry_text
 from respraft.peer.failure import Cause
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
-from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_of
 from respraft.server.stats.node_view import (
     CONNECTED,
     DNS,
@@ -28,6 +28,7 @@ from respraft.server.stats.node_view import (
     OVERRIDES,
     REFUSING,
     SILENT,
+    SLOW_FSYNC_MS,
     STOPPED,
     STUCK,
     UP,
@@ -38,8 +39,6 @@ from respraft.sharding.standing import Standing
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
 
-SLOW_FSYNC_MS: Final = 50
-"""A disk that needs longer than this for most writes of the log is slow."""
 
 CLOCK_DIFFERENCE_MS: Final = TOLERANCE_MS
 """Clocks that differ by more than this are wrong."""

@@ -5,8 +5,8 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from respraft.monitoring.node_reports import NODES_MAX, REPORTS_BYTES_MAX, Report, Reports
 from respraft.peer.interface import PeerStatus
+from respraft.server.stats.node_reports import NODES_MAX, REPORTS_BYTES_MAX, Report, Reports
 from respraft.server.stats.node_view import FRESH_S, SILENT, STOPPED, UP, NodeView
 from respraft.server.stats.status import view_of
 from tests.unit.server.commands.fakes import STATUS, member
