@@ -90,19 +90,23 @@ class Usage:
 
 
 class Meter:
-    def __init__(self, clock_s: Callable[[], float] = lambda: 0.0) -> None:
+    def __init__(
+        self,
+        clock_s: Callable[[], float] = lambda: 0.0,
+        lookup: Callable[[bytes], Definition | None] = lambda _name: None,
+    ) -> None:
         """Begin without calls.
 
         Args:
             clock_s: A clock for short times. By default nothing takes time, so runs can be repeated.
+            lookup: Tells which commands have subcommands.
         """
         self.clock_s: Final = clock_s
         self.slow_us = 1 << 62
         """From how many microseconds on a command is slow."""
         self.on_slow: Callable[[Args, int], None] = lambda _args, _took_us: None
         """Gets a slow command, and its time in microseconds."""
-        self.lookup: Callable[[bytes], Definition | None] = lambda _name: None
-        """Tells which commands have subcommands."""
+        self.lookup: Final = lookup
         self.large: Final = LargeCollections()
         self.lookups: Final = Lookups()
         self.activity: Final = Activity()
@@ -129,6 +133,13 @@ class Meter:
         self._held: list[Callable[[], None]] = []
         self._held_bytes = 0
         self._usage: dict[bytes, Usage] = {}
+
+    def attach(
+        self, *, on_slow: Callable[[Args, int], None], running_function: Callable[[], tuple[Args, int] | None]
+    ) -> None:
+        """Take the server that was built on this meter's state machine. See the attributes of these names."""
+        self.on_slow = on_slow
+        self.running_function = running_function
 
     def count(self, commands: Sequence[Args], start_s: float) -> None:
         """Count the commands of a call of the state machine that began at `start_s`."""

@@ -94,7 +94,7 @@ class KeyspaceMachine:
         lookup: Callable[[bytes], Definition | None],
         replay: Replay | None = None,
         rng: random.Random | None = None,
-        meter: Meter | None = None,
+        clock_s: Callable[[], float] = lambda: 0.0,
         workers: Workers | None = None,
         read_bytes_max: int = CACHE_BYTES_MAX,
         changed_bytes_max: int = CHANGED_BYTES_MAX,
@@ -107,14 +107,14 @@ class KeyspaceMachine:
             lookup: The command table. Names come as clients spelled them.
             replay: Needed if the log can have entries of the first release.
             rng: Randomness for reads (RANDOMKEY). Writes draw from the log.
-            meter: Measures the commands.
+            clock_s: Measures how long commands take. See `Meter`.
             workers: Run long commands. None: they run at once, in this process.
             read_bytes_max: Memory for rows that were read.
             changed_bytes_max: Memory for changes, until they are in the store.
             vector_bytes: Memory for cached vectors. Beyond it, they take from that for rows.
         """
-        self.meter: Final = meter or Meter()
-        self._lookup = self.meter.lookup = lookup
+        self.meter: Final = Meter(clock_s, lookup)
+        self._lookup = lookup
         self._replay = replay
         self._workers = workers or InlineWorkers()
         self._rng = random.Random() if rng is None else rng

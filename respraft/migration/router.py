@@ -3,7 +3,6 @@
 The commands of a slot keep their order. No slot may move meanwhile (`cli/data/paused_moves.py`).
 """
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -11,7 +10,6 @@ from respraft.compat import Compat
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.keyspace.slots import slot_of
 from respraft.migration.commands import Command, keys_named
-from respraft.migration.omissions import Omissions
 from respraft.migration.target import Target
 from respraft.net.client import ServerError
 
@@ -32,15 +30,14 @@ class Router:
 
     def __init__(self, groups: Mapping[int, Target], ranges: Sequence[SlotRange]) -> None:
         """Take a node of each group, and ranges that cover all slots."""
-        self.omissions = Omissions()
-        self.done: Counter[str] = Counter()
         self.parts: Final = list(groups.values())
+        self.omissions = self.parts[0].omissions
+        self.done = self.parts[0].done
         self._owners = [
             groups[each.group] for each in sorted(ranges) for _ in range(each.first, each.last + 1)
         ]
         assert len(self._owners) == SLOTS, "each slot has one owner"
-        for part in self.parts:
-            part.omissions, part.done = self.omissions, self.done
+        assert all(part.done is self.done for part in self.parts), "the targets share their tallies"
 
     def send(
         self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""

@@ -85,10 +85,10 @@ class Target:
 
     databases: Final = range(DATABASES)
 
-    def __init__(self, connection: Connection) -> None:
-        """Take an open connection."""
-        self.omissions = Omissions()
-        self.done: Counter[str] = Counter()
+    def __init__(self, connection: Connection, beside: "Target | None" = None) -> None:
+        """Take an open connection. `beside`: a node of another group, whose tallies this one shares."""
+        self.omissions: Omissions = Omissions() if beside is None else beside.omissions
+        self.done: Counter[str] = Counter() if beside is None else beside.done
         """How many commands the node has executed, by their `counts_as`."""
         self.is_touched = False
         """Whether any write was sent."""

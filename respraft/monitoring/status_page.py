@@ -189,7 +189,6 @@ class StatusPage:
         self._planned_most = 0
         self._history: deque[tuple[int, float | None]] = deque(maxlen=HISTORY_S)
         self._last = monotonic_s(), writes(), *_write_times()
-        self._own_write_ms = 0.0
         self._made: dict[bool, bytes] = {}  # The reply by whether the visitor is authenticated.
 
     async def run(self) -> None:
@@ -204,26 +203,17 @@ class StatusPage:
         now_s, writes, (count, total_s) = self._monotonic_s(), self._writes(), _write_times()
         self._last = now_s, writes, count, total_s
         answered = count - count_then
-        self._own_write_ms = 1000 * (total_s - total_then_s) / answered if answered else 0.0
-        status = self._status()
-        own = self._own()
+        own = Report(self._view(), 1000 * (total_s - total_then_s) / answered if answered else 0.0)
         self._reports.send(own)
         self._events.send()
-        slowest_ms = max(report.write_ms for report in [own, *self._nodes(own, status)])
+        members = self._reports.nodes(own, self._status().members, self._peers())
+        slowest_ms = max(report.write_ms for report in [own, *members])
         rate = (writes - writes_then) / (now_s - then_s)
         self._history.append((round(rate), round(slowest_ms, 2) or None))
         if (known := self._shard_map()) is not None:
             left = known.plan.count_slots()
             self._planned_most = max(self._planned_most, left) if left else 0
         self._made.clear()
-
-    def nodes(self) -> list[NodeView]:
-        """Return the reports of all members, and of this node even if it is none."""
-        own, status = self._own(), self._status()
-        nodes = [report.node for report in self._nodes(own, status)]
-        if all(node.id != status.node_id for node in nodes):
-            nodes.append(replace(own.node, voter=not nodes, clock_ms=0))
-        return nodes
 
     def html(self) -> tuple[bytes, str]:
         return _page()
@@ -239,7 +229,9 @@ class StatusPage:
 
     def _figures(self, *, everything: bool) -> Figures:
         status = self._status()
-        nodes = self.nodes() if everything else [_hidden(node) for node in self.nodes()]
+        nodes = self._reports.views(self._view(), status.members, self._peers())
+        if not everything:
+            nodes = [_hidden(node) for node in nodes]
         if status.members or status.link_failures:
             verdict = judge(nodes)
         else:
@@ -293,12 +285,6 @@ class StatusPage:
             skipped=[slot for slot in plan.skipped if known.owns(slot, slot)],
             obstacle=printable(obstacle) if everything or not obstacle else _HIDDEN_OBSTACLE,
         )
-
-    def _own(self) -> Report:
-        return Report(self._view(), self._own_write_ms)
-
-    def _nodes(self, own: Report, status: NodeStatus) -> list[Report]:
-        return self._reports.nodes(own, status.members, self._peers())
 
 
 def _groups_down(known: ShardMap, status: NodeStatus) -> list[int]:
@@ -409,13 +395,11 @@ def _login_of(authorization: str) -> tuple[bytes, bytes]:
 
 
 def page_of(server: Server) -> StatusPage:
-    """Return the page of a node. From now on, the node takes the reports and events of others."""
-    reports = Reports(server.bus.sender(Topic.REPORTS), applied_index=lambda: server.replica.applied_index)
-    server.bus.receive(Topic.REPORTS, reports)
+    """Return the page of a node. From now on, the node takes the events of others."""
     events = ClusterEvents(server.stats.events, server.bus.sender(Topic.EVENTS))
     server.bus.receive(Topic.EVENTS, events)
-    page = StatusPage(
-        reports,
+    return StatusPage(
+        server.reports,
         events,
         status=server.stats.raft_status,
         view=server.stats.view,
@@ -426,8 +410,6 @@ def page_of(server: Server) -> StatusPage:
         shard_map=lambda: server.slots.map if server.slots is not None else None,
         wall_ms=server.stats.wall_ms,
     )
-    server.stats.reports = page.nodes
-    return page
 
 
 @cache

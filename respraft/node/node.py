@@ -40,9 +40,10 @@ from respraft.node.snapshots import StateThread
 from respraft.node.startup import check_format, check_state, start_replica
 from respraft.node.status_log import StatusLog
 from respraft.peer.codec import Codec, PeerProtocolError
+from respraft.peer.group_link import GroupLink
 from respraft.peer.interface import Identity as PeerSelf
 from respraft.peer.interface import Introduction, Objection
-from respraft.peer.network import PeerNetwork
+from respraft.peer.network import PeerNetwork, refuse_group
 from respraft.raft.message import NOBODY, HeartbeatRequest, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.raft.violations import Violation
@@ -119,6 +120,7 @@ class ConsensusNode(Generic[M]):
         self._give: Callable[[Iterable[Answer]], None] = give
         self._effects: EffectReceiver | None = None
         self._bus: BusReceiver | None = None
+        self._serve_group: Callable[[GroupLink], None] = refuse_group
         self._arithmetic = arithmetic
         self.failure: BaseException | None = None
         """The error that has stopped the node."""
@@ -172,7 +174,7 @@ class ConsensusNode(Generic[M]):
         """
         self._loop = loop = asyncio.get_running_loop()
         self.states = self._new_states()
-        self.network = self.states.network = self._new_network()
+        self.network = self._new_network()
         self.driver = Driver(
             loop=loop,
             clocks=SystemClocks(),
@@ -194,7 +196,13 @@ class ConsensusNode(Generic[M]):
         await self.network.start(self.config.peer.listen)
 
     def attach(
-        self, *, give: Callable[[Iterable[Answer]], None], effects: EffectReceiver, bus: BusReceiver
+        self,
+        *,
+        give: Callable[[Iterable[Answer]], None],
+        effects: EffectReceiver,
+        bus: BusReceiver,
+        serve_group: Callable[[GroupLink], None],
+        unready: Callable[[], str],
     ) -> None:
         """Take the server that was built on this node, and begin to check whether it can serve.
 
@@ -202,11 +210,14 @@ class ConsensusNode(Generic[M]):
             give: Gives the answers of a turn to the clients.
             effects: Gets the effects of applied commands.
             bus: Gets the bus messages of other nodes.
+            serve_group: Gets the links that other groups of a sharded cluster have dialled.
+            unready: See `Readiness.start`.
         """
         self._give = give
         self._effects = effects
         self._bus = bus
-        self.replica.readiness.active = True
+        self._serve_group = serve_group
+        self.replica.readiness.start(unready)
 
     def start(self, collect: Callable[[], None] | None = None) -> None:
         """Begin to handle input and to connect to the peers. Call it after `listen`.
@@ -437,6 +448,7 @@ class ConsensusNode(Generic[M]):
             receiver=self,
             rng=random.Random(secrets.randbits(64)),
             snapshots=self.states,
+            serve_group=self._take_group_link,
             secret=self.config.cluster.secret.encode() or None,
             secret_optional=self.config.cluster.secret_optional,
             certificates=self.certificates,
@@ -463,6 +475,7 @@ class ConsensusNode(Generic[M]):
             store=self._store,
             number=self.log_store.state_number(),
             directories=self._states,
+            network=lambda: self.network,
             open_store=self._open_state,
             replaced=self._state_replaced,
             die=die_of_state if self._failed is None else self._fail_on_thread,
@@ -480,6 +493,9 @@ class ConsensusNode(Generic[M]):
 
     def _deliver(self, answers: Iterable[Answer]) -> None:
         self._give(answers)
+
+    def _take_group_link(self, link: GroupLink) -> None:
+        self._serve_group(link)
 
     def _report(self, effects: Sequence[Effect], missed: bool) -> None:
         if self._effects is None:

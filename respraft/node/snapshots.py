@@ -139,6 +139,7 @@ class StateThread(States, SnapshotOwner):
         store: StateStore,
         number: int,
         directories: StateDirectories,
+        network: Callable[[], PeerNetwork[Any]],
         open_store: Callable[[int], StateStore],
         replaced: Callable[[StateStore], None],
         die: Callable[[], object],
@@ -152,6 +153,7 @@ class StateThread(States, SnapshotOwner):
             store: The current state.
             number: The number of its directory, as the log has it.
             directories: Where the states are.
+            network: Returns the network, which is created later: it gives arriving snapshots to this object.
             open_store: Opens the state with a number. Called on the thread.
             replaced: Called with the new store when an installed snapshot has replaced the current state. The
                 caller closes the new store in the end.
@@ -162,8 +164,7 @@ class StateThread(States, SnapshotOwner):
         self.flushed_s = int(time.time())
         """When the last flush ended, or this process began, in Unix seconds."""
         self._flush_s: list[float] = []
-        self.network: PeerNetwork[Any] | None = None
-        """Must be set before `start`."""
+        self._network = network
         self._node_id = node_id
         self._replica = replica
         self._machine = machine
@@ -313,8 +314,8 @@ class StateThread(States, SnapshotOwner):
 
     async def _send(self, peer: NodeId) -> None:
         """Send a snapshot to a peer, and wait until the peer has installed it."""
-        owner, network = self._owner, self.network
-        assert owner is not None and network is not None, "`start` comes first"
+        owner, network = self._owner, self._network()
+        assert owner is not None, "`start` comes first"
         begin_s = time.monotonic()
         snapshot = self._snapshot_to_send()
         snapshot.users += 1
@@ -364,8 +365,7 @@ class StateThread(States, SnapshotOwner):
 
     async def _until_installed(self, peer: NodeId, index: Index) -> None:
         """Wait until the peer has installed the snapshot, or until it may never do so."""
-        network = self.network
-        assert network is not None, "the transfer has used it"
+        network = self._network()
         raft, links = self._replica.status().raft, network.links_to(peer)
         installing = InstallWait(peer, index, raft, links, time.monotonic())
         over = False

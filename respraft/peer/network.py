@@ -76,6 +76,11 @@ class _Peer(Generic[M]):
         self.traffic = Traffic()
 
 
+def refuse_group(link: GroupLink) -> None:
+    """End a link that another group has dialled."""
+    link.end("this node serves no other groups")
+
+
 class PeerNetwork(Generic[M]):
     """All links of one node."""
 
@@ -89,6 +94,7 @@ class PeerNetwork(Generic[M]):
         receiver: Receiver[M],
         rng: random.Random,
         snapshots: SnapshotOwner | None = None,
+        serve_group: Callable[[GroupLink], None] = refuse_group,
         secret: bytes | None = None,
         secret_optional: bool = False,
         certificates: Certificates | None = None,
@@ -103,6 +109,7 @@ class PeerNetwork(Generic[M]):
             receiver: Gets messages and events.
             rng: For the pauses between attempts. Never used for secrets.
             snapshots: Gets snapshots from peers; None: this node accepts no snapshots.
+            serve_group: Gets the links that other groups of a sharded cluster have dialled.
             secret: The cluster secret; None if the cluster has none.
             secret_optional: Whether to accept peers that have no secret.
             certificates: Needed if `config.tls` is not OFF.
@@ -130,8 +137,7 @@ class PeerNetwork(Generic[M]):
             if snapshots is not None
             else None
         )
-        self.serve_group: Callable[[GroupLink], None] | None = None
-        """Gets the links that other groups of a sharded cluster have dialled."""
+        self._serve_group = serve_group
         self._peers: dict[NodeId, _Peer[M]] = {}
         self._unknown_peers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
         self._unknown_peers_max = shares().strangers
@@ -312,7 +318,7 @@ class PeerNetwork(Generic[M]):
             self._serve_snapshot(link)
             return
         if link.purpose == FOR_GROUP:
-            self._serve_group(link)
+            self._hand_over_group(link)
             return
         if link.purpose == FOR_IDENTIFICATION:
             link.finish("the connection was only for identification")
@@ -415,13 +421,13 @@ class PeerNetwork(Generic[M]):
         else:
             self._snapshots.serve(link)
 
-    def _serve_group(self, link: ReceivingLink[M]) -> None:
-        if self.serve_group is None or self._closed:
-            link.end("this node serves no other groups")
+    def _hand_over_group(self, link: ReceivingLink[M]) -> None:
+        group_link = GroupLink(handshake=link.handshake, config=self._config)
+        link.hand_over(group_link)
+        if self._closed:
+            refuse_group(group_link)
         else:
-            group_link = GroupLink(handshake=link.handshake, config=self._config)
-            link.hand_over(group_link)
-            self.serve_group(group_link)
+            self._serve_group(group_link)
 
     def _new_receiving_link(self) -> ReceivingLink[M]:
         handshake = Accepting(

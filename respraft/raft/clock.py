@@ -60,8 +60,7 @@ class LogClock:
         self.leading = False
         self.offset_ms = 0
         """Unix time less the log's time. On a leader, it is the newest offset in the log."""
-        self.offset_in_log: Callable[[], int] = int
-        """Returns the newest offset in this node's log and state."""
+        self._offset_in_log: Callable[[], int] = int
         self.is_steady = False
         """The offset follows the wall clocks, so the speed corrects only small errors."""
         self._time_ms = 0.0  # While leading: the log's time at `_time_at`.
@@ -76,6 +75,10 @@ class LogClock:
         self._voters = 0  # How many there are, heard or not.
         self._rounds: deque[tuple[int, float]] = deque()  # Some recent rounds, and when they were sent.
         self._waits_since: float | None = None  # When this node first waited for more voters.
+
+    def attach(self, offset_in_log: Callable[[], int]) -> None:
+        """Take what returns the newest offset in this node's log and state. The core reads no payloads."""
+        self._offset_in_log = offset_in_log
 
     def observe(self, monotonic_ms: float, wall_ms: int) -> None:
         """Note the present time: monotonic, and wall clock in Unix time. Call this at the start of a turn."""
@@ -206,7 +209,7 @@ class LogClock:
 
     def lead(self, last_time_ms: int) -> None:
         """Start to lead. `last_time_ms` is the stamp of the last entry in the log."""
-        self.offset_ms = self.offset_in_log()
+        self.offset_ms = self._offset_in_log()
         self._time_ms = max(float(last_time_ms), self._followed_now_ms())
         self._time_at = self.monotonic_ms
         self._followed_term = self._term

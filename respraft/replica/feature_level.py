@@ -112,10 +112,13 @@ class LevelWait:
     def __init__(self, core: RaftNode, level_max: int) -> None:
         """Create it for a node that supports `level_max`."""
         self.active = False
-        """Set by a server that starts without a state, or from an old backup. Once false, it stays so."""
         self._core = core
         self.level: Final = level_max
         self._ticks = 0
+
+    def begin(self) -> None:
+        """Begin the only wait of this process: its server starts without a state, or from an old backup."""
+        self.active = True
 
     def tick(self, level: int, applied_index: int, peers: Mapping[NodeId, Peer]) -> None:
         """End the wait if the level is reached, or if it will not be reached soon."""

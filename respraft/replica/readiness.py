@@ -69,8 +69,7 @@ class Readiness:
         """Whether trials run. A node without a client port needs none."""
         self.draining = False
         """Set this when the node is about to stop. It is unready from then on, and serves as before."""
-        self.joining: Callable[[], str] = lambda: ""
-        """Returns why the server wants no clients, such as what it still has to do after its start; or ""."""
+        self._unready: Callable[[], str] = lambda: ""
         self._core = core
         self._barrier = barrier
         self._proposer = proposer
@@ -90,10 +89,15 @@ class Readiness:
         self._asked_ms = 0.0
         self._is_answered = False
 
+    def start(self, unready: Callable[[], str] = lambda: "") -> None:
+        """Begin the trials. `unready` returns why the server wants no clients, or ""."""
+        self.active = True
+        self._unready = unready
+
     @property
     def is_ready(self) -> bool:
         """Whether clients should use this node."""
-        return self._is_proven and not (self.draining or self._obstacle() or self.joining())
+        return self._is_proven and not (self.draining or self._obstacle() or self._unready())
 
     @property
     def cut_off_ms(self) -> int:
@@ -115,7 +119,7 @@ class Readiness:
             return True, f"ready: node {core.node_id} is {core.role} in term {core.term}"
         if self.draining:
             return False, "is stopping"
-        return False, self.joining() or self._obstacle() or self._what_is_missing()
+        return False, self._unready() or self._obstacle() or self._what_is_missing()
 
     def tick(self, now_ms: float) -> None:
         """End a trial that has passed, begin one that is due, and send what it needs."""

@@ -63,8 +63,7 @@ class Snapshots:
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
         self.installed_index: Index = 0
         """The last entry in the last snapshot that this process has installed; 0: none."""
-        self.needed_by_archive: Callable[[], list[Index]] = list
-        """Returns the last archived entry, if the later ones should stay as for a follower that is behind."""
+        self._needed_by_archive: Callable[[], list[Index]] = list
         if not is_archived:
             self._compact_log(applier.index)
 
@@ -111,6 +110,13 @@ class Snapshots:
     def applied(self, entries: Sequence[Entry]) -> None:
         """Note that these entries have been applied."""
         self._compaction.applied(entries)
+
+    def attach_archive(self, needed: Callable[[], list[Index]]) -> None:
+        """Keep entries for an archive, as for a follower that is behind.
+
+        `needed` returns the last archived entry, or nothing if the later ones need not stay.
+        """
+        self._needed_by_archive = needed
 
     # Comparing
 
@@ -170,7 +176,7 @@ class Snapshots:
         core = self._core
         index = self._compaction.compactable_index(
             flushed_index,
-            [*core.needed_by_peers(), *self.needed_by_archive()],
+            [*core.needed_by_peers(), *self._needed_by_archive()],
             margin=margin and not self._compact_all,
         )
         if index > core.log.base.index:

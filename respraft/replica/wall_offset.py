@@ -34,7 +34,7 @@ class WallOffset:
         self._applier = applier
         self._wrong_ticks = 0
         self._told_ms = 0  # The latest log time that `unix_ms` has used.
-        core.clock.offset_in_log = self._in_log
+        core.clock.attach(self._in_log)
 
     @property
     def is_in_doubt(self) -> bool:

@@ -5,13 +5,14 @@ import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from respraft.engine.acl.users import DEFAULT
+from respraft.node.node import ConsensusNode
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.acl import users_in
+from respraft.server.commands.views import ServerView
 from respraft.server.pubsub.keyspace_notifications import SETTING, to_number
-from respraft.server.server import Server
 from respraft.server.stats.node_view import OVERRIDES
 
 LOOK_S: Final = 0.25
@@ -22,7 +23,8 @@ _log: Final = logging.getLogger("respraft.server")
 
 
 class Overrides:
-    def __init__(self, server: Server) -> None:
+    def __init__(self, node: ConsensusNode[Any], server: ServerView) -> None:
+        self._node = node
         self._server = server
         self._found: tuple[str, ...] = ()
         self._acl_file_differs = False
@@ -32,7 +34,7 @@ class Overrides:
         server, looks = self._server, 0
         compared: tuple[bytes, int] | None = None
         while True:
-            if server.replica.has_session:
+            if self._node.replica.has_session:
                 self.find()
                 changes, name = server.accounts.changes, server.config.client.acl_file
                 if name and (looks % FILE_LOOKS == 0 or (compared and compared[1] != changes)):
@@ -45,14 +47,14 @@ class Overrides:
 
     def find(self) -> tuple[str, ...]:
         """Return keys of `OVERRIDES`, and log the new ones."""
-        if self._server.replica.has_session:  # Otherwise the state may be old.
+        if self._node.replica.has_session:  # Otherwise the state may be old.
             before, self._found = self._found, tuple(self._overridden())
             for key in sorted({*self._found} - {*before}):
                 _log.warning("%s of this node does not count: %s", key, OVERRIDES[key])
         return self._found
 
     def _overridden(self) -> Iterator[str]:
-        server, config = self._server, self._server.node.config
+        server, replica, config = self._server, self._node.replica, self._node.config
         if config.client.requirepass and not server.accounts.has_configured_password:
             yield "client.requirepass"
         if self._acl_file_differs:
@@ -60,11 +62,11 @@ class Overrides:
         events = config.client.notify_keyspace_events
         if events and server.settings().get(SETTING, 0) not in (0, to_number(events)):
             yield "client.notify_keyspace_events"
-        if 0 < config.cluster.feature_level_max < server.replica.compat.level:
+        if 0 < config.cluster.feature_level_max < replica.compat.level:
             yield "cluster.feature_level_max"
-        stored = server.replica.status().applied_configuration
-        is_ready = server.replica.readiness.is_ready  # Until then, it may be announcing its addresses.
-        if is_ready and stored is not None and (own := stored.member(server.node.node_id)) is not None:
+        stored = replica.status().applied_configuration
+        is_ready = replica.readiness.is_ready  # Until then, it may be announcing its addresses.
+        if is_ready and stored is not None and (own := stored.member(self._node.node_id)) is not None:
             if config.peer.announce not in ("", own.peer):
                 yield "peer.announce"
             if config.client.announce not in ("", own.client):

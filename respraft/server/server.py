@@ -7,7 +7,7 @@ Local commands see the parts through `ServerView` (`commands/views.py`), and con
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -63,6 +63,7 @@ from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.sentinel import SwitchMasterEvents
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
+from respraft.server.overrides import Overrides
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
 from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications, present_setting
 from respraft.server.pubsub.subscriptions import Subscriptions
@@ -75,6 +76,8 @@ from respraft.server.runtime.scheduler import LongWork, Scheduler
 from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
+from respraft.server.stats.node_reports import Reports
+from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.stats import Stats
 from respraft.sharding.ownership import Ownership
 from respraft.sharding.standing import Standing
@@ -96,6 +99,8 @@ class Server:
         keyspace: KeyspaceMachine | None = None,
         stop: Callable[[], None] | None = None,
         events: EventLog | None = None,
+        backups: Callable[[], BackupStatus] | None = None,
+        joining: Callable[[], str] = lambda: "",
     ) -> None:
         """Prepare to serve clients, on the running event loop.
 
@@ -106,6 +111,8 @@ class Server:
             keyspace: The node's state machine, if it is a keyspace.
             stop: Begins to stop the process. None: the process belongs to another program.
             events: Gets what this process logs. None: no command shows it.
+            backups: Returns how much can be restored. None: this node makes no backups.
+            joining: Returns what this node has to do before clients use it, or "".
         """
         self.node = node
         self.replica = node.replica
@@ -117,6 +124,7 @@ class Server:
         self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
         self._keyspace = keyspace
+        self._joining = joining
         self._driver = node.driver
         self._loop = loop = asyncio.get_running_loop()
         self._listeners: list[Listener] = []
@@ -124,17 +132,15 @@ class Server:
         self.scheduler = Scheduler(loop.call_soon)
         self.long_work = LongWork(self.scheduler)
         self.bus = Bus(node.notify)
-        self.effects = EffectQueue(
-            want=node.machine.want_effects,
-            call_soon=loop.call_soon,
-            first_new_revision=lambda: self._first_revision(self.replica.inherited_index + 1),
-        )
+        self._create_effect_queue()
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
         )
         self.persistence = Persistence(node)
         self.clients = ConnectionRegistry(self, node.replica, lambda: node.node_id, loop.call_soon)
         self.pause = Pause(loop, self.clients.renew_checks, keyspace.only_reads if keyspace else _never)
+        self.overrides = Overrides(node, self)
+        self.reports = Reports(self.bus.sender(Topic.REPORTS), applied_index=self._applied_index)
         self.stats = Stats(
             node,
             keyspace,
@@ -144,6 +150,9 @@ class Server:
             pause_s=self.pause.remaining_s,
             data_differs=self._data_differs,
             standing=self.standing,
+            overridden=self.overrides.find if keyspace else tuple,
+            backups=backups,
+            reports=self.reports if keyspace else None,
             events=events or EventLog(),
             call_soon=loop.call_soon,
         )
@@ -152,8 +161,30 @@ class Server:
         self._create_cluster_work()
         if keyspace is not None:
             self._connect_keyspace(keyspace)
-        node.attach(give=self._give, effects=self.effects, bus=self.bus)
+        node.attach(
+            give=self._give,
+            effects=self.effects,
+            bus=self.bus,
+            serve_group=self.groups.accept,
+            unready=self._unready,
+        )
         loop.call_later(TICK_S, self._tick)
+
+    def _create_effect_queue(self) -> None:
+        self.effects = EffectQueue(
+            want=self.node.machine.want_effects,
+            call_soon=self._loop.call_soon,
+            first_new_revision=lambda: self._first_revision(self.replica.inherited_index + 1),
+            record=self._record_changes,
+            on_awaited=self._hint_commits,
+        )
+        self._commit_hints = CommitHints(
+            self.effects,
+            send=self.bus.sender(Topic.COMMIT_HINTS),
+            other_leader=lambda: NOBODY if self.replica.leading.active else self.replica.leader,
+            report_commit=self._report_commit,
+        )
+        self.bus.receive(Topic.COMMIT_HINTS, self._commit_hints)
 
     def _create_pubsub(self) -> None:
         self.subscriptions = Subscriptions(
@@ -200,7 +231,6 @@ class Server:
         self.login_check = LoginCheck(self.config.client, self.table, self.accounts)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.draining = Draining(lambda: self.slots, self._other_leader, self.table.check)
-        self.stats.meter.running_function = self.busy.running_function
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
         self.held = HeldClients(self._loop, self.effects)
         self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
@@ -249,7 +279,7 @@ class Server:
             needs_map=self.config.node.sharded or self.config.node.group > 0,
             wait_s=self.config.cluster.group_wait_ms / 1000,
         )
-        self.groups = Groups(
+        self.groups: Groups = Groups(
             node,
             self.effects,
             self.replica_waits,
@@ -263,12 +293,6 @@ class Server:
         self.skipping = Skipping(node)
         self.upgrade = Upgrade(node, bus.sender(Topic.UPGRADE))
         bus.receive(Topic.UPGRADE, self.upgrade)
-        self._commit_hints = CommitHints(
-            self.effects,
-            send=bus.sender(Topic.COMMIT_HINTS),
-            other_leader=lambda: NOBODY if self.replica.leading.active else self.replica.leader,
-            report_commit=self._report_commit,
-        )
         self.sentinel_ports = SentinelPorts(
             self.config.client.sentinel_listen,
             bus.sender(Topic.SENTINEL_PORTS),
@@ -277,13 +301,13 @@ class Server:
         bus.receive(Topic.SENTINEL_PORTS, self.sentinel_ports)
         bus.receive(Topic.APPLIED_INDEX, self.replica_waits)
         bus.receive(Topic.FANOUT, self.fanout)
-        bus.receive(Topic.COMMIT_HINTS, self._commit_hints)
         self.consistency_check: ConsistencyCheck | None = None
         self.fingerprint_check: FingerprintCheck | None = None
 
     def _connect_keyspace(self, keyspace: KeyspaceMachine) -> None:
         node, bus = self.node, self.bus
-        self.replica.level_wait.active = self.replica.applied_index == 0 or self._upgrades_alone()
+        if self.replica.applied_index == 0 or self._upgrades_alone():
+            self.replica.level_wait.begin()
         self.consistency_check = digests = ConsistencyCheck(
             node, send=bus.sender(Topic.DIGESTS), scan=keyspace.begin_scan
         )
@@ -292,7 +316,9 @@ class Server:
         )
         bus.receive(Topic.DIGESTS, digests)
         bus.receive(Topic.FINGERPRINTS, fingerprints)
+        bus.receive(Topic.REPORTS, self.reports)
         keyspace.count_receivers(self.subscriptions.receivers)
+        keyspace.meter.attach(on_slow=self.stats.slow_log.add, running_function=self.busy.running_function)
 
     # -- Start, stop and configuration ---------------------------------------------------------------
 
@@ -516,6 +542,16 @@ class Server:
         self.sentinel_ports.tick()
         if self.waiting.must_leave:
             self.clients.close_waiting()
+
+    def _record_changes(self, effects: Sequence[Any]) -> None:
+        self.change_feed.record(effects)
+
+    def _hint_commits(self, kinds: int) -> None:
+        self._commit_hints.tell_leader(kinds)
+
+    def _unready(self) -> str:
+        standing = self.standing()
+        return standing.value if standing.has_left else self._joining()
 
     def _is_asking(self) -> bool:
         return self.standing() is Standing.ASKING

@@ -364,7 +364,8 @@ class SimulatedNode:
             core=self.core,
             machine=self.machine,
         )
-        self.replica.readiness.active = world.seed >= TRIALS_FROM_SEED and world.seed % 2 == 1
+        if world.seed >= TRIALS_FROM_SEED and world.seed % 2 == 1:
+            self.replica.readiness.start()
         self.before_turns()
         self.up, self.paused, self.write = True, False, None
         self.replica.watch_turn = lambda applied, effects: world.turned(self, applied, effects)

@@ -188,9 +188,9 @@ class _Import:
         self._late_writes: LateWrites | None = None
         self._has_ended = False
 
-    def _target_at(self, server: Server) -> Target:
+    def _target_at(self, server: Server, beside: Target | None = None) -> Target:
         connection = self._stack.enter_context(Connection(server))
-        target = Target(connection)
+        target = Target(connection, beside)
         connection.allow_silence(SILENCE_S)
         self._nodes.append(server)
         return target
@@ -201,7 +201,9 @@ class _Import:
         else:
             tool = BlockingTool(servers)
             groups = finish(all_groups(tool, tool.first_group()))
-        targets = {number: self._target_at(group.server) for number, group in groups.items()}
+        targets: dict[int, Target] = {}
+        for number, group in groups.items():
+            targets[number] = self._target_at(group.server, beside=next(iter(targets.values()), None))
         return Router(targets, newest_ranges([group.map for group in groups.values()]))
 
     def _refuse_other_databases(self, name: str, databases: Collection[int]) -> None:

@@ -32,7 +32,6 @@ from respraft.config.open_files import raise_limit, shares, with_room_for_client
 from respraft.config.outside import OutsidePath
 from respraft.config.secrets import read_password
 from respraft.engine.catalog.documentation import published
-from respraft.engine.command_stats import Meter
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.lua.arithmetic import fingerprint
@@ -56,7 +55,6 @@ from respraft.server.cluster.founding import found_if_new
 from respraft.server.cluster.twins import refuse_twin, watch_for_twin
 from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
-from respraft.server.overrides import Overrides
 from respraft.server.runtime import supervision, systemd
 from respraft.server.runtime.bus import Topic
 from respraft.server.runtime.known_answers import check_packages
@@ -175,7 +173,7 @@ def _keyspace(config: Config, workers: Workers, store: StateStore) -> KeyspaceMa
         store,
         lookup=lookup,
         replay=replay,
-        meter=Meter(time.perf_counter),
+        clock_s=time.perf_counter,
         workers=workers,
         read_bytes_max=config.storage.row_cache_bytes,
         changed_bytes_max=config.storage.state_write_buffer_bytes,
@@ -202,8 +200,7 @@ async def _run(
         undo.push_async_callback(node.stop)
         await refuse_twin(node)
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
-        server = await _start(node, undo, end, events)
-        node.replica.readiness.joining = lambda: _has_left(server) or _joining(waits, node.replica)
+        server = await _start(node, undo, end, events, partial(_joining, waits, node.replica))
         sighup = asyncio.Event()
         _in_background(_reload(node, server, sighup), undo)
         loop.add_signal_handler(signal.SIGHUP, sighup.set)
@@ -213,9 +210,7 @@ async def _run(
         server.bus.receive(Topic.ADDRESSES, announcer)
         waits += [announcer] if auto_join is None else [auto_join, announcer]
         waits.append(UserReset(node, server.groups, server.accounts))
-        overrides = Overrides(server)
-        server.stats.overridden = overrides.find
-        _in_background(overrides.run(), undo)
+        _in_background(server.overrides.run(), undo)
         name = f"node {node.node_id}" if node.node_id else "a new node"
         name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
         _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, config.client.listen)
@@ -296,12 +291,6 @@ def _in_background(work: Coroutine[None, None, None], undo: contextlib.AsyncExit
     undo.callback(running.cancel)
 
 
-def _has_left(server: Server) -> str:
-    """Return why the sharded cluster goes on without this node's group, or ""."""
-    standing = server.standing()
-    return standing.value if standing.has_left else ""
-
-
 def _joining(waits: list[AutoJoin | Announcer | UserReset], replica: Replica) -> str:
     """Return what this node has to do before clients use it, or "". Only joining begins without a leader."""
     possible = [each for each in waits if replica.leader or isinstance(each, AutoJoin)]
@@ -313,15 +302,25 @@ async def _start(
     undo: contextlib.AsyncExitStack,
     stop: Callable[[], None],
     events: EventLog,
+    joining: Callable[[], str],
 ) -> Server:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 
-    `stop` begins to stop the process.
+    The last three arguments are those of `Server`.
     """
     config = node.config
     with _naming("peer.listen", config.peer.listen):
         await node.listen()
-    server = Server(node, table=COMMANDS, keyspace=node.machine, stop=stop, events=events)
+    backups = BackupSchedule(node) if config.backup.directory else None
+    server = Server(
+        node,
+        table=COMMANDS,
+        keyspace=node.machine,
+        stop=stop,
+        events=events,
+        backups=backups.status if backups else None,
+        joining=joining,
+    )
     page = page_of(server)
     undo.callback(server.abort)
     with _naming("client.listen", config.client.listen):
@@ -350,9 +349,7 @@ async def _start(
     undo.callback(watching.cancel)
     reporting = asyncio.create_task(page.run())
     undo.callback(reporting.cancel)
-    if config.backup.directory:
-        backups = BackupSchedule(node)
-        server.stats.backups = backups.status
+    if backups is not None:
         _in_background(backups.run(), undo)
         undo.push_async_callback(backups.finish)
     collector = Collector(server)

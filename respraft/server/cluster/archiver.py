@@ -110,7 +110,7 @@ class Archiver:
             entry for entry in skipped if kind_of(entry) and entry.payload == emptied(entry.payload)
         ]
         self._ruled: Index = 0  # The last ruling that was archived ahead of its segment.
-        node.replica.snapshots.needed_by_archive = self._needed
+        node.replica.snapshots.attach_archive(self._needed)
 
     @property
     def needs_backup(self) -> bool:

@@ -35,7 +35,7 @@ class CommitHints(EffectReceiver, BusReceiver):
         """Begin without hints.
 
         Args:
-            effects: Knows what the clients of this node wait for.
+            effects: Knows what the clients of this node wait for, and calls `tell_leader` with it.
             send: Sends a bus message.
             other_leader: Returns the leader. NOBODY: there is none, or this node leads.
             report_commit: Lets this node tell a follower of all commits so far.
@@ -47,12 +47,11 @@ class CommitHints(EffectReceiver, BusReceiver):
         self._told = 0  # The kinds that the leader was told since the last tick.
         self._followers: dict[NodeId, int] = {}  # The kinds that each one waits for.
         self._repeated: dict[NodeId, int] = {}  # Those that were told since the last tick.
-        effects.on_awaited = self._tell_leader
 
     def tick(self) -> None:
         """Repeat the hint of this node, and forget those that followers have not repeated."""
         self._told = 0
-        self._tell_leader(self._effects.awaited)
+        self.tell_leader(self._effects.awaited)
         self._followers, self._repeated = self._repeated, {}
         self._listen()
 
@@ -82,7 +81,8 @@ class CommitHints(EffectReceiver, BusReceiver):
     def on_effects_missed(self) -> None:
         """Do nothing: the followers learn of the commits after a tick."""
 
-    def _tell_leader(self, kinds: int) -> None:
+    def tell_leader(self, kinds: int) -> None:
+        """Send a hint if clients wait for kinds of effects that the leader has not heard of."""
         if kinds & ~self._told and (leader := self._other_leader()) != NOBODY:
             self._told |= kinds
             self._send_to(leader, _KINDS.pack(self._told))

@@ -26,6 +26,7 @@ from respraft.node.interface import EffectReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.replies import NodeClient
 from respraft.peer.group_link import GroupLink
+from respraft.peer.network import refuse_group
 from respraft.peer.task_link import LinkLost
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
@@ -139,23 +140,31 @@ class Groups(EffectReceiver):
         self._obstacle = ""  # The last one that was logged.
         self._tasks: set[asyncio.Task[None]] = set()
         self._refused_s: dict[int, float] = {}  # When a group has last asked, while this one was replaced.
+        self._is_running = False
         self.directory: Directory | None = None
 
     def start(self) -> None:
         """Follow the map, and serve other groups."""
-        self._node.network.serve_group = lambda link: self._spawn(self._serve(link))
+        self._is_running = True
         self._effects.listen(self, MAP_CHANGED)
         self.on_effects_missed()
 
     def close(self) -> None:
         """End all tasks and links."""
-        self._node.network.serve_group = None
+        self._is_running = False
         self._effects.listen(self, 0)
         for task in self._tasks:
             task.cancel()
         for route in self._routes.values():
             if route.link is not None:
                 route.link.end("this node is stopping")
+
+    def accept(self, link: GroupLink) -> None:
+        """Serve a link that another group has dialled."""
+        if self._is_running:
+            self._spawn(self._serve(link))
+        else:
+            refuse_group(link)
 
     def later(self, work: Coroutine[None, None, Reply]) -> Deferred:
         """Return the reply of a local command that calls groups. `work` may raise it as a ReplyError."""

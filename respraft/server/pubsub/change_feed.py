@@ -172,7 +172,7 @@ class ChangeFeed(EffectReceiver):
         """Remember nothing, unless the setting says so.
 
         Args:
-            effects: Where changes come from.
+            effects: Where changes come from. It calls `record`.
             newest_revision: See `RevisionClock.newest`.
             revisions_max: Returns the present value of the setting.
             call_later: Runs a function after some seconds.
@@ -189,7 +189,6 @@ class ChangeFeed(EffectReceiver):
         self._large: _LargeMessage | None = None  # One at a time, because it takes much memory.
         self._scheduled = False
         self._remembers = False
-        effects.record = self._record
         self._follow_setting()
 
     def watch(self, client: Client, pattern: bytes, after: int | None) -> int:
@@ -234,8 +233,25 @@ class ChangeFeed(EffectReceiver):
         if self._watches.pop(client, None) is not None:
             self._listen()
 
+    def record(self, effects: Sequence[Any]) -> None:
+        """Remember the changes of a run. They come whole, so that no revision is split."""
+        if not self._remembers:
+            return
+        for revision, group in groupby(effects, attrgetter("revision")):
+            events = [each for each in group if each.kind & ALL_EFFECTS]
+            if events:
+                if type(events[0]) is PackedEffects:
+                    change = Change(revision, [], sum([len(each.data) for each in events]), events)
+                else:
+                    change = Change(revision, events, sum([len(each.key) for each in events]))
+                self._changes.append(change)
+                self._memory_bytes += change.memory_bytes
+        self._forget_oldest()
+        if self._watches:
+            self._schedule(0.0)
+
     def on_effects(self, effects: Sequence[Any]) -> None:
-        """Follow the setting. `_record` has the changes already."""
+        """Follow the setting. `record` has the changes already."""
         if any(effect.kind == SETTINGS_CHANGED for effect in effects):
             self._follow_setting()
 
@@ -266,23 +282,6 @@ class ChangeFeed(EffectReceiver):
         self._known_from = self.newest + 1
         for client in list(self._watches):
             client.abort()
-
-    def _record(self, effects: Sequence[Any]) -> None:
-        """Remember the changes of a run. They come whole, so that no revision is split."""
-        if not self._remembers:
-            return
-        for revision, group in groupby(effects, attrgetter("revision")):
-            events = [each for each in group if each.kind & ALL_EFFECTS]
-            if events:
-                if type(events[0]) is PackedEffects:
-                    change = Change(revision, [], sum([len(each.data) for each in events]), events)
-                else:
-                    change = Change(revision, events, sum([len(each.key) for each in events]))
-                self._changes.append(change)
-                self._memory_bytes += change.memory_bytes
-        self._forget_oldest()
-        if self._watches:
-            self._schedule(0.0)
 
     def _forget_oldest(self) -> None:
         """Forget many changes at a time, because it is slow to shorten a list. Keep the newest change."""

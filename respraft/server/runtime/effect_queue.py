@@ -44,6 +44,8 @@ class EffectQueue:
         want: Callable[[int], None],
         call_soon: Callable[[Callable[[], None]], object],
         first_new_revision: Callable[[], int] = lambda: 0,
+        record: Callable[[Sequence[Any]], None] = lambda _effects: None,
+        on_awaited: Callable[[int], None] = lambda _kinds: None,
     ) -> None:
         """Begin without listeners.
 
@@ -51,16 +53,16 @@ class EffectQueue:
             want: Called with the sum of the kinds of effects that listeners need.
             call_soon: Runs a function at the end of this pass of the event loop.
             first_new_revision: Returns the property of this name.
+            record: Gets all effects of a turn at once, before they are queued.
+            on_awaited: Gets `awaited` when it may have changed.
         """
         self._want = want
         self._call_soon = call_soon
         self._first_new_revision = first_new_revision
-        self.record: Callable[[Sequence[Any]], None] = _nothing
-        """Gets all effects of a turn at once, before they are queued."""
+        self._record = record
+        self._on_awaited = on_awaited
         self.awaited = 0
         """The kinds of effects that clients of this node wait for."""
-        self.on_awaited: Callable[[int], None] = _nothing
-        """Gets `awaited` when it may have changed."""
         self._listeners: dict[EffectReceiver, tuple[int, bool]] = {}
         self._queue: deque[Any] = deque()  # Effects and packs.
         self._packs = 0  # In the queue.
@@ -93,11 +95,11 @@ class EffectQueue:
             if is_awaited:
                 self.awaited |= each
         self._want(wanted)
-        self.on_awaited(self.awaited)
+        self._on_awaited(self.awaited)
 
     def on_effects(self, effects: Sequence[Any]) -> None:
         """Queue the effects of one turn."""
-        self.record(effects)
+        self._record(effects)
         if len(self._queue) > QUEUED_MAX:
             _log.warning(
                 "dropped %d effects of commands, because they came faster than they could be delivered: "
@@ -171,7 +173,3 @@ class EffectQueue:
             effects = [effect for effect in portion if effect.kind & kinds]
             if effects:
                 listener.on_effects(effects)
-
-
-def _nothing(_argument: object) -> None:
-    """Do nothing."""

@@ -112,6 +112,15 @@ class Reports(BusReceiver):
             found.append(msgspec.structs.replace(report, node=node))
         return found
 
+    def views(
+        self, own: NodeView, members: Sequence[MemberStatus], peers: Mapping[NodeId, PeerStatus]
+    ) -> list[NodeView]:
+        """Return what is known of all members, and of this node even if it is none."""
+        nodes = [report.node for report in self.nodes(Report(own), members, peers)]
+        if all(node.id != own.id for node in nodes):
+            nodes.append(replace(own, voter=not nodes, clock_ms=0))
+        return nodes
+
     # -- BusReceiver ---------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:

@@ -1,7 +1,7 @@
-"""What a node reports about itself to the other nodes and to `respraft status`. `diagnosis.py` judges it.
+"""What a node reports about itself to the other nodes and to `respraft status`.
 
-Nodes of different releases exchange these classes. So a field keeps its name and type, and a new field has a
-default that means "nothing is wrong". `Stats.view` fills the fields.
+`monitoring/diagnosis.py` judges it. Nodes of different releases exchange these classes. So a field keeps its
+name and type, and a new field has a default that means "nothing is wrong". `Stats.view` fills the fields.
 """
 
 from dataclasses import dataclass

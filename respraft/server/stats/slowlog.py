@@ -81,7 +81,6 @@ class SlowLog:
         self._call_soon = call_soon
         self.without_client: dict[tuple[bytes, ...], list[SlowCommand]] = {}
         """The slow commands of this turn whose clients are not known yet, by their arguments."""
-        self.meter.on_slow = self._add
         self.configure()
 
     def configure(self) -> None:
@@ -98,7 +97,7 @@ class SlowLog:
         took_us = (meter.clock_s() - start_s) * 1_000_000
         meter.of(definition.name).count(1, took_us)
         if took_us >= meter.slow_us and not definition.flags & SKIP_SLOWLOG:
-            self._add(args, round(took_us), client)
+            self.add(args, round(took_us), client)
 
     def answered(self, client: Sender, bundle: Bundle) -> None:
         """Record a client as the sender of this turn's slow commands that are in its bundle."""
@@ -107,7 +106,8 @@ class SlowLog:
             if entries:
                 entries.pop(0).blame(client)
 
-    def _add(self, args: Args, took_us: int, client: Sender | None = None) -> None:
+    def add(self, args: Args, took_us: int, client: Sender | None = None) -> None:
+        """Record a command that the meter has found slow."""
         config, now_s = self._config(), int(self._time_s())
         if 0 <= config.slowlog_slower_than_us <= took_us:
             entry = SlowCommand(self._number, now_s, took_us, shortened(_readable(args)))

@@ -16,6 +16,7 @@ from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
+from respraft.server.stats.node_reports import Reports
 from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, BackupStatus, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
@@ -45,6 +46,9 @@ class Stats:
         pause_s: Callable[[], float],
         data_differs: Callable[[], bool],
         standing: Callable[[], Standing],
+        overridden: Callable[[], tuple[str, ...]],
+        backups: Callable[[], BackupStatus] | None,
+        reports: Reports | None,
         events: EventLog,
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
@@ -59,6 +63,9 @@ class Stats:
             pause_s: Returns how much longer CLIENT PAUSE lasts.
             data_differs: Tells whether the nodes have different data, and no majority has the same.
             standing: Returns whether the node may serve keys.
+            overridden: Returns the settings that do not count, because the cluster has stored others.
+            backups: Returns how much can be restored. None: this node makes no backups.
+            reports: Has the reports of the other members. None: they send none.
             events: Gets what this process logs.
             call_soon: Runs a function after the current turn.
         """
@@ -69,6 +76,9 @@ class Stats:
         self._pause_s = pause_s
         self._data_differs = data_differs
         self._standing = standing
+        self._overridden = overridden
+        self._backups = backups
+        self._reports = reports
         self._started_s = time.monotonic()
         self._host_bytes = host_bytes()
         self._reset_at = self.totals()
@@ -80,11 +90,6 @@ class Stats:
         self.errors = ErrorCounts()
         self.events = events
         self.rates = Rates(self.totals, time.monotonic)
-        self.reports: Callable[[], Sequence[NodeView]] = lambda: [self.view()]
-        """Returns the report of this node, and those that it has of the other members."""
-        self.backups: Callable[[], BackupStatus | None] = lambda: None
-        """Returns None if this node makes no backups."""
-        self.overridden: Callable[[], tuple[str, ...]] = tuple
         self.refusal = RecentRefusal(
             time.monotonic, lambda: (node.replica.counters.own_batches, node.replica.leader)
         )
@@ -130,15 +135,21 @@ class Stats:
             failed_indexes=len(keyspace.failed_indexes()) if keyspace else 0,
             large_revisions=revision > EXACT_MAX,
             held_level=self._node.config.cluster.feature_level_max,
-            overridden=self.overridden(),
+            overridden=self._overridden(),
             rivals=self._node.rivals.present(),
             certificate_refusal=self._node.certificates.refusal if self._node.certificates else "",
-            backups=self.backups(),
+            backups=self._backups() if self._backups else None,
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),
             expiring=self._node.certificates.expiring() if self._node.certificates else (),
         )
+
+    def reports(self) -> Sequence[NodeView]:
+        """Return the report of this node, and those that it has of the other members."""
+        if self._reports is None:
+            return [self.view()]
+        return self._reports.views(self.view(), self.raft_status().members, self._node.network.status())
 
     def snapshots(self) -> list[SnapshotStatus]:
         """Return the states on this node's disk."""

@@ -96,11 +96,11 @@ async def with_states(path: Path, test: Callable[[StateThread, Surroundings], An
         store=store,
         number=1,
         directories=directories,
+        network=lambda: cast(Any, surroundings),
         open_store=lambda number: store,
         replaced=lambda _: None,
         die=surroundings.die,
     )
-    states.network = cast(Any, surroundings)
     states.start(cast(Any, surroundings))
     await test(states, surroundings)
     states.stop()

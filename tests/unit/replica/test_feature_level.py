@@ -157,7 +157,7 @@ def new_cluster(*supported: int) -> Cluster:
         cluster.crash(node.id)
         node.level = level
         cluster.boot(node)
-        node.replica.level_wait.active = True
+        node.replica.level_wait.begin()
     return cluster
 
 

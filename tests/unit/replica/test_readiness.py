@@ -20,7 +20,7 @@ NOTICED_MS = 4100
 def ready_cluster(size: int = 3, kind: type[Cluster] = Cluster) -> Cluster:
     cluster = kind(size, level=3)
     for node in cluster.live():
-        node.replica.readiness.active = True
+        node.replica.readiness.start()
     cluster.until(lambda: all(map(is_ready, cluster.live())), 100)
     return cluster
 
@@ -104,7 +104,7 @@ def test_a_node_that_waits_for_a_snapshot_is_unready() -> None:
     assert cluster.ask(leader.id, "SET k v") == [OK]
     cluster.compact(leader)
     cluster.restart(node.id)
-    node.replica.readiness.active = True
+    node.replica.readiness.start()
     stays(cluster, 2000, lambda: not is_ready(node))
     assert leader.wants == [node.id]
     assert "snapshot" in node.replica.readiness.check()[1]

@@ -16,10 +16,7 @@ class Nodes:
     def __init__(self) -> None:
         self.notices = 0
         self.reported: list[NodeId] = []
-        self.effects = {
-            node_id: EffectQueue(want=lambda _kinds: None, call_soon=lambda call: call())
-            for node_id in (1, 2)
-        }
+        self.effects: dict[NodeId, EffectQueue] = {}
         self.leader, self.follower = self._make(1, NOBODY), self._make(2, 1)
         self._listener = Listener()
 
@@ -28,9 +25,16 @@ class Nodes:
             self.notices += 1
             self.leader.on_bus_message(node_id, data)
 
-        return CommitHints(
+        def hint(kinds: int) -> None:
+            hints.tell_leader(kinds)
+
+        self.effects[node_id] = EffectQueue(
+            want=lambda _kinds: None, call_soon=lambda call: call(), on_awaited=hint
+        )
+        hints = CommitHints(
             self.effects[node_id], send=tell, other_leader=lambda: leader, report_commit=self.reported.append
         )
+        return hints
 
     def listen(self, kinds: int, *, for_clients: bool = True) -> None:
         self.effects[2].listen(self._listener, kinds, for_clients=for_clients)

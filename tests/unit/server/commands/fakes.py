@@ -302,6 +302,9 @@ class FakeStats(Stats):
             pause_s=float,
             data_differs=bool,
             standing=lambda: Standing.SERVING,
+            overridden=tuple,
+            backups=None,
+            reports=None,
             events=events,
             call_soon=ignore,
         )

@@ -37,7 +37,11 @@ def new_history(
 ) -> tuple[ChangeFeed, EffectQueue, list[Callable[[], None]]]:
     """Return a history, the effects that it follows, and what it wants to run later."""
     passes: list[Callable[[], None]] = []
-    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
+
+    def record(changes):
+        history.record(changes)
+
+    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None, record=record)
     history = ChangeFeed(
         effects,
         newest_revision=lambda: (applied_index() + 1 << PLACE_BITS) - 1,
