@@ -3,6 +3,7 @@ allocator in a process that is only a server."""
 
 import ctypes
 import gc
+import os
 import resource
 from typing import Final
 
@@ -21,8 +22,14 @@ TRIM_BYTES: Final = 8 << 20
 """Free memory at the end of the heap returns to the kernel when it is larger than this. When `MMAP_BYTES` is
 set, the default is 128 KiB, and large batches would get and return the same pages again and again."""
 
+ARENAS: Final = 2
+"""Each arena keeps up to `TRIM_BYTES` that its threads have freed, and glibc allows eight for each core. Each
+backup runs on a new thread, so a node would grow until all arenas have had one. Few threads allocate at a
+time, because most need the GIL."""
+
 _M_TRIM_THRESHOLD: Final = -1  # malloc.h
 _M_MMAP_THRESHOLD: Final = -3
+_M_ARENA_MAX: Final = -8
 
 
 def limit_allocator() -> bool:
@@ -35,6 +42,8 @@ def limit_allocator() -> bool:
     if mallopt is None:
         return False
     done: int = mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES) & mallopt(_M_TRIM_THRESHOLD, TRIM_BYTES)
+    if "MALLOC_ARENA_MAX" not in os.environ:
+        done &= mallopt(_M_ARENA_MAX, ARENAS)
     return done == 1
 
 

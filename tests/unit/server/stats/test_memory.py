@@ -1,5 +1,6 @@
-"""Large blocks of memory return to the kernel. By default, glibc would keep them."""
+"""Freed memory is used again, or returns to the kernel. By default, glibc would keep it."""
 
+import os
 import subprocess
 import sys
 from typing import Final
@@ -8,17 +9,25 @@ import pytest
 
 from respraft.server.stats.memory import MMAP_BYTES
 
+INHERITED: Final = {name: value for name, value in os.environ.items() if not name.startswith("MALLOC_")}
+
 PIECES: Final = 64
 
-CHILD: Final = f"""
-import resource
+THREADS: Final = 7
+"""glibc allows eight arenas for each core."""
+
+CHILD: Final = """
+import resource, threading
 from respraft.server.stats.memory import limit_allocator
 
 def resident():
     with open("/proc/self/statm") as file:
         return int(file.read().split()[1]) * resource.getpagesize()
 
-assert {{limit}} and limit_allocator() or not {{limit}}
+assert not {limit} or limit_allocator()
+"""
+
+LARGE_BLOCKS: Final = f"""
 size = {2 * MMAP_BYTES}
 for place in range({PIECES}):
     bytes(size)  # This makes glibc raise its limit for large blocks.
@@ -31,11 +40,29 @@ del large
 print(resident() - before)
 """
 
+ONE_THREAD_AFTER_ANOTHER: Final = f"""
+def work():
+    blocks = [b"x" * {MMAP_BYTES // 2} for _ in range(8)]
+    del blocks
+    done.release()
+    threading.Event().wait()
 
-def kept(*, limit: bool) -> int:
-    """Return the memory of a process after it has freed its large blocks."""
+done, before = threading.Semaphore(0), resident()
+for _ in range({THREADS}):
+    threading.Thread(target=work, daemon=True).start()
+    done.acquire()
+print(resident() - before)
+"""
+
+
+def kept(work: str, *, limit: bool, **environment: str) -> int:
+    """Return the memory of a process after it has freed its blocks."""
     done = subprocess.run(
-        [sys.executable, "-c", CHILD.format(limit=limit)], capture_output=True, text=True, check=True
+        [sys.executable, "-c", CHILD.format(limit=limit) + work],
+        env={**INHERITED, **environment},
+        capture_output=True,
+        text=True,
+        check=True,
     )
     return int(done.stdout)
 
@@ -43,5 +70,14 @@ def kept(*, limit: bool) -> int:
 @pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
 def test_large_blocks_are_returned_to_the_kernel() -> None:
     total = PIECES * 2 * MMAP_BYTES
-    assert kept(limit=False) > total // 2, "the allocator gives it back by itself: this module is not needed"
-    assert kept(limit=True) < total // 10
+    assert kept(LARGE_BLOCKS, limit=False) > total // 2, (
+        "the allocator gives it back by itself: this module is not needed"
+    )
+    assert kept(LARGE_BLOCKS, limit=True) < total // 10
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_threads_share_their_freed_memory_unless_the_operator_wants_more_arenas() -> None:
+    total = THREADS * 4 * MMAP_BYTES
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True) < total // 2
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, MALLOC_ARENA_MAX="8") > total * 3 // 4
