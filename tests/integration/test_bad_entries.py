@@ -19,6 +19,7 @@ import redis
 
 from tests.integration.defects import plant
 from tests.integration.eventually import eventually
+from tests.integration.manual import commands_of
 from tests.integration.releases import contents
 from tests.integration.test_poison import send, status
 
@@ -175,7 +176,10 @@ def test_status_names_a_silent_member_and_the_command_that_ends_the_wait(start):
     assert ask(cluster, 1, "PING") and cluster.http(1, "/readyz")[0] == 503
     with pytest.raises(redis.ResponseError, match=f"waits in front of entry {index} of term"):
         ask(cluster, 1, "RAFT.SKIP", index, 999)
-    supervised(cluster, lambda: ask(cluster, 1, *command.split()), without=[3])
+    [(example, shown)] = commands_of("bad-entries.md")
+    assert re.sub(r"\d+", "N", example).endswith(re.sub(r"\d+", "N", command))
+    reply = supervised(cluster, lambda: ask(cluster, 1, *command.split()), without=[3])
+    assert reply == shown.strip()
     assert (cluster.nodes[1].data / f"skipped-{index}.txt").read_text() == '"APPEND" "abort" "x"\n'
     supervised(cluster, lambda: all_serve(cluster))
     assert_equal_replicas(cluster)

@@ -1,16 +1,20 @@
-"""The examples of the manual get the replies that it shows.
+"""The Redis commands of the manual get the replies that it shows.
 
 In a block without a language, `COMMAND  ->  reply` shows a reply, and an indented line continues the last
-one. The blocks of a page run in order on one node.
+one. A second arrow shows a push: the page says what another client sends for it. The blocks of a
+page run in order, on one connection.
 """
 
 import re
 import socket
+from functools import partial
 
 import hiredis
 import pytest
 
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.cluster import REPOSITORY, STEADY
+from tests.integration.eventually import eventually
+from tests.integration.manual import PAGES, blocks_of, is_as_shown, replaced
 from tests.integration.ports import LOOPBACK
 
 pytestmark = pytest.mark.quick
@@ -18,45 +22,71 @@ pytestmark = pytest.mark.quick
 REVISION = re.compile(r"\b\d{16}\b(?<!\.\d{16})")
 """It differs in each run. The first reply that has one says which it is."""
 
-LEFT_OUT = ("RAFT.WATCH", "RAFT.SERVER", "RAFT.NODE", "RAFT.SNAPSHOT")
-"""Blocks that begin so show pushes, several nodes, or sizes and times."""
+WITH_MEMBERS = "raft-commands.md"
+"""Its examples need the nodes of `make cluster`, and a fourth one."""
 
 
 def examples_of(page):
-    blocks = re.findall(r"^```(\w*)\n(.*?)^```", page.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-    with_replies = [block for language, block in blocks if not language and "->  " in block]
-    text = "".join(block for block in with_replies if not block.startswith(LEFT_OUT))
-    return [line.partition("->  ") for line in re.sub(r"\n +", " ", text).splitlines() if line]
-
-
-PAGES = [page for page in sorted(REPOSITORY.glob("docs/*.md")) if examples_of(page)]
+    text = "".join(block for block in blocks_of(page, "") if "->  " in block)
+    lines = re.sub(r"(->  .*?) (?=->  )", r"\1\n ", re.sub(r"\n +", " ", text)).splitlines()
+    return [line.partition("->  ") for line in lines if line]
 
 
 def shown(reply, depth=0):
     if isinstance(reply, list):
-        return ("[%s]" if depth else "%s") % ", ".join(shown(each, depth + 1) for each in reply)
+        return ("[%s]" if depth else "%s") % ", ".join(shown(each, 1) for each in reply)
+    if isinstance(reply, dict):
+        return "{" + ", ".join(f"{key}: {shown(value, 1)}" for key, value in reply.items()) + "}"
+    if isinstance(reply, bool):
+        return str(reply).lower()
     return "nil" if reply is None else str(reply)
 
 
-@pytest.fixture
-def node(tmp_path):
-    """Each page has its own, because FLUSHALL keeps the records of RAFT.ONCE."""
-    with Cluster(tmp_path, nodes=1) as cluster:
-        yield cluster.start().wait_for_features()
+def check_examples(cluster, page, protocol=2):
+    reader, names = hiredis.Reader(encoding="utf-8"), {}
+    for number, node in cluster.nodes.items():
+        names |= {f":700{number}": f":{node.client_port}", f":710{number}": f":{node.peer_port}"}
+    text = (REPOSITORY / "docs" / page).read_text(encoding="utf-8")
+    of_others = iter(re.findall(r"another client sends `(.+?)`", text))
+    with socket.create_connection((LOOPBACK, cluster.nodes[1].client_port), 60) as connection:
 
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_each_example_gets_its_reply(node, page):
-    reader, revisions = hiredis.Reader(encoding="utf-8"), {}
-
-    def present(text):
-        return REVISION.sub(lambda found: revisions.get(found[0], found[0]), text)
-
-    with socket.create_connection((LOOPBACK, node.nodes[1].client_port), 30) as connection:
-        for command, arrow, wanted in [("FLUSHALL", "", ""), *examples_of(page)]:
-            connection.sendall(f"{present(command)}\r\n".encode())
+        def check(command, arrow="", wanted=""):
+            """Return False if it is too early for the command: a member that has just joined links again."""
+            if command.isspace():
+                with cluster.client(1) as other:
+                    other.execute_command(*next(of_others).split())
+            else:
+                connection.sendall(f"{replaced(command, names)}\r\n".encode())
             while (reply := reader.gets()) is False:
-                reader.feed(connection.recv(1 << 16))
-            for pair in zip(REVISION.findall(wanted), REVISION.findall(shown(reply)), strict=False):
-                revisions.setdefault(*pair)
-            assert shown(reply) == present(wanted) if arrow else not isinstance(reply, Exception), command
+                data = connection.recv(1 << 16)
+                assert data, command
+                reader.feed(data)
+            got = shown(reply)
+            if command.startswith("RAFT.NODE") and re.search("Try again|connected: false", got):
+                return False
+            for pair in zip(REVISION.findall(wanted), REVISION.findall(got), strict=False):
+                names.setdefault(*pair)
+            assert is_as_shown(got, replaced(wanted, names)) if arrow else not isinstance(reply, Exception), (
+                f"{command} -> {got}"
+            )
+            return True
+
+        if protocol == 3:
+            check("HELLO 3")
+        for example in examples_of(page):
+            eventually(partial(check, *example), what=example[0])
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if examples_of(page) and page != WITH_MEMBERS])
+def test_each_example_gets_its_reply(make_cluster, page):
+    check_examples(make_cluster(nodes=1).start(), page)
+
+
+def test_each_example_of_the_raft_commands_gets_its_reply(make_cluster):
+    cluster = make_cluster(settings={**STEADY, "cluster": {"id": "demo"}}).start()
+    cluster.newcomer(4)
+    if cluster.leader() != 1:
+        with cluster.client(1) as client:
+            client.execute_command("RAFT.TRANSFER_LEADER", 1)
+    eventually(lambda: cluster.leader() == 1)
+    check_examples(cluster, WITH_MEMBERS, protocol=3)

@@ -1,12 +1,10 @@
 """The recipes of docs/security.md and docs/upgrade.md work as they stand there."""
 
 import contextlib
-import re
 import shlex
 import socket
 import ssl
 import subprocess
-import textwrap
 import threading
 import tomllib
 from collections.abc import Iterator
@@ -24,8 +22,9 @@ from examples.counter import Counter
 from respraft.config import TlsConfig
 from respraft.net.certificates import Certificates
 from tests.integration.clients import THINK_S
-from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
+from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.eventually import eventually
+from tests.integration.manual import blocks_of
 from tests.integration.ports import LOOPBACK
 from tests.integration.test_library import Nodes
 
@@ -42,10 +41,8 @@ openssl req -x509 $ec -subj "/CN=node-1" -CA authority.pem -CAkey authority.key 
 
 def blocks(heading: str, language: str) -> str:
     """Return the code blocks of one language below a heading."""
-    page = "".join((REPOSITORY / "docs" / name).read_text("utf-8") for name in ("security.md", "upgrade.md"))
-    section = page.partition(f"# {heading}\n")[2].partition("\n#")[0]
-    found = re.findall(r"^ *```(\w*)\n(.*?)^ *```", section, re.MULTILINE | re.DOTALL)
-    code = "".join(textwrap.dedent(text) for kind, text in found if kind == language)
+    pages = "security.md", "upgrade.md"
+    code = "".join(block for page in pages for block in blocks_of(page, language, heading))
     assert code, f"no block below {heading}"
     return code
 

@@ -9,11 +9,11 @@ from contextlib import suppress
 import pytest
 import redis
 
-from respraft.compat import FEATURE_LEVEL
 from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
+from tests.integration.manual import Console
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.releases import COMMITS, code_of, contents
 from tests.integration.test_backup import config, fill
@@ -174,6 +174,8 @@ def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path
             eventually(
                 lambda: ask("RAFT.STATUS") and all(m["connected"] for m in cluster.status(3)["members"])
             )
-            assert f"level is {FEATURE_LEVEL}" in run("member", "confirm-upgrade", address(cluster, 3))
+            with Console("upgrade.md", tmp_path, {"10.0.0.1:7001": address(cluster, 3)}) as console:
+                console.run("confirm-upgrade")
+            cluster.wait_for_features()
         assert {key: int(ask("GET", key)) for key in counts} == counts
         assert contents(cluster, 1) == contents(cluster, 2) == contents(cluster, 3) | before

@@ -1,0 +1,127 @@
+"""Reads the examples of the manual, and compares what they show with what happens.
+
+`...` stands for any text. Line breaks and the widths of columns do not count.
+"""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+import textwrap
+from collections import deque
+from contextlib import suppress
+
+from tests.integration.cluster import REPOSITORY
+from tests.integration.eventually import eventually
+
+PAGES = sorted(page.name for page in REPOSITORY.glob("docs/*.md"))
+
+VARIES = {
+    "BACKUP": r"node-\d-[\dT-]+Z-\w+\.backup",
+    "TIME": r"\d{4}-\d\d-\d\dT[\d:.]+(Z|\+00:00)",
+    "HISTORY": r"History [0-9a-f]{16}",
+    "ENTRY": r"entry \d+|entries \d+ to \d+, \d+ backups?|match_index: \d+|index: \d+, term: \d+",
+    "SNAPSHOT": r"time_ms: \d+, size: \d+",
+    "AGE": r"\d+ s old",
+    "ROLE": r"(?<=\d )(leader|follower)\b",
+    "HOST": r"[\d.]+ ms [\d.]+ [GT]iB \d+ ms",
+}
+"""What differs from run to run."""
+
+
+def blocks_of(page, language, heading=None):
+    """Return the code blocks of a page, or those between a heading and the next one."""
+    text = (REPOSITORY / "docs" / page).read_text(encoding="utf-8")
+    if heading is not None:
+        text = text.partition(f"# {heading}\n")[2].partition("\n#")[0]
+    found = re.findall(r"^ *```(\w*)\n(.*?)^ *```", text, re.MULTILINE | re.DOTALL)
+    return [textwrap.dedent(block) for kind, block in found if kind == language]
+
+
+def commands_of(page):
+    """Return each command of the `console` blocks, with its output."""
+    _, *examples = re.split(r"^\$ ", "".join(blocks_of(page, "console")), flags=re.MULTILINE)
+    return [example.split("\n", 1) for example in examples]
+
+
+def replaced(text, names):
+    """Put the addresses, paths and numbers of a test in the place of those of the manual."""
+    pattern = "|".join(map(re.escape, sorted(names, key=len, reverse=True)))
+    return re.sub(pattern, lambda found: str(names[found[0]]), text) if names else text
+
+
+def is_as_shown(output, shown):
+    return bool(re.fullmatch(".*".join(map(re.escape, _plain(shown).split("..."))), _plain(output)))
+
+
+def _plain(text):
+    text = " ".join(text.split())
+    for name, pattern in VARIES.items():
+        text = re.sub(pattern, name, text)
+    return text
+
+
+class Console:
+    """Types the commands of a page in their order. As a context manager, it checks that none is left."""
+
+    def __init__(self, page, directory, names):
+        """`names` are for `replaced`, and may change."""
+        self._examples = deque(commands_of(page))
+        self._directory = directory
+        self._names = names
+        self._profile = [
+            f'respraft() {{ {shlex.quote(sys.executable)} -u -m respraft "$@"; }}',
+            'redis-cli() { command redis-cli --no-raw "$@"; }',
+            'sudo() { "${@:3}"; }',
+        ]
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        assert kind or not self._examples, f"no test runs `{self._examples[0][0]}`"
+
+    def run(self, *words):
+        """Run one command for each word, which it must contain."""
+        for word in words:
+            self._end(self.output(word))
+
+    def repeat(self, word):
+        """Run the next command until it prints what the manual shows."""
+        outputs = []
+
+        def is_right():
+            outputs.append(self.output(word))
+            return is_as_shown(outputs[-1], replaced(self._examples[0][1], self._names))
+
+        with suppress(AssertionError):  # `_end` says more.
+            eventually(is_right)
+        self._end(outputs[-1])
+
+    def output(self, word):
+        """Return what the next command prints. It stays the next one. A question gets the answer yes."""
+        command = replaced(self._examples[0][0], self._names)
+        assert word in command
+        keyboard, terminal = os.openpty()
+        try:
+            os.write(keyboard, b"yes\n")
+            return subprocess.run(
+                ["bash", "-c", "\n".join([*self._profile, command])],
+                cwd=self._directory,
+                env={"PYTHONPATH": str(REPOSITORY), **os.environ},
+                stdin=terminal,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                check=False,
+            ).stdout
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+
+    def _end(self, output):
+        command, shown = (replaced(each, self._names) for each in self._examples.popleft())
+        assert is_as_shown(output, shown), f"`{command}` prints\n{output}\nbut the manual shows\n{shown}"
+        if command.startswith("export "):
+            self._profile.append(command)
