@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, settings
 
 from respraft import version
 from respraft.server.stats.memory import collect_rarely
+from tests.integration import forked
 
 PROCESS: Final = ("tests/integration/", "tests/compat/")
 """Tests that start real servers. They get the marker `process`, and also `slow` unless they have `quick`."""
@@ -84,6 +85,7 @@ def pytest_collection_finish() -> None:
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test that cannot run here. With RESPRAFT_REQUIRE_TOOLS=1, as in CI, a missing tool fails it."""
+    forked.is_allowed = not item.get_closest_marker("fresh")
     if (interpreted := item.get_closest_marker("interpreted")) and version.kind() == "compiled":
         pytest.skip(*interpreted.args)
     names = [name for mark in item.iter_markers("requires_tool") for name in mark.args]

@@ -14,7 +14,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -27,10 +26,11 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from respraft.compat import FEATURE_LEVEL
+from tests.integration import forked
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 
-REPOSITORY: Final = Path(__file__).resolve().parents[2]
+REPOSITORY: Final = forked.REPOSITORY
 START_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 60.0
 
@@ -66,7 +66,8 @@ class NodeProcess:
     """The group id of its processes, if not that of this one."""
     wrapper: tuple[str, ...] = ()
     """A program that runs the node in its own process, such as valgrind."""
-    process: subprocess.Popen[bytes] | None = None
+    process: subprocess.Popen[bytes] | forked.Fork | None = None
+    lives: int = 0
     paused: bool = False
     ends: int = 0  # Raised before it is hurt and again when it is gone. Odd: it may go at any moment.
 
@@ -160,17 +161,16 @@ class Cluster:
         assert not node.alive, f"node {node_id} runs already"
         node.paused = False
         node.group = self._group_of(node_id) if self._group_of is not None else None
+        node.lives += 1
+        words = "server", "--config", str(self._config_path(node))
         with node.output.open("ab") as output:
+            if node.code == REPOSITORY and not node.wrapper and node.group is None:
+                node.process = forked.start(
+                    words, node.environment, output, output, template=node_id + node.lives
+                )
+                return
             node.process = subprocess.Popen(
-                [
-                    *node.wrapper,
-                    sys.executable,
-                    "-m",
-                    "respraft",
-                    "server",
-                    "--config",
-                    str(self._config_path(node)),
-                ],
+                [*node.wrapper, *forked.PROGRAM, *words],
                 cwd=node.code,
                 env={**os.environ, **node.environment},
                 stdin=subprocess.DEVNULL,
@@ -270,6 +270,18 @@ class Cluster:
         """SIGSTOP: its connections stay open, and nothing on it moves."""
         os.kill(self.pid(node_id), signal.SIGSTOP)
         self.nodes[node_id].paused = True
+
+    def wait_paused(self, node_id: int) -> None:
+        """Wait until the last thread of a paused node has left its system call, so that its files rest."""
+
+        def rests() -> bool:
+            try:
+                return all(forked.state_of(each.name) == "T" for each in threads.iterdir())
+            except OSError:  # A thread has ended meanwhile.
+                return False
+
+        threads = Path(f"/proc/{self.pid(node_id)}/task")
+        eventually(rests)
 
     def resume(self, node_id: int) -> None:
         os.kill(self.pid(node_id), signal.SIGCONT)

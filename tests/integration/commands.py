@@ -1,25 +1,26 @@
 """The command line of respraft, as an operator uses it."""
 
 import io
-import os
 import subprocess
-import sys
 from contextlib import redirect_stderr, redirect_stdout
+from tempfile import TemporaryFile
 
 from respraft.cli.main import main
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration import forked
+from tests.integration.cluster import Cluster
 
 
 def respraft(*words: object, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run a command."""
-    return subprocess.run(
-        [sys.executable, "-m", "respraft", *map(str, words)],
-        cwd=REPOSITORY,
-        env={**os.environ, **environment},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    with TemporaryFile("w+") as stdout, TemporaryFile("w+") as stderr:
+        process = forked.start(words, environment, stdout, stderr)
+        try:
+            code = process.wait()
+        finally:
+            process.kill()
+        stdout.seek(0)
+        stderr.seek(0)
+        return subprocess.CompletedProcess(process.args, code, stdout.read(), stderr.read())
 
 
 def done(*words: object, **environment: str) -> str:

@@ -1,9 +1,7 @@
 """Real nodes on what is left after a power failure, a deleted log, a rollback or a cloned volume."""
 
-import os
 import shutil
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -14,7 +12,8 @@ from examples.counter import Counter
 from respraft.exit_codes import EXIT_WRONG
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.storage.log import open_log
-from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
+from tests.integration import commands
+from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.unit.storage.test_damage import wal, write_mark
@@ -43,8 +42,7 @@ def tool(cluster: Cluster, node_id: int, *words: str) -> str:
 
 
 def said(*words: str) -> str:
-    command = [sys.executable, "-m", "respraft", *words]
-    done = subprocess.run(command, cwd=REPOSITORY, input="", capture_output=True, text=True, check=False)
+    done = commands.respraft(*words)
     return " ".join((done.stdout + done.stderr).split())
 
 
@@ -134,7 +132,7 @@ def test_a_node_that_is_set_back_to_a_snapshot_of_its_disk_heals(make_cluster: C
     leader, (victim, behind) = cluster.leader(), cluster.followers()
     data = cluster.nodes[victim].data
     cluster.pause(victim)
-    os.waitid(os.P_PID, cluster.pid(victim), os.WSTOPPED)
+    cluster.wait_paused(victim)
     copy = shutil.copytree(data, data.with_name("snapshot"))
     cluster.resume(victim)
     with cluster.client(victim) as client:

@@ -1,6 +1,5 @@
 """Nodes that join by `cluster.join`, and addresses that are announced."""
 
-import os
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -82,7 +81,7 @@ def test_a_copy_of_a_member_does_not_take_its_place(make_cluster: ClusterFactory
     original = cluster.nodes[copied]
     eventually((original.data / "announced.json").exists, what="it has noted its addresses")
     cluster.pause(copied)  # As for a snapshot of its disk. After a restart, peers would refuse the copy.
-    os.waitid(os.P_PID, cluster.pid(copied), os.WSTOPPED)
+    cluster.wait_paused(copied)
     shutil.copytree(original.directory, tmp_path / "copy")
     cluster.resume(copied)
 

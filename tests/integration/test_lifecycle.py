@@ -22,6 +22,7 @@ STATUS_KEYS: Final = {
 
 
 @pytest.mark.parametrize("signal_number", [signal.SIGTERM, signal.SIGINT], ids=lambda number: number.name)
+@pytest.mark.fresh
 def test_a_node_that_is_asked_to_stop_exits_with_0_and_keeps_its_data(
     make_cluster: ClusterFactory, signal_number: signal.Signals
 ) -> None:
@@ -48,6 +49,7 @@ def test_a_port_in_use_is_named_and_nothing_stays_on_disk(make_cluster: ClusterF
     assert not node.data.exists()
 
 
+@pytest.mark.fresh
 def test_shutdown_stops_a_node(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(nodes=1).start()
     with cluster.client(1) as client:
@@ -218,6 +220,7 @@ def test_a_node_says_once_that_its_python_is_slow(
 
 
 @pytest.mark.requires_tool("locale-gen")
+@pytest.mark.fresh
 def test_scripts_give_the_same_result_whatever_the_locale_of_the_node(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 import redis
 
-from tests.integration.cluster import REPOSITORY
+from tests.integration import forked
 from tests.integration.commands import done
 from tests.integration.eventually import eventually
 from tests.integration.manual import PAGES, Console, blocks_of, commands_of, replaced
@@ -29,12 +29,12 @@ def test_each_page_with_commands_has_a_test():
 def serving(*words):
     """Run a node. Its log is in the output of a test that fails."""
     patient = "--client-park-ms", 20_000, "--client-request-timeout-ms", 25_000
-    command = [sys.executable, "-m", "respraft", "server", *map(str, (*words, *patient))]
-    with subprocess.Popen(command, cwd=REPOSITORY) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+    process = forked.start(["server", *words, *patient], {}, sys.__stdout__, sys.__stderr__)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
 
 
 def prepare_hosts(directory, port):

@@ -13,6 +13,7 @@ import redis
 from respraft.exit_codes import EXIT_FAILED, EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
 from respraft.net.client import packed
 from tests.integration.cluster import REPOSITORY
+from tests.integration.commands import respraft
 from tests.integration.defects import plant
 from tests.integration.eventually import eventually
 from tests.support.processes import children_of, has_ended
@@ -88,8 +89,7 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
 
 
 def status(*arguments):
-    command = [sys.executable, "-m", "respraft", "status", *map(str, arguments)]
-    return subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True)
+    return respraft("status", *arguments)
 
 
 def get_stuck(cluster, node_id, *command):

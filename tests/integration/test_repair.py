@@ -2,8 +2,6 @@
 
 import re
 import shutil
-import subprocess
-import sys
 from typing import Any, Final
 
 import pytest
@@ -11,7 +9,8 @@ import redis
 
 from respraft.exit_codes import EXIT_WRONG
 from tests.integration.clients import THINK_S, Incrementer, progress
-from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory, NodeProcess
+from tests.integration.cluster import Cluster, ClusterFactory, NodeProcess
+from tests.integration.commands import done
 from tests.integration.eventually import eventually
 from tests.integration.test_damage import _flip_middle_byte
 
@@ -174,10 +173,7 @@ def values() -> list[bytes]:
 def repair(cluster: Cluster, node_id: int, *options: str) -> str:
     """Run `respraft repair --rejoin`, as the operator does, and return what it says."""
     config = cluster.nodes[node_id].directory / "respraft.toml"
-    command = [sys.executable, "-m", "respraft", "repair", "--rejoin", "--config", str(config), *options]
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    return done("repair", "--rejoin", "--config", config, *options)
 
 
 def come_back(cluster: Cluster, victim: int, *, as_id: int) -> bool:

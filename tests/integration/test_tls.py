@@ -15,7 +15,7 @@ import trustme
 
 from tests.integration.certificates import Files
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
-from tests.integration.commands import address, done, in_process, refused
+from tests.integration.commands import address, done, in_process, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 
@@ -158,10 +158,7 @@ def test_status_metrics_and_check_tell_of_a_certificate_that_expires(
     cluster = make_cluster(nodes=1, settings=files.settings("optional")).start()
     node, text = cluster.nodes[1], "expires within 5 days"
     for words in (["status", address(cluster, 1)], ["server", node.directory / "respraft.toml", "--check"]):
-        command = [sys.executable, "-m", "respraft", *map(str, words)]
-        said = subprocess.run(
-            command, cwd=REPOSITORY, capture_output=True, text=True, check=False, timeout=60
-        )
+        said = respraft(*words)
         assert text in " ".join((said.stdout + said.stderr).split())
     eventually(lambda: text in cluster.log_text(1))
     with urllib.request.urlopen(f"http://{LOOPBACK}:{node.http_port}/metrics") as page:

@@ -1,0 +1,169 @@
+"""Starts `python -m respraft` as a fork of a template: a process that has imported respraft, and no more.
+
+The imports are most of a start, and the tests make thousands. From `main` to its exit, a fork is like any
+other process. But it has the hash seed of its template, so the nodes of a cluster use different templates.
+
+A new interpreter starts outside of pytest, in tests that are marked `fresh`, and with environment variables
+that take effect before `main`.
+"""
+
+import atexit
+import gc
+import importlib
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from functools import cache
+from pathlib import Path
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+PROGRAM = (sys.executable, "-m", "respraft")
+TEMPLATES = 3
+
+_IMPORTED = ("respraft.cli.main", "respraft.cli.node.server")
+_READ_BEFORE_MAIN = ("PYTHON", "LD_", "MALLOC_", "GLIBC_", "LANG", "LC_", "LOCPATH", "TZ")
+_ENVIRONMENT = dict(os.environ)
+_MESSAGE_BYTES_MAX = 1 << 20
+_POLL_S = 0.005
+
+is_allowed = False
+"""`tests/plugin.py` sets it for each test."""
+
+
+def start(words, environment, stdout, stderr, *, template=0):
+    """Start respraft in a session of its own, with these variables in addition. Return its process."""
+    words, environment = [*map(str, words)], {**os.environ, **environment}
+    changed = environment.items() ^ _ENVIRONMENT.items()
+    if is_allowed and not any(name.startswith(_READ_BEFORE_MAIN) for name, _ in changed):
+        return Fork(_template(template % TEMPLATES), words, environment, (stdout, stderr))
+    return subprocess.Popen(
+        [*PROGRAM, *words],
+        cwd=REPOSITORY,
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        stdout=stdout,
+        stderr=stderr,
+        start_new_session=True,
+    )
+
+
+def state_of(task):
+    """Return the letter that `ps` shows for a process or a thread."""
+    return Path(f"/proc/{task}/stat").read_bytes().rpartition(b")")[2].split()[0].decode()
+
+
+class Fork:
+    """Has the methods of `subprocess.Popen` that need no pipes."""
+
+    def __init__(self, template, words, environment, outputs):
+        self.args = [*PROGRAM, *words]
+        self.pid = template.ask({"words": words, "environment": environment}, outputs)
+        self.returncode = None
+        self._template = template
+        self._reaping = threading.Lock()
+
+    def poll(self):
+        with self._reaping:
+            if self.returncode is None and state_of(self.pid) == "Z":
+                self.returncode = self._template.ask({"reap": self.pid})
+        return self.returncode
+
+    def wait(self, timeout=None):
+        began_s = time.monotonic()
+        while self.poll() is None:
+            if timeout is not None and time.monotonic() - began_s > timeout:
+                raise subprocess.TimeoutExpired(self.args, timeout)
+            time.sleep(_POLL_S)
+        return self.returncode
+
+    def send_signal(self, number):
+        with self._reaping:
+            if self.returncode is None:
+                os.kill(self.pid, number)
+
+    def terminate(self):
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self):
+        self.send_signal(signal.SIGKILL)
+
+
+class _Template:
+    """A template, as the tests see it. It ends when its socket closes."""
+
+    def __init__(self):
+        self._lock = threading.Lock()
+        self._socket, other = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with other:
+            self._process = subprocess.Popen(
+                [sys.executable, "-m", __name__, str(other.fileno())],
+                cwd=REPOSITORY,
+                env=_ENVIRONMENT,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                pass_fds=[other.fileno()],
+                start_new_session=True,
+            )
+        atexit.register(self._close)
+
+    def ask(self, request, files=()):
+        with self._lock:
+            socket.send_fds(self._socket, [json.dumps(request).encode()], [file.fileno() for file in files])
+            reply = self._socket.recv(100)
+        assert reply, "the template has ended. Can respraft be imported?"
+        return json.loads(reply)
+
+    def _close(self):
+        self._socket.close()
+        self._process.kill()
+        self._process.wait()
+
+
+@cache
+def _template(_number):
+    return _Template()
+
+
+def _fork_on_request(channel):
+    """Serve as a template. Only the forks return, each with its arguments, variables and outputs."""
+    while True:
+        message, outputs, _, _ = socket.recv_fds(channel, _MESSAGE_BYTES_MAX, 2)
+        if not message:
+            sys.exit()
+        request = json.loads(message)
+        if "reap" in request:
+            has_ended, status = os.waitpid(request["reap"], os.WNOHANG)  # It may still have threads.
+            reply = os.waitstatus_to_exitcode(status) if has_ended else None
+        elif not (reply := os.fork()):
+            return request["words"], request["environment"], outputs
+        for output in outputs:
+            os.close(output)
+        channel.send(json.dumps(reply).encode())
+
+
+def _main():
+    gc.disable()
+    program, _ = map(importlib.import_module, _IMPORTED)
+    program.make_parser = cache(program.make_parser)  # It takes a third of the remaining start.
+    program.make_parser()
+    gc.freeze()  # Otherwise each fork would copy these pages in its first collection.
+    gc.enable()
+    with socket.socket(fileno=int(sys.argv[1])) as channel:
+        words, environment, outputs = _fork_on_request(channel)
+    os.setsid()
+    for number, output in enumerate(outputs, start=1):
+        os.dup2(output, number)
+        os.close(output)
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.argv, sys.orig_argv = ["respraft", *words], [*PROGRAM, *words]
+    return program.main()
+
+
+if __name__ == "__main__":
+    sys.exit(_main())
