@@ -5,7 +5,7 @@ of a first try's limits that the calls use, in *units*: a transaction has as man
 So cost for a unit, times that limit, is how long such calls can hold the event loop.
 
 What is paid once, such as the first pass over deleted rows, is left out: each call runs once before it is
-measured. `Result.first` has the cost of that run.
+measured. `Result.first` has the processor time of that run. Its steps are not counted, which is slow.
 """
 
 import math
@@ -122,6 +122,7 @@ class Search:
         self._many = large // 30
         self._marks: list[tuple[float, float, float, float]] = []  # Cost, and three charges.
         self._has_failed = False
+        self._is_warming_up = False
         probes = {
             name: Definition(name=name, arity=1, kind=Kind.WRITE, function=function)
             for name, function in ((b"MARK", self._mark), (b"UNDO", self._undo))
@@ -188,7 +189,9 @@ class Search:
         return sorted([result for result in results if result.cost > most], key=lambda result: -result.cost)
 
     def measure(self, name: str, shape: str, args: Args) -> Result:
+        self._is_warming_up = True
         first, _ = self._measure(shape, [args])
+        self._is_warming_up = False
         has_failed = self._has_failed
         cost, units = self._measure(shape, [args] * self._gauge.repeats)
         return Result(name, shape, args, cost / units, first, has_failed)
@@ -218,7 +221,7 @@ class Search:
         if self._marks:
             self._has_failed = bool(meter._tentative_failures)
         else:
-            self._gauge.switch(on=True)
+            self._gauge.switch(on=not self._is_warming_up)
             cost = self._gauge.read()
         self._marks.append((cost, budget.work_used, budget.work_of_steps, sum(shares) * UNITS_MAX))
         return None

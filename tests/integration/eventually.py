@@ -8,6 +8,9 @@ T = TypeVar("T")
 
 _POLL_S: Final = 0.02
 
+_REST: Final = 3
+"""A costly condition rests for this multiple of its processor time, which the servers need meanwhile."""
+
 
 def eventually(condition: Callable[[], T | None], timeout_s: float = 60.0, *, what: str = "") -> T:
     """Return the first true result of `condition`. Only a test that fails waits for long.
@@ -18,9 +21,10 @@ def eventually(condition: Callable[[], T | None], timeout_s: float = 60.0, *, wh
     """
     deadline = time.monotonic() + timeout_s
     while True:
+        began_s = time.thread_time()
         result = condition()
         if result:
             return result
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {timeout_s} s: {what or condition}; last result: {result!r}")
-        time.sleep(_POLL_S)
+        time.sleep(max(_POLL_S, _REST * (time.thread_time() - began_s)))

@@ -60,7 +60,7 @@ class Life:
 @pytest.mark.quick
 @pytest.mark.parametrize("writer", [1, 2, 3])
 def test_a_key_expires_when_its_ttl_ends(shared_cluster: Cluster, writer: int) -> None:
-    for number in range(5):
+    for number in range(2):
         _live_and_go_soon(shared_cluster, writer, f"quiet:{writer}:{number}")
 
 

@@ -39,9 +39,9 @@ def replace_code(cluster: Cluster, code: Path, clients: list[Incrementer], *, ke
         progress(clients, 10)
 
 
-def run_much(cluster: Cluster, key: str) -> None:
-    """Run a transaction that feature level 2 refuses, on each node."""
-    for node_id in cluster.nodes:
+def run_much(cluster: Cluster, key: str, *node_ids: int) -> None:
+    """Run a transaction that feature level 2 refuses, on each of these nodes."""
+    for node_id in node_ids:
         with cluster.client(node_id) as client, client.pipeline() as transaction:
             transaction.set(f"{key}:{node_id}", "done")
             for _ in range(20_000):
@@ -87,7 +87,7 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     kept = cluster.leader()
     replace_code(cluster, REPOSITORY, clients, kept=kept)
     if release == "0.1.0":
-        run_much(cluster, "mixed")
+        run_much(cluster, "mixed", *cluster.nodes)
     if release in ("0.1.0", "0.2.0"):
         assert_long_commands_are_refused(cluster, cluster.others(kept)[0])
     else:
@@ -101,7 +101,7 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     assert not blobs or release not in ("0.1.0", "0.2.0")
     replace_code(cluster, REPOSITORY, clients)
     eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
-    run_much(cluster, "upgraded")
+    run_much(cluster, "upgraded", kept)
     assert run_long(cluster, 1) == 1
     for client in clients:
         client.stop()

@@ -112,10 +112,7 @@ def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) ->
     assert {key: found.get(key) for key in strings} == strings
 
 
-@pytest.mark.parametrize(
-    "name",
-    [name if name in VERSIONS else pytest.param(name, marks=pytest.mark.quick) for name in (FIRST, *LATER)],
-)
+@pytest.mark.parametrize("name", [pytest.param(FIRST, marks=pytest.mark.quick), *LATER])
 def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> None:
     archive = unpacked(name, tmp_path)
     assert run_library(REPOSITORY, archive / "library") == json.loads((archive / "library.json").read_text())

@@ -2,7 +2,6 @@
 
 import ast
 import re
-from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -103,14 +102,12 @@ def module_of(path: Path) -> str:
 MODULE_NAMES: Final = {module_of(path) for path in MODULES}
 
 
-@cache
 def tree_of(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"))
 
 
-@cache
-def nodes_of(path: Path) -> tuple[ast.AST, ...]:
-    return tuple(ast.walk(tree_of(path)))
+def has_docstring(path: Path) -> bool:
+    return bool(re.match(r'(#.*\n)*r?"""\S', path.read_text(encoding="utf-8")))
 
 
 def part_of(path: Path) -> str:
@@ -118,17 +115,20 @@ def part_of(path: Path) -> str:
     return path.relative_to(SOURCE).parts[0].removesuffix(".py")
 
 
-def imports_of(path: Path) -> Iterator[str]:
+@cache
+def imports_of(path: Path) -> list[str]:
     """Every module that is imported anywhere in the file, in full."""
-    for node in nodes_of(path):
+    found = []
+    for node in ast.walk(tree_of(path)):
         if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
+            found += [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             assert node.level == 0, f"{path.name} has a relative import"
             assert node.module is not None
             for alias in node.names:
                 name = f"{node.module}.{alias.name}"
-                yield name if name in MODULE_NAMES else node.module
+                found.append(name if name in MODULE_NAMES else node.module)
+    return found
 
 
 def name_of(path: Path) -> str:
@@ -164,18 +164,19 @@ def test_what_is_sans_io_cannot_reach_the_outside_world() -> None:
 
 def test_modules_begin_with_what_they_are() -> None:
     for path in MODULES:
-        docstring = ast.get_docstring(tree_of(path))
-        assert docstring, f"{name_of(path)} has no docstring: what it is, what it promises"
+        assert has_docstring(path), f"{name_of(path)} has no docstring: what it is, what it promises"
 
 
 def test_no_name_is_as_vague_as_manager_or_util() -> None:
     for path in MODULES + TESTS:
-        for node in nodes_of(path):  # Names only: a sentence may say "handler".
+        assert not BANNED_WORDS.search(path.stem), f"{name_of(path)}: say what it does"
+        if not BANNED_WORDS.search(path.read_text(encoding="utf-8")):
+            continue
+        for node in ast.walk(tree_of(path)):  # Names only: a sentence may say "handler".
             name = getattr(node, "name", None) or getattr(node, "id", None) or getattr(node, "arg", None)
             if isinstance(name, str):
                 banned = BANNED_WORDS.search(FOREIGN_WORDS.sub("", name))
                 assert not banned, f"{name_of(path)}: {name}: say what it does"
-        assert not BANNED_WORDS.search(path.stem), f"{name_of(path)}: say what it does"
 
 
 def test_no_file_has_a_note_of_unfinished_work_or_a_home_directory() -> None:
@@ -186,5 +187,5 @@ def test_no_file_has_a_note_of_unfinished_work_or_a_home_directory() -> None:
 
 
 def test_test_files_begin_with_what_they_prove() -> None:
-    silent = [name_of(path) for path in TESTS if not ast.get_docstring(tree_of(path))]
+    silent = [name_of(path) for path in TESTS if not has_docstring(path)]
     assert not silent

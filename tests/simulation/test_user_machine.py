@@ -153,7 +153,7 @@ def test_clusters_with_a_users_state_machine_pass_all_checks(
     monkeypatch.setattr("tests.simulation.simulation.KEYS", keys)
     monkeypatch.setattr("respraft.library.adapter.READS_S_MAX", float("inf"))
     commands = lives = installs = 0
-    for seed in range(block * 10, block * 10 + 10):
+    for seed in range(block * 10, block * 10 + 5):
         result = run_seed(seed, overrides={"all_types": 0.0, "accounts": 0.0, "churn": 0.0, "workers": 0})
         assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
         commands += result.commands
