@@ -42,7 +42,7 @@ def limit_allocator() -> bool:
     if mallopt is None:
         return False
     done: int = mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES) & mallopt(_M_TRIM_THRESHOLD, TRIM_BYTES)
-    if "MALLOC_ARENA_MAX" not in os.environ:
+    if not os.environ.get("MALLOC_ARENA_MAX") and "arena_max=" not in os.environ.get("GLIBC_TUNABLES", ""):
         done &= mallopt(_M_ARENA_MAX, ARENAS)
     return done == 1
 

@@ -9,7 +9,9 @@ import pytest
 
 from respraft.server.stats.memory import MMAP_BYTES
 
-INHERITED: Final = {name: value for name, value in os.environ.items() if not name.startswith("MALLOC_")}
+INHERITED: Final = {
+    name: value for name, value in os.environ.items() if not name.startswith(("MALLOC_", "GLIBC_"))
+}
 
 PIECES: Final = 64
 
@@ -81,3 +83,6 @@ def test_threads_share_their_freed_memory_unless_the_operator_wants_more_arenas(
     total = THREADS * 4 * MMAP_BYTES
     assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True) < total // 2
     assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, MALLOC_ARENA_MAX="8") > total * 3 // 4
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, MALLOC_ARENA_MAX="") < total // 2
+    tunables = "glibc.malloc.arena_max=8"
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, GLIBC_TUNABLES=tunables) > total * 3 // 4
