@@ -166,7 +166,7 @@ class Cluster:
         with node.output.open("ab") as output:
             if node.code == REPOSITORY and not node.wrapper and node.group is None:
                 node.process = forked.start(
-                    words, node.environment, output, output, template=node_id + node.lives
+                    words, node.environment, output, output, template=2 * node_id + node.lives % 2
                 )
                 return
             node.process = subprocess.Popen(

@@ -9,13 +9,16 @@ from respraft.cli.main import main
 from tests.integration import forked
 from tests.integration.cluster import Cluster
 
+_TIMEOUT_S = 280
+"""A command that hangs is killed before pytest ends the whole run."""
+
 
 def respraft(*words: object, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run a command."""
     with TemporaryFile("w+") as stdout, TemporaryFile("w+") as stderr:
         process = forked.start(words, environment, stdout, stderr)
         try:
-            code = process.wait()
+            code = process.wait(_TIMEOUT_S)
         finally:
             process.kill()
         stdout.seek(0)

@@ -1,7 +1,7 @@
 """Starts `python -m respraft` as a fork of a template: a process that has imported respraft, and no more.
 
 The imports are most of a start, and the tests make thousands. From `main` to its exit, a fork is like any
-other process. But it has the hash seed of its template, so the nodes of a cluster use different templates.
+other process. But it has the hash seed of its template, so there are several templates.
 
 A new interpreter starts outside of pytest, in tests that are marked `fresh`, and with environment variables
 that take effect before `main`.
@@ -23,13 +23,16 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 PROGRAM = (sys.executable, "-m", "respraft")
-TEMPLATES = 3
+TEMPLATES = 6
+"""Two for each of three nodes, so that a restart changes the hash seed too. Each starts at its first use."""
 
 _IMPORTED = ("respraft.cli.main", "respraft.cli.node.server")
 _READ_BEFORE_MAIN = ("PYTHON", "LD_", "MALLOC_", "GLIBC_", "LANG", "LC_", "LOCPATH", "TZ")
 _ENVIRONMENT = dict(os.environ)
 _MESSAGE_BYTES_MAX = 1 << 20
 _POLL_S = 0.005
+
+_templates = {}
 
 is_allowed = False
 """`tests/plugin.py` sets it for each test."""
@@ -118,15 +121,19 @@ class _Template:
         assert reply, "the template has ended. Can respraft be imported?"
         return json.loads(reply)
 
+    def has_ended(self):
+        return self._process.poll() is not None
+
     def _close(self):
         self._socket.close()
         self._process.kill()
         self._process.wait()
 
 
-@cache
-def _template(_number):
-    return _Template()
+def _template(number):
+    if number not in _templates or _templates[number].has_ended():
+        _templates[number] = _Template()
+    return _templates[number]
 
 
 def _fork_on_request(channel):

@@ -72,7 +72,7 @@ class Console:
         self._names = names
         self._profile = [
             f'respraft() {{ {shlex.quote(sys.executable)} -u -m respraft "$@"; }}',
-            'redis-cli() { command redis-cli --no-raw "$@"; }',
+            f'redis-cli() {{ command redis-cli --no-raw -p {names.get("6379", 0)} "$@"; }}',
             'sudo() { "${@:3}"; }',
         ]
 
@@ -85,22 +85,22 @@ class Console:
     def run(self, *words):
         """Run one command for each word, which it must contain."""
         for word in words:
-            self._end(self.output(word))
+            self._end(self.peek(word), 0)
 
-    def repeat(self, word):
-        """Run the next command until it prints what the manual shows."""
-        outputs = []
+    def repeat(self, word, code=0):
+        """Run the next command until it prints what the manual shows. `code` is its exit code."""
+        tries = []
 
         def is_right():
-            outputs.append(self.output(word))
-            return is_as_shown(outputs[-1], replaced(self._examples[0][1], self._names))
+            tries.append(self.peek(word))
+            return is_as_shown(tries[-1].stdout, replaced(self._examples[0][1], self._names))
 
         with suppress(AssertionError):  # `_end` says more.
             eventually(is_right)
-        self._end(outputs[-1])
+        self._end(tries[-1], code)
 
-    def output(self, word):
-        """Return what the next command prints. It stays the next one. A question gets the answer yes."""
+    def peek(self, word):
+        """Run the next command, which stays the next one. A question gets the answer yes."""
         command = replaced(self._examples[0][0], self._names)
         assert word in command
         keyboard, terminal = os.openpty()
@@ -115,13 +115,16 @@ class Console:
                 stderr=subprocess.STDOUT,
                 text=True,
                 check=False,
-            ).stdout
+            )
         finally:
             os.close(keyboard)
             os.close(terminal)
 
-    def _end(self, output):
+    def _end(self, ended, code):
+        output = ended.stdout
         command, shown = (replaced(each, self._names) for each in self._examples.popleft())
         assert is_as_shown(output, shown), f"`{command}` prints\n{output}\nbut the manual shows\n{shown}"
+        assert ended.returncode == code, command
+        assert output.count(" leader ") == shown.count(" leader ") or "..." in shown
         if command.startswith("export "):
             self._profile.append(command)

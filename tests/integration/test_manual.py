@@ -22,14 +22,15 @@ pytestmark = pytest.mark.quick
 REVISION = re.compile(r"\b\d{16}\b(?<!\.\d{16})")
 """It differs in each run. The first reply that has one says which it is."""
 
+WITH_ONE_NODE = ("change-feed.md", "locks.md", "recipes.md", "retries.md", "search.md")
 WITH_MEMBERS = "raft-commands.md"
 """Its examples need the nodes of `make cluster`, and a fourth one."""
 
 
 def examples_of(page):
-    text = "".join(block for block in blocks_of(page, "") if "->  " in block)
-    lines = re.sub(r"(->  .*?) (?=->  )", r"\1\n ", re.sub(r"\n +", " ", text)).splitlines()
-    return [line.partition("->  ") for line in lines if line]
+    text = "".join(block for block in blocks_of(page, "") if " -> " in block)
+    lines = re.sub(r"( -> .*?) (?=-> )", r"\1\n  ", re.sub(r"\n +", " ", text)).splitlines()
+    return [line.partition(" -> ") for line in lines if line]
 
 
 def shown(reply, depth=0):
@@ -77,7 +78,14 @@ def check_examples(cluster, page, protocol=2):
             eventually(partial(check, *example), what=example[0])
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if examples_of(page) and page != WITH_MEMBERS])
+def test_each_page_with_replies_has_a_test():
+    assert set(filter(examples_of, PAGES)) - {"architecture.md"} == {
+        *WITH_ONE_NODE,
+        WITH_MEMBERS,
+    }  # It has diagrams.
+
+
+@pytest.mark.parametrize("page", WITH_ONE_NODE)
 def test_each_example_gets_its_reply(make_cluster, page):
     check_examples(make_cluster(nodes=1).start(), page)
 

@@ -59,7 +59,7 @@ def prepare_hosts(directory, port):
 def test_the_tutorial_and_the_ways_back(tmp_path):
     port = free_base([100, 200])
     names = prepare_hosts(tmp_path, port)
-    names |= {"redis-cli set": f"redis-cli -p {port} set", " ann ": " default ", '"FLUSHALL"': '"flushall"'}
+    names |= {"6379": port, " ann ": " default ", '"FLUSHALL"': '"flushall"'}
     with (
         Console("tutorial.md", tmp_path, names) as tutorial,
         Console("point-in-time.md", tmp_path, names) as guide,
@@ -80,10 +80,10 @@ def test_the_tutorial_and_the_ways_back(tmp_path):
         tutorial.repeat("status")
         nodes[2].terminate()
         assert nodes[2].wait() == 0
-        tutorial.repeat("status")
+        tutorial.repeat("status", code=1)
 
         tutorial.run("flushall")
-        before = eventually(lambda: re.search(r"Z +([\d.]+) +default", tutorial.output("find")))[1]
+        before = eventually(lambda: re.search(r"Z +([\d.]+) +default", tutorial.peek("find").stdout))[1]
         names |= {" 9 ": f" {before} ", "911532.2": before}
         tutorial.run("find")
         guide.run("backups", "find")
@@ -133,7 +133,7 @@ def test_the_procedures_for_lost_groups(tmp_path):
         done("backup", f"{LOOPBACK}:{port}", tmp_path / "saved")
 
         lose(2)
-        console.repeat("status")
+        console.repeat("status", code=1)
         console.run("restore")
         start(2)
         console.run("--dry-run", "repair")
