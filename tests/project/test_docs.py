@@ -5,9 +5,12 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 import respraft
 from respraft.commands.internal import REPLICATED
 from respraft.server.commands.settings import SETTINGS
+from tests.integration.releases import COMMITS, code_of
 
 PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [
@@ -19,7 +22,7 @@ _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]*)(?:#([^)\s]+))?\)")
 _PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.-]*[\w/*])")
 """A relative path, and its first directory."""
-_CITATION: Final = re.compile(r'(?:"([^"]+)"\s+in\s+)?(docs/[\w-]+\.md)')
+_CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]*)"\s+in\s+`?)?(docs/[\w-]+\.md)')
 """A page that a message or a comment names, and the heading if it quotes one."""
 
 
@@ -84,8 +87,12 @@ def test_the_index_has_every_page() -> None:
     assert listed == {path.resolve() for path in set(DOCUMENTS) - {index, PROJECT / "README.md"}}
 
 
-def test_pages_and_headings_that_messages_cite_exist() -> None:
-    for source in (*PROJECT.glob("respraft/**/*.py"), *PROJECT.glob("conf/*.*")):
+@pytest.mark.parametrize("commit", [None, *COMMITS.values()], ids=["present", *COMMITS])
+def test_pages_and_headings_that_messages_cite_exist(commit: str | None, tmp_path: Path) -> None:
+    code = PROJECT if commit is None else code_of(commit, tmp_path)
+    sources = [*(code / "respraft").rglob("*.py"), *(code / "conf").rglob("*.*")]
+    assert sources
+    for source in sources:
         for heading, page in _CITATION.findall(_text(source)):
             assert (PROJECT / page).exists(), f"{source.name} cites {page}"
             assert not heading or heading in _headings(PROJECT / page), f"{source.name} cites {heading!r}"
