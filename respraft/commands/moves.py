@@ -79,7 +79,7 @@ def set_plan(ctx: Context, args: Args) -> int:
     move = present.move
     if move is not None and move.phase is Phase.FROZEN:
         move = replace(move, phase=Phase.CANCELLED)
-    change_map(ctx, replace(present, move=move, plan=replace(plan, paused_ms=present.plan.paused_ms)))
+    change_map(ctx, replace(present, move=move, plan=replace(plan, resume_at_ms=present.plan.resume_at_ms)))
     return len(plan.ranges)
 
 
@@ -87,7 +87,7 @@ def set_plan(ctx: Context, args: Args) -> int:
 def pause(ctx: Context, args: Args) -> int:
     """Begin no move for so long: SHARD PAUSE milliseconds. 0 ends the pause."""
     present = map_of(ctx)
-    change_map(ctx, replace(present, plan=replace(present.plan, paused_ms=ctx.now_ms + int(args[2]))))
+    change_map(ctx, replace(present, plan=replace(present.plan, resume_at_ms=ctx.now_ms + int(args[2]))))
     return 1
 
 
@@ -385,7 +385,7 @@ def _obstacle(ctx: Context) -> str:
     for is_so, what in (
         (present.move is not None, "is in another move"),
         (present.unindexed is not None, "still builds its slot index"),
-        (present.plan.paused_ms > ctx.now_ms, "is paused for a backup or an import"),
+        (present.plan.resume_at_ms > ctx.now_ms, "is paused for a backup or an import"),
         (bool(ctx.imports.leases), "runs an import"),
         (present.cards[present.group].is_removed, "was removed"),
     ):

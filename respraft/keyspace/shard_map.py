@@ -126,12 +126,12 @@ class Plan(msgspec.Struct, frozen=True):
 
     ranges: tuple[SlotRange, ...] = ()
     """Each with its target."""
-    pause_ms: int = 0
+    pause_ms_max: int = msgspec.field(default=0, name="pause_ms")
     """A slot whose writes would wait longer is left out. 0: none is."""
     skipped: tuple[int, ...] = ()
     obstacle: str = ""
     """Why it does not advance."""
-    paused_ms: int = 0
+    resume_at_ms: int = msgspec.field(default=0, name="paused_ms")
     """No move begins before this time of the log."""
 
     def count_slots(self) -> int:

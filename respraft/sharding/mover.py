@@ -76,13 +76,13 @@ class Mover:
         return True
 
     async def _begin(self, present: ShardMap) -> bool:
-        planned, pause_ms = present.plan.ranges[0], present.plan.pause_ms
-        target, most = planned.group, pause_ms * ROWS_A_MS
+        planned, pause_ms_max = present.plan.ranges[0], present.plan.pause_ms_max
+        target, most = planned.group, pause_ms_max * ROWS_A_MS
         libraries = await self._prepare(target)
         self._began_s = self._host.now_s()
         last, rows = msgpack.decode(await self._own("MEASURE", planned.first, planned.last, most))
-        if pause_ms and last == planned.first and rows > most:
-            _log.warning("slot %d stays in this group: to move it would take over %d ms", last, pause_ms)
+        if pause_ms_max and last == planned.first and rows > most:
+            _log.warning("slot %d stays in this group: to move it would take over %d ms", last, pause_ms_max)
             await self._own("SKIP", last, "")
             return True
         frozen = await self._own("FREEZE", planned.first, last, target)

@@ -126,7 +126,7 @@ def moves_of(groups: Mapping[int, Group], planner: Planner, fixed: Collection[in
 
 
 async def carry_out(
-    tool: Tool, seed: Group, planner: Planner, pause_ms: int, show: Callable[[list[PlannedMove]], None]
+    tool: Tool, seed: Group, planner: Planner, pause_ms_max: int, show: Callable[[list[PlannedMove]], None]
 ) -> tuple[list[PlannedMove], list[int]]:
     """Move slots until the planner is content. Return all plans, and the slots that were too large."""
     done: list[PlannedMove] = []
@@ -145,7 +145,7 @@ async def carry_out(
         sources = sorted({move.source for move in moves})
         for source in sources:
             ranges = tuple(SlotRange(m.first, m.last, m.target) for m in moves if m.source == source)
-            await _store(tool, groups[source], Plan(ranges, pause_ms))
+            await _store(tool, groups[source], Plan(ranges, pause_ms_max))
         groups = await watch(tool, await _again(tool, groups), "Moving slots")
         if not groups.keys() >= set(sources):  # It was drained, and somebody has removed it.
             break

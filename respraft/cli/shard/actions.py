@@ -181,8 +181,8 @@ def _move(call: _Run) -> Document:
 
     seed, skipped = call.tool.first_group(), list[int]()
     if not call.is_dry:
-        pause_ms = max(1, round(1000 * arguments.max_pause)) if arguments.max_pause else 0
-        moves, skipped = finish(plans.carry_out(call.tool, seed, planner, pause_ms, show))
+        pause_ms_max = max(1, round(1000 * arguments.max_pause)) if arguments.max_pause else 0
+        moves, skipped = finish(plans.carry_out(call.tool, seed, planner, pause_ms_max, show))
         call.say("Done." if moves else "No slot has to move.")
     elif moves := plans.moves_of(finish(all_groups(call.tool, seed)), planner):
         show(moves)
