@@ -340,10 +340,10 @@ def _hidden(node: NodeView) -> NodeView:
 class Visitors:
     """Decides who may see addresses and events."""
 
-    def __init__(self, accounts: Accounts, gate: LoginCheck, warn: Callable[[str], None]) -> None:
+    def __init__(self, accounts: Accounts, login_check: LoginCheck, warn: Callable[[str], None]) -> None:
         """Use the users and rules of the client port. `warn` logs a sentence, if there are not too many."""
         self._accounts = accounts
-        self._gate = gate
+        self._login_check = login_check
         self._warn = warn
 
     def admits(self, host: str, site: str, authorization: str) -> bool:
@@ -354,7 +354,7 @@ class Visitors:
             site: The host and port that the browser shows as the address of the page.
             authorization: The HTTP field with user and password, or "".
         """
-        if self._accounts.is_open and (self._gate.holds(host) or _may_be_foreign(site)):
+        if self._accounts.is_open and (self._login_check.applies_to(host) or _may_be_foreign(site)):
             return False
         user = self._accounts.default
         if authorization:

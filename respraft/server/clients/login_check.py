@@ -61,7 +61,7 @@ class LoginCheck:
         text = "refused: without a password this node serves only its own machine. Set client.requirepass"
         return text if self._accounts.is_open else ""
 
-    def holds(self, host: str) -> bool:
+    def applies_to(self, host: str) -> bool:
         """Return whether a client that connects from `host` must log in first, or is refused."""
         return not self._accounts.is_open or not (self._trusts_network or is_loopback(host))
 

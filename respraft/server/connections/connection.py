@@ -178,7 +178,7 @@ class ClientConnection(ClientSocket):
             check = server.busy.check(check)
         return server.pause.check(self, check) if server.pause.active else check
 
-    def hold(self) -> None:
+    def require_login(self) -> None:
         """Allow only what `LoginCheck` allows, until the client has logged in."""
         self._never_logged_in = True
         self._parser.limits = LIMITS

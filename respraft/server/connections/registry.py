@@ -115,9 +115,9 @@ class ConnectionRegistry:
             self._close(next(iter(self._unauthenticated.values())))
         self.by_id[client.id] = client
         host = host_of(client.address)
-        if server.login_check.holds("localhost" if path_in(client.address) else host):
+        if server.login_check.applies_to("localhost" if path_in(client.address) else host):
             self._unauthenticated[client.id] = client
-            client.hold()
+            client.require_login()
             if server.login_check.complaint:
                 server.limited_log.warn(f"client at {host} {server.login_check.complaint}")
         elif server.pause.active or server.draining.active or not client.user.may_do_all:
