@@ -65,15 +65,17 @@ def build_wheel(
             "Compiling the hot modules of respraft. That takes about three minutes on two cores. "
             "With RESPRAFT_COMPILE=0, respraft is installed at once, and is slower."
         )
-        name, status = _build_compiled(Path(wheel_directory))
+        name, status = _build(Path(wheel_directory), is_compiled=True)
         if name is not None:
             return name
         obstacle = f"the compiler ended with {status}"
     if os.environ.get("RESPRAFT_COMPILE") == "1":
         raise SystemExit(f"respraft cannot be compiled: {obstacle}")
     _say(f"respraft is installed without compiled modules: {obstacle}")
-    plain: str = build_meta.build_wheel(wheel_directory, config_settings, metadata_directory)
-    return plain
+    name, status = _build(Path(wheel_directory), is_compiled=False)
+    if name is None:
+        raise SystemExit(f"respraft cannot be built: setuptools ended with {status}")
+    return name
 
 
 def _say(text: str) -> None:
@@ -84,21 +86,25 @@ def _say(text: str) -> None:
             print(f"\n  {text}", file=terminal)
 
 
-def _build_compiled(wheels: Path) -> tuple[str | None, int]:
-    """Build a wheel with compiled modules. Return its name, or None if that failed, and the exit status.
+def _build(wheels: Path, *, is_compiled: bool) -> tuple[str | None, int]:
+    """Build a wheel. Return its name, or None if that failed, and the exit status.
 
     The build runs in another process, so that the installation can continue if the compiler crashes. It uses
-    a new directory, so that no files of an earlier build get into the wheel.
+    a new directory. setuptools keeps its files in `build/lib`, and so would mix the modules of all versions
+    that were built in one checkout.
     """
-    known = set(wheels.glob("*.whl"))
     Path("build").mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir="build") as path:
         scratch = os.path.relpath(path)  # setuptools accepts only a relative path.
-        build = ("build", "--build-base", f"{scratch}/base", "bdist_wheel", "--dist-dir", str(wheels))
-        environment = {**os.environ, "RESPRAFT_COMPILE_IN": f"{scratch}/c"}
+        build = ("build", "--build-base", f"{scratch}/base", "bdist_wheel", "--dist-dir", scratch)
+        environment = {**os.environ, "RESPRAFT_COMPILE_IN": f"{scratch}/c" if is_compiled else ""}
         done = subprocess.run([sys.executable, "setup.py", "--quiet", *build], env=environment, check=False)
-    made = set(wheels.glob("*.whl")) - known
-    return (made.pop().name if done.returncode == 0 and made else None), done.returncode
+        made = next(Path(scratch).glob("*.whl"), None)
+        if done.returncode or made is None:
+            return None, done.returncode
+        wheels.mkdir(parents=True, exist_ok=True)
+        shutil.move(made, wheels / made.name)
+    return made.name, 0
 
 
 def _obstacle() -> str | None:

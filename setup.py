@@ -190,7 +190,7 @@ MODULES: Final = (
 def extensions() -> list[Any]:
     """Return the modules to compile. Without RESPRAFT_COMPILE_IN there are none."""
     directory = os.environ.get("RESPRAFT_COMPILE_IN")
-    if directory is None:
+    if not directory:
         return []
     from mypyc.build import mypycify
 
