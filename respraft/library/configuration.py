@@ -94,6 +94,10 @@ class Configuration:
     max_stale_ms: int = 5000
     """How old the state may be for a `read` with `stale=True`, in milliseconds."""
 
+    feature_level_max: int = 0
+    """The feature level does not rise above this while any member sets it, so you can go back to the earlier
+    release of respraft. To end an upgrade, restart each node without it. 0: no limit."""
+
     raft: RaftConfig = field(default_factory=RaftConfig)
     """Heartbeats, election timeouts and sizes of batches. Use the same values on all nodes."""
 
@@ -136,6 +140,7 @@ class Configuration:
                 id=self.cluster,
                 secret=self.secret,
                 secret_optional=self.secret_optional,
+                feature_level_max=self.feature_level_max,
                 members=tuple(
                     MemberConfig(id=member.id, peer=member.peer, client=member.client)
                     for member in self.members

@@ -1,8 +1,11 @@
 """No mistake of an operator is final: lost users and passwords, new addresses, a bad upgrade."""
 
+import json
 import os
 import re
 import signal
+import subprocess
+import sys
 from collections import Counter
 from contextlib import suppress
 
@@ -179,3 +182,32 @@ def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path
             cluster.wait_for_features()
         assert {key: int(ask("GET", key)) for key in counts} == counts
         assert contents(cluster, 1) == contents(cluster, 2) == contents(cluster, 3) | before
+
+
+COUNTING = """
+import json, sys, respraft
+from examples.counter import Counter
+
+peer, directory, options = json.loads(sys.argv[1])
+members = [respraft.Member(1, peer)]
+configuration = respraft.Configuration(id=1, directory=directory, members=members, timeout_s=60, **options)
+with respraft.Node(Counter(), configuration) as node:
+    print(node.write(b"1"))
+    begun_ms = node.status().log_time_ms
+    while node.status().log_time_ms < begun_ms + 300:  # A leader raises the level at one of its first ticks.
+        node.write(b"0")
+"""
+
+
+def test_a_node_of_the_library_can_go_back_while_it_holds_the_level(tmp_path):
+    def count(code, **options):
+        words = [sys.executable, "-c", COUNTING, json.dumps([peer, str(tmp_path / "data"), options])]
+        ended = subprocess.run(words, cwd=code, capture_output=True, text=True, check=False)
+        return ended.stderr if ended.returncode else int(ended.stdout)
+
+    old, peer = (
+        code_of(COMMITS["0.4.0"], tmp_path, ("respraft", "examples")),
+        f"{LOOPBACK}:{free_ports(1)[0]}",
+    )
+    assert [count(old), count(REPOSITORY, feature_level_max=4), count(old), count(REPOSITORY)] == [1, 2, 3, 4]
+    assert "supports levels up to 4" in count(old)
