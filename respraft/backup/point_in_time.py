@@ -155,7 +155,8 @@ class PointInTime:
             named = [f"{each.name} (until {self._text(each.spans[-1].last_unix_ms)})" for each in covering]
             raise BadBackup(
                 f"it has several histories, as after a restore or a loss of data: {', '.join(named)}. "
-                f"Choose one with --history. {_LISTED}"
+                "Choose one with --history. After a loss, take the one that ends then: nodes that have "
+                f"started empty since have begun a newer one. {_LISTED}"
             )
         if covering:
             return covering[0]

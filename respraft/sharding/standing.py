@@ -12,14 +12,15 @@ class Standing(Enum):
         "that are down, or see cluster.group_wait_ms"
     )
     WITHOUT_MAP = (
-        "this node is meant for a group, but is in no sharded cluster yet. Run `respraft shard create` or "
-        "`shard add`. If it takes the place of a group, run `shard repair`. If there is no other, "
-        "`shard enable`"
+        "this node is meant for a group, but is in no sharded cluster yet. If the group is new, run "
+        "`respraft shard create` or `shard add`, or `shard enable` if there is no other. If it has lost its "
+        "data, restore it and run `shard repair`: see docs/lost-groups.md"
     )
     EMPTIED = (
         "a sharded cluster has a group at this node's address, but this node has no map. Repeat an "
-        "interrupted `respraft shard create` or `shard add`. If the group has lost its data, run `shard "
-        "repair`, after FLUSHALL if clients have written here since. See docs/slot-owners.md"
+        "interrupted `respraft shard create` or `shard add`. If the group has lost its data, restore it: "
+        "see docs/lost-groups.md. Without a backup, run `shard repair`, after FLUSHALL if clients have "
+        "written here since"
     )
     RESTORED = (
         "this group serves no slots, because it was restored or recovered, or a restored group has its "

@@ -103,7 +103,9 @@ async def seed_of(tool: Tool, server: Server, about: Description) -> Group:
     """Return the group through which a procedure finds the others. Raises Failed if it is not sharded."""
     if about.map is None:
         raise Failed(
-            f"the cluster at {server.address} is not sharded. See `respraft shard enable`", EXIT_WRONG
+            f"the cluster at {server.address} is not sharded. If it is a group that has lost its data, see "
+            "docs/lost-groups.md. Otherwise see `respraft shard create` and `respraft shard enable`",
+            EXIT_WRONG,
         )
     group = Group(server, about, about.map)
     if group.map.group not in group.map.groups():  # A removed group learns nothing any more.
@@ -122,8 +124,7 @@ async def ask_group(
             raise ServerFailed(f"{server.address} has no map yet. Repeat `respraft shard create` or `add`")
         if about.map is None:
             raise ServerFailed(
-                f"{server.address} is not in group {card.group}, and has no map. If the group has lost its "
-                "data, see `respraft shard repair`"
+                f"{server.address} runs without the data of group {card.group} (see docs/lost-groups.md)"
             )
         if (about.map.name, about.map.group) != (seed.map.name, card.group):
             raise ServerFailed(f"{server.address} is not in group {card.group}")

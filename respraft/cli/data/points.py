@@ -67,6 +67,8 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
         as_of = time_text(min(state.unix_ms for state in states), target.zone)
         for state in states:
             say(_summary(state, target, as_of))
+        if not any(state.machine.sizes() for state in states):
+            warn("this point has no keys. `respraft backups` lists earlier points and other histories")
         groups = {state.map.group: state for state in states if state.map is not None}
         if (known := states[0].map) is None:
             if arguments.nodes is not None:

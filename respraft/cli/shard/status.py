@@ -116,7 +116,7 @@ def _state_of(tool: BlockingTool, seed: Group, group: int) -> tuple[GroupState, 
         others = "answers" if works else "does not answer"
         text = f"It {others} group {known.group}, and this tool cannot reach it: {error}."
         if not works:
-            text += " Start its nodes. If their data is lost, see docs/lost-groups.md."
+            text += " Start the nodes that are down. If their data is lost, see docs/lost-groups.md."
         return GroupState(*slots, None, len(card.nodes), None, None, works, [text]), None
     verdict = judge(nodes)
     findings = [*([] if verdict.works else [verdict.headline]), *verdict.findings]
