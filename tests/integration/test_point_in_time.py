@@ -28,6 +28,7 @@ from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
+from tests.integration.manual import blocks_of, replaced
 from tests.integration.object_store import BUCKET, SECRET_KEY, running_store
 from tests.integration.ports import LOOPBACK
 from tests.integration.test_backup import config
@@ -132,6 +133,26 @@ def test_an_accident_is_found_and_undone(saved, tmp_path):
     ):
         assert "founds a new cluster" in run("restore", saved, "--dir", tmp_path / name, *options)
         assert keys_in(tmp_path / name) == set(keys), name
+
+
+def test_the_script_of_the_manual_copies_keys_back_and_spares_later_writes(tmp_path, capsys):
+    [script] = blocks_of("point-in-time.md", "python")
+    with Cluster(tmp_path / "copy", nodes=1) as copy, Cluster(tmp_path / "live", nodes=1) as live:
+        with copy.start().client(1) as old, copy.client(1, db=3) as third, live.start().client(1) as new:
+            old.set("lost", 1, pxat=5 * 10**12), old.set("counter", 100), third.rpush("list", "a", "b")
+            new.incr("counter")
+            ports = {"7500": copy.nodes[1].client_port, "7001": live.nodes[1].client_port}
+            exec(replaced(script, {"10.0.0.1": LOOPBACK, **ports}), {})
+            assert (new.mget("lost", "counter"), new.pexpiretime("lost")) == ([b"1", b"1"], 5 * 10**12)
+        with live.client(1, db=3) as third:
+            assert third.lrange("list", 0, -1) == [b"a", b"b"]
+    assert capsys.readouterr().out == "db0 b'counter' exists, and was not copied\n"
+
+
+def test_a_restore_warns_of_a_point_without_keys(saved, tmp_path):
+    [write] = found(saved, "--key", "d", "--command", "SET")
+    assert "has no keys" in run("restore", saved, "--dir", tmp_path / "flushed", "--before", write["before"])
+    assert "has no keys" not in run("restore", saved, "--dir", tmp_path / "newest")
 
 
 def test_commands_are_found_by_time_command_key_and_user(saved):
