@@ -80,6 +80,7 @@ ON_BYTES: Final = (b"APPEND", b"SETRANGE", b"GETRANGE", b"SUBSTR", b"LCS")
 """These would damage a HyperLogLog, or show the estimate that PFCOUNT stores in Redis."""
 
 SCANS: Final = (b"HSCAN", b"SSCAN", b"ZSCAN")
+TIMEOUT_IS_LAST: Final = (b"BLPOP", b"BRPOP", b"BRPOPLPUSH", b"BZPOPMIN", b"BZPOPMAX")
 ONLY_IN_VALKEY: Final = (b"HGETEX", b"HSETEX", b"HGETDEL")
 
 NIL: Final = b"$-1\r\n"
@@ -287,8 +288,9 @@ def test_stream_nodes_end_where_those_of_redis_do(redis: RedisServer, seed: int)
 @pytest.mark.parametrize("spec", DATA_COMMANDS, ids=_spec_name)
 def test_every_number_of_arguments_gets_the_reply_of_redis(redis: RedisServer, spec: Definition) -> None:
     """Whatever the number of arguments, the reply is the same, mostly that it is the wrong number."""
+    word = b"0.001" if spec.name in TIMEOUT_IS_LAST else b"1"
     for count in range(8):
-        compare(redis, [[spec.name, *[b"1"] * count]])
+        compare(redis, [[spec.name, *[word] * count]])
 
 
 def compare(
