@@ -8,6 +8,8 @@ from typing import Any, Final
 PROJECT: Final = Path(__file__).resolve().parents[1]
 PAGES: Final = ("*.md", "benchmarks/*.md", "docs/*.md")
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]+)")
+_BEFORE_STEP: Final = re.compile(r"\n\n(?: +\S.*\n)+(?=\d+\. )")
+"""A later paragraph of a numbered step, directly before the next step."""
 
 
 def on_config(config: Any) -> None:
@@ -21,6 +23,11 @@ def on_config(config: Any) -> None:
         shutil.copy(path, copy)
     config.docs_dir = str(source)
     config.nav = [{"Home": "README.md"}, {"Contents": "docs/README.md"}, *_sections()]
+
+
+def on_page_markdown(markdown: str, **_: object) -> str:
+    """Add the empty lines that GitHub does not need. Without them, steps become a part of the one before."""
+    return _BEFORE_STEP.sub(r"\g<0>\n", markdown)
 
 
 def _sections() -> list[dict[str, Any]]:

@@ -11,6 +11,7 @@ import respraft
 from respraft.commands.internal import REPLICATED
 from respraft.server.commands.settings import SETTINGS
 from tests.integration.releases import COMMITS, code_of
+from tools.manual import on_page_markdown
 
 PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [
@@ -96,6 +97,11 @@ def test_pages_and_headings_that_messages_cite_exist(commit: str | None, tmp_pat
         for heading, page in _CITATION.findall(_text(source)):
             assert (PROJECT / page).exists(), f"{source.name} cites {page}"
             assert not heading or heading in _headings(PROJECT / page), f"{source.name} cites {heading!r}"
+
+
+def test_the_site_keeps_steps_apart_after_one_with_several_paragraphs() -> None:
+    first, others = "1. Find it.\n\n   It is in\n   the log.\n", "2. Stop it\n   now.\n3. Restore it.\n"
+    assert on_page_markdown(first + others) == f"{first}\n{others}"
 
 
 def test_the_library_tutorial_uses_only_public_names() -> None:
