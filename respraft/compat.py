@@ -12,13 +12,14 @@ cluster. A switch stays as long as an entry of a lower level can be replayed.
     3       0.3.0
     4       0.4.0
     5       0.5.0
+    6       0.6.0
 
 The rows of e3e9476 need a conversion, not a switch: see `keyspace/first_release.py`.
 """
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 5
+FEATURE_LEVEL: Final = 6
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 

@@ -19,7 +19,13 @@ from tests.integration.cluster import PATIENT, REPOSITORY, SECRET, Cluster
 FIRST: Final = "e3e9476"
 """The commit of the first release, which has no version of its own."""
 
-COMMITS: Final = {"0.1.0": "0cee515", "0.2.0": "7a59877", "0.3.0": "98a28ed8", "0.4.0": "ee27dcd4"}
+COMMITS: Final = {
+    "0.1.0": "0cee515",
+    "0.2.0": "7a59877",
+    "0.3.0": "98a28ed8",
+    "0.4.0": "ee27dcd4",
+    "0.5.0": "8a5b4b62",
+}
 """The commits of the other releases."""
 
 _READS: Final = {
