@@ -198,6 +198,11 @@ class Compat:
         self.revisions_follow_time: Final = level >= 5
         """Revisions grow with the time, not with the log index (`keyspace/revision_clock.py`)."""
 
+        # Level 6.
+
+        self.skips_abandon_history: Final = level >= 6
+        """RAFT.SKIP gives up writes that clients may have seen, and says so as a restore does."""
+
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""
         return level <= max(self.level, 1)
