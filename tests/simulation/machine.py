@@ -62,6 +62,8 @@ class WatchedMachine(KeyspaceMachine):
     """Tells whether the next read counts as too long."""
     avoided: Sequence[tuple[Any, ...]] = ()
     """The calls of `avoid` that the reference has not seen."""
+    abandoned: tuple[int, bool] | None = None
+    """The same for `abandon_history`."""
     level = 1
     wanted = 0
     _batch: Batch | None = None
@@ -146,6 +148,10 @@ class WatchedMachine(KeyspaceMachine):
             kept = super().begin_long(replace(write, meta=lambda _: {})).keep()
             outcome, effects = kept.reply, list(kept.effects)
         return replies_of([outcome])[0], effects
+
+    def abandon_history(self, time_ms: int, raises_revisions: bool) -> None:
+        super().abandon_history(time_ms, raises_revisions)
+        self.abandoned = time_ms, raises_revisions
 
     def expire(self, index: int, time_ms: int) -> int:
         count = super().expire(index, time_ms)

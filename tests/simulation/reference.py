@@ -107,7 +107,7 @@ class Reference:
             self._switch.enter(sizes.USUAL)
             self._apply(index, time_ms, batch, node.machine, is_dropped)
             self._switch.leave()
-        node.machine.avoided = ()
+        node.machine.avoided, node.machine.abandoned = (), None
         known = self._entries[index].batch
         assert (known is None) == (batch is None), f"entry {index}: only some nodes run its commands"
         if known is not None and batch is not None and known.replies != batch.replies:
@@ -203,6 +203,8 @@ class Reference:
             machine.set_wall_offset(offset_ms)
         if batch is not None:
             machine.apply(index, time_ms, batch.commands, batch.databases, ())
+        if first.abandoned:
+            machine.abandon_history(*first.abandoned)
         imports = machine.imports()  # Expiry may pass their keys, or end them.
         expired = 0 if is_dropped else machine.expire(index, time_ms)
         effects = list(machine.commit({}))
