@@ -4,11 +4,14 @@ import argparse
 import gc
 import sys
 import tempfile
+import time
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 
 from tests.costly import data, pauses, scripts
-from tests.costly.search import TIMES_MEDIAN_MAX, UNITS_MAX, ProcessorTime, Search, median
+from tests.costly.calls import is_chosen
+from tests.costly.search import TIMES_MEDIAN_MAX, UNITS_MAX, ProcessorTime, Result, Search, median
 
 TYPICAL = ("get", "set", "hget", "hset", "lpush", "sadd", "zadd", "zscore", "del", "expire", "xadd")
 """With --only, these commands give the median."""
@@ -19,12 +22,13 @@ def search(options: argparse.Namespace) -> bool:
     with tempfile.TemporaryDirectory() as directory:
         found = Search(Path(directory), ProcessorTime(), options.elements, data.ALL_SHAPES)
         gc.freeze()  # As a node does.
-        only = options.only.lower().split(",")
-        results = list(
-            found.results(
-                options.seed, options.share, lambda name: name in TYPICAL or any(map(name.count, only))
-            )
+        measured = found.results(
+            options.seed, options.share, lambda name: name in TYPICAL or is_chosen(options.only, name)
         )
+        results: list[Result] = []
+        for name, calls in groupby(measured, lambda result: result.name):
+            results += calls
+            print(f"{name}: {len(results)} calls after {time.process_time():.0f} s", flush=True)
         costly = found.too_costly(results, options.times)
         found.close()
     middle = median(results)

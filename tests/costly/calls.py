@@ -111,6 +111,12 @@ def commands() -> list[Definition]:
     return [each for each in found if each.function is not None]
 
 
+def is_chosen(only: str, name: str) -> bool:
+    """Tell whether a name has one of the texts of --only. "ft." does not choose RAFT.*."""
+    texts = only.lower().split(",")
+    return any(name.startswith(text) if text.startswith("ft.") else text in name for text in texts)
+
+
 class Caller:
     """Makes the calls of one command."""
 
@@ -126,8 +132,10 @@ class Caller:
         self._payloads = payloads
         self.keys = (*KEYS.get(group(definition), _ALL_KEYS), "absent")
         """The keys that have the command's type."""
-        if self._name[0] in _WITH_STEPS:  # `call` draws them, and they name no key.
-            self._arguments, self.keys = self._arguments[:1], self.keys[:4]
+        if self._name[0] in _WITH_STEPS:  # `call` draws them.
+            self._arguments = self._arguments[:1]
+        if group(definition) == "search":  # It names no key, so these only say how often a call is drawn.
+            self.keys = self.keys[:4]
 
     def options(self) -> dict[Option, str]:
         """Return the options with their names. The first one is the call without any."""

@@ -2,6 +2,7 @@
 
     single     the largest calls of each command, for a user without long commands
     content    texts and numbers of growing length, whose cost depends on what they contain
+    lengths    the calls of `lengths.py`, in a script and in a transaction
     upkeep     expiry and the building of indexes, which follow an entry
 
 Seconds are those of `scripts.py`.
@@ -20,22 +21,26 @@ from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.engine.catalog.definition import Args
+from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.state_machine import TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
-from tests.costly import data
-from tests.costly.calls import Caller, commands
+from tests.costly import data, lengths
+from tests.costly.calls import Caller, commands, is_chosen
 from tests.costly.scripts import NOW_MS, pace
 from tests.support.long_commands import apply_entry
 
-SECONDS_MAX: Final = {"single": 2.0, "content": 2.0, "upkeep": 0.25}
+SECONDS_MAX: Final = {"single": 2.0, "content": 2.0, "lengths": 2.0, "upkeep": 0.25}
 """The README promises that reads wait for 2 s at most. Upkeep has the time of a first try."""
 
 ARGUMENT_BYTES: Final = 64 << 20
 REQUEST_BYTES: Final = 128 << 20
 """The default limits for clients."""
+
+REPEATS_MAX: Final = 100
+"""Calls of a transaction. With many more, their arguments alone would send it to a worker."""
 
 WITHOUT_LONG: Final = [b"AS", b"short"]
 
@@ -199,7 +204,7 @@ _USES_OF_TEXTS: Final = {
     "TEXT": _ending("HSET text f", _text),
     "TAG": _ending("HSET tag f", _text),
     "JSON TEXT": _ending("JSON.SET strings $", _string),
-    "query": _ending("FT.SEARCH text", _text),
+    "FT.SEARCH": _ending("FT.SEARCH text", _text),
     "cjson": _ending("EVAL cjson.encode(cjson.decode(ARGV[1])) 0", _string),
 }
 
@@ -213,6 +218,25 @@ _USES_OF_NUMBERS: Final = {
     "tostring": _looping("tostring(n + 0)"),
     "format": _looping("string.format('%.99f', n)"),
 }
+
+
+def long_operands(node: Node, wanted: Callable[[str], bool]) -> Iterator[Timed]:
+    """Repeat each call until a limit: in a script without long commands, and in a transaction with them."""
+    loop = [b"EVAL", b"while true do redis.pcall(unpack(ARGV)) end", b"0"]
+    for case, lines in lengths.CASES.items():
+        name = f"{lines[-1].split()[0]}: {case}"
+        if not wanted(name.lower()):
+            continue
+        found = []
+        for size in lengths.sizes_of(case):
+            *preparation, call = lengths.commands_of(case, size)
+            node.load(preparation)
+            count = min(REPEATS_MAX, ARGUMENT_BYTES // sum(map(len, call)))
+            for args in (WITHOUT_LONG + loop + call, encode_transaction([call] * count, [0] * count)):
+                found.append((node.attempt(args)[0], f"{name}, {size} bytes"))
+            if max(found)[0] > SECONDS_MAX["lengths"]:
+                break
+        yield max(found)
 
 
 def upkeep(node: Node, wanted: Callable[[str], bool]) -> Iterator[Timed]:
@@ -249,7 +273,7 @@ def upkeep(node: Node, wanted: Callable[[str], bool]) -> Iterator[Timed]:
                 yield node.longest_upkeep(), f"{what}: {name}"
 
 
-PARTS: Final = {"single": single, "content": content, "upkeep": upkeep}
+PARTS: Final = {"single": single, "content": content, "lengths": long_operands, "upkeep": upkeep}
 
 
 def measure_all(part: str, only: str) -> bool:
@@ -257,7 +281,7 @@ def measure_all(part: str, only: str) -> bool:
     slow = []
     with tempfile.TemporaryDirectory() as directory:
         node = Node(Path(directory))
-        for took_s, case in PARTS[part](node, lambda name: any(map(name.count, only.lower().split(",")))):
+        for took_s, case in PARTS[part](node, partial(is_chosen, only)):
             print(line := f"{took_s:.2f} {part} {case}", flush=True)
             slow += [line] * (took_s > SECONDS_MAX[part])
         node.store.close()
