@@ -202,6 +202,8 @@ class Compat:
 
         self.skips_abandon_history: Final = level >= 6
         """RAFT.SKIP gives up writes that clients may have seen, and says so as a restore does."""
+        self.charges_search_lengths: Final = level >= 6
+        """FT.* commands pay for long names, keys, values and definitions (`search/work.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

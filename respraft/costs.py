@@ -214,6 +214,18 @@ TEXT_BYTES_PER_ELEMENT: Final = 16
 QUERY_TOKEN_ELEMENTS: Final = 2
 """The work of parsing a token of a query."""
 
+NAME_BYTES_PER_ELEMENT: Final = 4096
+"""Bytes of a property's name, or of a document's key, that are looked up in the time of one element."""
+
+ARGUMENT_BYTES_PER_ELEMENT: Final = 1024
+"""Bytes of the arguments of a search that are copied and hashed in the time of one element."""
+
+NUMBER_BYTES_PER_ELEMENT: Final = 32
+"""Bytes of a string that are read as a number in the time of one element."""
+
+COMPARISONS_PER_ELEMENT: Final = 4096
+"""Bytes that the search for a part of a text compares in the time of one element."""
+
 BUILT_KEY_ELEMENTS: Final = 20
 """The work of indexing a key of the database, for a command that must complete an index."""
 

@@ -585,7 +585,7 @@ class Indexes:
 
     def update(self, key: bytes, old: bytes | None, record: bytes | None) -> None:
         """Follow the change of a record that is or was a hash or JSON."""
-        self._data.budget.step(self._covering_steps(key))
+        self._data.budget.step(self.covering_steps(key))
         indexes = self.covering(key)
         if indexes and not _has_same_value(old, record):
             kinds = [type_of(each) for each in (old, record) if each is not None]
@@ -605,7 +605,8 @@ class Indexes:
             if (upkeep.is_running and upkeep.avoids(key)) or not index.update(key, record, for_new, for_old):
                 index.leave(key)
 
-    def _covering_steps(self, key: bytes) -> int:
+    def covering_steps(self, key: bytes) -> int:
+        """Return the steps that `covering` takes."""
         hashed = min(self._prefix_bytes, len(self._lengths) * len(key)) if self._data.upkeep.is_bounded else 0
         return len(self._lengths) // 4 + hashed // ENTRY_BYTES_PER_STEP
 
@@ -618,7 +619,7 @@ class Indexes:
         left = expiry_steps(keys_max)
         for count, key in enumerate(keys, 1):
             if self._data.upkeep.is_bounded:
-                left -= self._covering_steps(key)
+                left -= self.covering_steps(key)
             for index in self._shown(self.covering(key), key):
                 left -= index.weight(key) if left > 0 else 0
             if left <= 0:

@@ -39,7 +39,7 @@ _STILL_LACKING: Final = {
 _NUMBER: Final = re.compile(
     rb"[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf(?:inity)?)", re.I
 )
-_NUMBER_BYTES_MAX: Final = 400
+NUMBER_BYTES_MAX: Final = 400
 
 
 def shown(text: bytes) -> str:
@@ -59,7 +59,7 @@ def unknown(word: bytes, *, is_whole: bool = True) -> ReplyError:
 
 def as_number(text: bytes) -> float | None:
     """Return a decimal number or an infinity; None for any other text."""
-    return float(text) if len(text) <= _NUMBER_BYTES_MAX and _NUMBER.fullmatch(text) else None
+    return float(text) if len(text) <= NUMBER_BYTES_MAX and _NUMBER.fullmatch(text) else None
 
 
 def as_count(text: bytes, what: str) -> int:

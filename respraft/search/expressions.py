@@ -19,7 +19,6 @@ from respraft.search.values import (
     BYTES_PER_ELEMENT,
     Row,
     Value,
-    Work,
     is_true,
     number_in,
     number_of,
@@ -27,6 +26,7 @@ from respraft.search.values import (
     size_of,
 )
 from respraft.search.words import WORD, unescaped, with_plain_punctuation
+from respraft.search.work import Work
 
 EXPRESSION_BYTES_MAX: Final = 1 << 20
 NESTING_MAX: Final = 64
@@ -146,6 +146,8 @@ class _Parser:
         if kind == "name" and self._takes(b"("):
             return self._call(token.lower())
         value = self._constant(kind, token)
+        if isinstance(value, bytes):
+            return lambda _row: self._work.operand(value)
         return lambda _row: value
 
     def _constant(self, kind: str | None, token: bytes) -> Value:
@@ -166,7 +168,7 @@ class _Parser:
             if name not in row:
                 text = "Could not find the value for a parameter name, consider using EXISTS if applicable"
                 raise ReplyError("ERR", f"{text} for {shown(name)}")
-            return row[name]
+            return self._work.operand(row[name])
 
         return evaluate
 
@@ -182,7 +184,7 @@ class _Parser:
             count = self.expression(_OR) if self._token != b")" else lambda _row: MATCHED_MAX
             self.expect(b")")
             self._use(MATCHED)
-            return lambda row: _first_terms(row.get(MATCHED), number_of(count(row)))
+            return lambda row: _first_terms(self._work.operand(row.get(MATCHED)), number_of(count(row)))
         if name != b"case" and name not in FUNCTIONS:
             raise ReplyError("ERR", f"Unknown function name `{shown(name)}`: respraft has no such function")
         operands = [self.expression(_OR)]

@@ -15,13 +15,13 @@ from respraft.search.values import (
     BYTES_PER_ELEMENT,
     VALUE_BYTES,
     Value,
-    Work,
     number_in,
     number_of,
     size_of,
     text_of,
 )
 from respraft.search.words import LOWER_CASE, folded
+from respraft.search.work import Work
 
 ARGUMENTS_MAX: Final = 256
 PARTS_MAX: Final = 1024
@@ -62,9 +62,17 @@ def _string(value: Value) -> bytes:
     return value
 
 
-def _upper(_work: Work, value: Value) -> Value:
+def _lower(work: Work, value: Value) -> Value:
     if not isinstance(value, bytes):
         return None
+    work.spend_on_case(value)
+    return folded(value)
+
+
+def _upper(work: Work, value: Value) -> Value:
+    if not isinstance(value, bytes):
+        return None
+    work.spend_on_case(value)
     return value.decode("utf-8", "surrogateescape").translate(_UPPER_CASE).encode("utf-8", "surrogateescape")
 
 
@@ -80,6 +88,7 @@ def _occurrences(work: Work, value: Value, sought: Value) -> float:
     text, part = _string(value), _string(sought)
     if len(part) < 2:
         return float(text.count(part))
+    work.spend_on_finding(part, len(text))
     count, at = 0, -1
     while (at := text.find(part, at + 1)) >= 0:
         work.spend(1 + len(part) // BYTES_PER_ELEMENT)
@@ -165,7 +174,7 @@ FUNCTIONS: Final[dict[bytes, Function]] = {
     b"log": _of_number(arithmetic.log, DECIMAL_ELEMENTS),
     b"log2": _of_number(arithmetic.log2, DECIMAL_ELEMENTS),
     b"exp": _of_number(arithmetic.exp, DECIMAL_ELEMENTS),
-    b"lower": Function(lambda _work, value: folded(value) if isinstance(value, bytes) else None),
+    b"lower": Function(_lower),
     b"upper": Function(_upper),
     b"strlen": Function(lambda _work, text: float(len(_string(text)))),
     b"startswith": Function(lambda _work, text, start: float(_string(text).startswith(_string(start))), 2, 2),

@@ -20,8 +20,12 @@ from dataclasses import dataclass, replace
 from math import inf, nextafter
 from typing import Final, TypeAlias
 
-from respraft.costs import QUERY_TOKEN_ELEMENTS, STEM_ELEMENTS, TEXT_BYTES_PER_ELEMENT
-from respraft.json.text import Spend
+from respraft.costs import (
+    COMPARISONS_PER_ELEMENT,
+    QUERY_TOKEN_ELEMENTS,
+    STEM_ELEMENTS,
+    TEXT_BYTES_PER_ELEMENT,
+)
 from respraft.resp.errors import ReplyError
 from respraft.search import stems, vectors
 from respraft.search.arguments import as_count, as_number, shown, unknown
@@ -59,6 +63,7 @@ from respraft.search.schema import (
     Schema,
 )
 from respraft.search.words import WORD, as_term, unescaped, with_plain_punctuation, words_in
+from respraft.search.work import Work
 
 QUERY_BYTES_MAX: Final = 1 << 20
 NESTING_MAX: Final = 64
@@ -117,12 +122,12 @@ class QueryParser:
         schema: Schema,
         parameters: Mapping[bytes, bytes],
         dialect: int,
-        spend: Spend,
+        work: Work,
         *,
         is_whole: bool = True,
     ) -> None:
         """`is_whole` is `Compat.whole_search`."""
-        spend(len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
+        work.spend(len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
         self.stops = schema.stops()
         self.scope = [at for at, field in enumerate(schema.fields) if field.kind == TEXT]
         """The fields in which words are sought."""
@@ -135,7 +140,8 @@ class QueryParser:
         self._parameters = parameters
         self._dialect = dialect
         self._noise = _NOISE_OF_DIALECT_1 if dialect == 1 else _NOISE
-        self._spend = spend
+        self._work = work
+        self._spend = work.spend
         self._text = b""
         self._at = self._depth = 0
         self._distances: list[bytes] = []
@@ -322,6 +328,8 @@ class QueryParser:
         leaves = [self._leaf(field, word, found[1], found[3]) for field in fields]
         if self._is_ranked and leaves and isinstance(pattern := leaves[0], WordPart):
             self._spend(len(self.stops) // 4)
+            compared = sum(map(len, self.stops)) * len(pattern.part)
+            self._work.spend_on_length(compared // COMPARISONS_PER_ELEMENT)
             skipped = frozenset([each for each in self.stops - {word} if pattern.part in b"\0%b\0" % each])
             leaves = [WordPart(field, pattern.part, skipped) for field in fields]
         if self.stems and word not in self.stops:
@@ -494,6 +502,7 @@ class QueryParser:
         if not text.startswith(b"$"):
             return unescape(text)
         value = self._resolved(text)
+        self._work.spend_on_case(value)
         if not self._is_whole:
             return value
         self._spend(value.count(b"\\") // 4)

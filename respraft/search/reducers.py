@@ -15,12 +15,12 @@ from respraft.search.values import (
     VALUE_BYTES,
     Row,
     Value,
-    Work,
     number_in,
     order_of,
     size_of,
     text_of,
 )
+from respraft.search.work import Work
 
 SAMPLE_MAX: Final = 1000
 """As in Redis."""
@@ -57,7 +57,7 @@ class _Statistic(Reducer):
         self._least, self._most = math.inf, -math.inf
 
     def add(self, row: Row, /) -> None:
-        if (number := number_in(row.get(self._name))) is not None:
+        if (number := number_in(self._work.operand(row.get(self._name)))) is not None:
             self._count += 1
             self._sum += number
             self._least, self._most = min(self._least, number), max(self._most, number)
@@ -105,7 +105,8 @@ class _Quantile(Reducer):
         self._numbers: list[float] = []
 
     def add(self, row: Row, /) -> None:
-        if (number := number_in(row.get(self._name))) is not None and not math.isnan(number):
+        number = number_in(self._work.operand(row.get(self._name)))
+        if number is not None and not math.isnan(number):
             self._work.hold(VALUE_BYTES // 2, multiplied=True)
             self._numbers.append(number)
 
@@ -129,7 +130,7 @@ class _First(Reducer):
         if not self._count or (
             order is not None and (best is None or (order > best if self._descends else order < best))
         ):
-            self._value, self._order, self._count = row.get(self._name), order, 1
+            self._value, self._order, self._count = self._work.operand(row.get(self._name)), order, 1
             size = size_of(self._value) + size_of(by)
             self._work.hold(max(0, size - self._held), multiplied=True)
             self._held = max(self._held, size)
@@ -147,7 +148,7 @@ class _Sample(Reducer):
         self._drawn: list[tuple[bytes, int, Value]] = []
 
     def add(self, row: Row, /) -> None:
-        if (value := row.get(self._name)) is not None:
+        if (value := self._work.operand(row.get(self._name))) is not None:
             self._count += 1
             self._work.spend(2)
             if self._count <= self._size:

@@ -20,11 +20,11 @@ from respraft.search.values import (
     VALUE_BYTES,
     Row,
     Value,
-    Work,
     is_true,
     order_of,
     size_of,
 )
+from respraft.search.work import Work
 
 STEPS_MAX: Final = 100
 SORTED_BY_MAX: Final = 8
@@ -112,6 +112,7 @@ class Steps:
         self._known, self._loadable, self._parameters = {*given, *self.loads}, loadable, parameters
         self._takes_any = self.loads_all
         self._steps = [plan() for plan in self._plans]
+        self._work.weigh_names([*self.mentioned, *self._known])
 
     def run(self, rows: Iterable[Row]) -> list[Row]:
         """Return the rows that come out of the last step."""

@@ -1,7 +1,7 @@
 """The values in the rows of FT.AGGREGATE: doubles, strings, lists of values, and None."""
 
 from math import isfinite, isnan
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from respraft.resp.errors import ReplyError
 from respraft.search.arguments import as_number, shown
@@ -26,14 +26,6 @@ class FirstNumber(float):
     """The same for a number."""
 
     array: bytes
-
-
-class Work(Protocol):
-    """The budget of the command."""
-
-    def spend(self, count: int, /) -> None: ...
-
-    def hold(self, size: int, /, *, multiplied: bool = False) -> None: ...
 
 
 def number_in(value: Value) -> float | None:

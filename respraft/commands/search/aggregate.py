@@ -57,7 +57,8 @@ STEPS: Final = [
 )
 def aggregate(ctx: Context, args: Args) -> Reply:
     """Group, transform and sort the documents of an index that match a query."""
-    request, steps, rest = Request(ctx, args), Steps(ctx.budget), Arguments(args[3:])
+    request = Request(ctx, args)
+    steps, rest = Steps(request.work), Arguments(args[3:])
     has_scores = has_cursor = False
     while rest:
         word = rest.take("FT.AGGREGATE")
@@ -75,7 +76,7 @@ def aggregate(ctx: Context, args: Args) -> Reply:
     request.begin(scores=has_scores or MATCHED in steps.used)
     keys = request.matches(query)
     if query.nearest is None:
-        ctx.budget.spend(len(keys) * len(keys).bit_length() // 16)
+        request.work.spend(len(keys) * len(keys).bit_length() // 16)
         keys.sort()
     computed: _Computed = {name: request.matcher.distances.get(name, {}) for name in query.distances}
     if has_scores:
@@ -104,7 +105,7 @@ def run(
         late = {name: source for name, source in named.items() if name not in steps.used}
         contents = Contents(request, late, computed, is_whole=steps.loads_all, as_numbers=True)
         for at, row in enumerate(rows):
-            request.ctx.budget.spend(len(order) // 4)
+            request.work.spend(len(order) // 4)
             row.pop(MATCHED, None)
             whole = steps.kept(contents.of(cast(bytes, row.pop(_ROW_KEY)))) | row
             rows[at] = {name: whole[name] for name in order if name in whole} | whole
@@ -117,7 +118,7 @@ def _rows(
 ) -> Iterator[Row]:
     """Yield what the steps use. Without LOAD, numbers and SORTABLE fields come from the index."""
     fields = request.schema.fields
-    request.ctx.budget.spend(len(fields) // 2)
+    request.work.spend(len(fields) // 2)
     is_as_stored = steps.loads_all or (request.schema.is_json and request.dialect >= ARRAYS_DIALECT)
     implied = set(() if is_as_stored else steps.implied)
     indexed = {
@@ -129,7 +130,7 @@ def _rows(
     names = [*named, *steps.implied, *sorted(steps.used)]
     wanted = {name: named.get(name, name) for name in names if name in steps.used and name not in indexed}
     contents = Contents(request, wanted, computed, is_whole=False, as_numbers=True)
-    request.ctx.budget.spend(len(indexed) * len(fields) // 8)
+    request.work.spend(len(indexed) * len(fields) // 8)
     of_long = {name: Contents(request, {name: name}, {}, is_whole=False) for name in indexed}
     for key in keys:
         row = contents.of(key)

@@ -45,6 +45,7 @@ class Contents:
         """
         ctx, schema = request.ctx, request.schema
         self._ctx: Final = ctx
+        self._work: Final = request.work
         self._is_json: Final = schema.is_json
         self._is_whole: Final = is_whole
         self._as_arrays: Final = request.dialect >= ARRAYS_DIALECT
@@ -63,13 +64,14 @@ class Contents:
                 self._wanted[name] = source
             elif given in sources or source.startswith(b"$"):
                 self._wanted[name] = parse_path(source, ctx.budget.spend)
+        self._work.weigh_names([*wanted, *[sources.get(given, given) for given in wanted.values()]])
         is_read = any(isinstance(each, (bytes, Path)) for each in self._wanted.values())
         self._opens: Final = is_read or is_whole or not request.is_whole
 
     def of(self, key: bytes) -> dict[bytes, Any]:
         """Return what a document has of the wanted fields."""
         ctx = self._ctx
-        ctx.budget.spend(2 + 2 * len(self._wanted))
+        self._work.spend(2 + 2 * len(self._wanted))
         found: Any = None if not self._opens else Document(ctx, key) if self._is_json else ctx.open(Hash, key)
         content: dict[bytes, Any] = {}
         for name, source in self._wanted.items():

@@ -69,7 +69,8 @@ class _Options:
 )
 def hybrid(ctx: Context, args: Args) -> Reply:
     """Search an index by text and by a vector, and combine both orders."""
-    request, steps, rest = Request(ctx, args, dialect=2), Steps(ctx.budget), Arguments(args[2:])
+    request = Request(ctx, args, dialect=2)
+    steps, rest = Steps(request.work), Arguments(args[2:])
     options = _parse(request, rest)
     while rest:
         word = rest.take("FT.HYBRID")

@@ -6,7 +6,7 @@ from typing import Any, Final, cast
 from msgspec.structs import replace
 
 from respraft.commands.search.matching import Matcher
-from respraft.costs import BUILT_KEY_ELEMENTS
+from respraft.costs import BUILT_KEY_ELEMENTS, STEPS_PER_ELEMENT
 from respraft.engine.acl.rules import KEY, Denial
 from respraft.engine.catalog.definition import (
     BY_PREFIX,
@@ -36,6 +36,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, ByProtocol, Reply, SetReply
 from respraft.search.arguments import shown, unknown
 from respraft.search.schema import TAG, TEXT, VECTOR, Field, Schema, parse_schema
+from respraft.search.work import Work
 
 INDEXES_MAX: Final = 1000
 """In a database."""
@@ -148,8 +149,10 @@ def create(ctx: Context, args: Args) -> Reply:
     if len(indexes.by_name) > INDEXES_MAX:
         raise ReplyError("ERR", f"a database may have {INDEXES_MAX} indexes at most. Drop some")
     ctx.budget.spend(len(indexes.by_prefix))
-    for prefix in indexes.by_prefix:
-        if prefix.startswith(tuple(schema.prefixes)) and len(indexes.covering(prefix)) > OVERLAPPING_MAX:
+    work, own = work_of(ctx), tuple(schema.prefixes)
+    for prefix in [each for each in indexes.by_prefix if each.startswith(own)]:
+        work.spend_on_length(indexes.covering_steps(prefix) // STEPS_PER_ELEMENT)
+        if len(indexes.covering(prefix)) > OVERLAPPING_MAX:
             text = f"a key may be in {OVERLAPPING_MAX} indexes at most. Give each index a PREFIX of its own"
             raise ReplyError("ERR", text)
     if not is_complete:  # So a transaction or a script can search a small database at once.
@@ -199,6 +202,8 @@ def info(ctx: Context, args: Args) -> Reply:
     index = find_index(ctx, args, args[1])
     schema, head, is_complete = index.schema, index.head(), index.definition.is_complete
     ctx.budget.spend(4 * len(schema.fields) + len(schema.prefixes) + len(schema.stop_words or ()) // 4)
+    work = work_of(ctx)
+    work.spend_on_length(len(schema.options) // 4)
     key, reason = index.first_failure() or (b"N/A", b"N/A")
     reply: dict[bytes, Reply] = {
         b"index_name": index.name,
@@ -209,7 +214,7 @@ def info(ctx: Context, args: Args) -> Reply:
             b"default_score": schema.score,
         },
         b"attributes": [_describe(field) for field in schema.fields],
-        b"num_docs": Matcher(ctx, index, args).count_all() if index.failure is None else head.documents,
+        b"num_docs": Matcher(ctx, index, args, work).count_all() if index.failure is None else head.documents,
         b"hash_indexing_failures": head.failures,
         b"indexing": int(not is_complete and index.failure is None),
         b"percent_indexed": 1.0 if is_complete else place_of(head.built_to) / PLACES,
@@ -238,7 +243,7 @@ def aliasadd(ctx: Context, args: Args) -> Reply:
     aliases = (*index.definition.aliases, alias)
     if len(aliases) > ALIASES_MAX:
         raise ReplyError("ERR", f"an index may have {ALIASES_MAX} aliases at most")
-    define(ctx.data, index.name, replace(index.definition, aliases=aliases))
+    _set_aliases(ctx, index, aliases)
     return OK
 
 
@@ -259,7 +264,7 @@ def aliasdel(ctx: Context, args: Args) -> Reply:
     if index.name == args[1]:
         raise missing
     aliases = tuple([each for each in index.definition.aliases if each != args[1]])
-    define(ctx.data, index.name, replace(index.definition, aliases=aliases))
+    _set_aliases(ctx, index, aliases)
     return OK
 
 
@@ -267,6 +272,11 @@ def aliasdel(ctx: Context, args: Args) -> Reply:
 def aliaslist(ctx: Context, args: Args) -> Reply:
     """Return the aliases of an index."""
     return SetReply(find_index(ctx, args, args[1]).definition.aliases)
+
+
+def work_of(ctx: Context) -> Work:
+    """Return what charges an FT.* command."""
+    return Work(ctx.budget, charges_lengths=ctx.compat.charges_search_lengths)
 
 
 def find_index(ctx: Context, args: Args, name: bytes, missing: ReplyError | None = None) -> Index:
@@ -286,6 +296,12 @@ def check_working(index: Index) -> None:
             f"the index {shown(index.name)} has failed: {index.failure.decode()}. Drop it with FT.DROPINDEX, "
             "without DD, and create it again. Its keys are intact",
         )
+
+
+def _set_aliases(ctx: Context, index: Index, aliases: tuple[bytes, ...]) -> None:
+    schema = index.schema  # It is stored again.
+    work_of(ctx).spend_on_length((len(schema.options) + len(schema.stop_words or ())) // 16)
+    define(ctx.data, index.name, replace(index.definition, aliases=aliases))
 
 
 def _lookup(ctx: Context, name: bytes) -> Index | None:

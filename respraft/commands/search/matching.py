@@ -53,7 +53,9 @@ from respraft.search.nodes import (
     WordPart,
 )
 from respraft.search.schema import TEXT
+from respraft.search.values import BYTES_PER_ELEMENT
 from respraft.search.words import is_within
+from respraft.search.work import Work
 
 BLOCK_NUMBERS: Final = 1 << 15
 """Distances are computed for so many numbers at once, which stay in the processor's cache."""
@@ -77,7 +79,7 @@ _Candidates: TypeAlias = Iterator[bytes | None]
 class Matcher:
     """For one command."""
 
-    def __init__(self, ctx: Context, index: indexes.Index, args: Args) -> None:
+    def __init__(self, ctx: Context, index: indexes.Index, args: Args, work: Work) -> None:
         self.scores = False
         """Whether scores follow. They read all rows of a term anyway."""
         self._args: Final = args
@@ -85,7 +87,7 @@ class Matcher:
         self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
         self._ctx: Final = ctx
         self._index: Final = index
-        self._spend: Final = ctx.budget.spend
+        self._work: Final = work
         self.distances: Final[dict[bytes, dict[bytes, float]]] = {}
         """By their name in the query, and by key."""
         self._overdue: Final = self._find_overdue()
@@ -99,24 +101,25 @@ class Matcher:
 
     def first_keys(self, count: int) -> list[bytes]:
         """Return the documents with the lowest keys."""
-        self._spend(min(count, self._index.head().documents))
+        self._work.spend(min(count, self._index.head().documents))
         current = (key for key in self._index.documents() if key not in self._overdue)
         return list(islice(merge(current, sorted(self._revised)), count))
 
     def matches(self, node: Node, among: list[bytes] | None = None) -> list[bytes]:
         """Return the keys that match, each once. `among`: no other keys are looked at."""
         if among is not None:
-            self._spend(2 * len(among))
+            self._work.spend(2 * len(among))
             among = [key for key in dict.fromkeys(among) if key in self._revised or self._is_current(key)]
             return self._filter(node, among)
         if isinstance(node, Near) and (near := self._not_excluded(node, None, None)) is not None:
             return self._filter(node, near)
         candidates = self._candidates(node)
         if candidates is None:
-            self._spend(self._index.head().documents)
+            self._work.spend(self._index.head().documents)
             candidates = self._index.documents()
         keys = [key for key in dict.fromkeys(candidates) if key is not None and key not in self._overdue]
         if _is_exact(node):
+            self._work.weigh_keys(keys)
             return keys + self._filter(node, list(self._revised))
         return self._filter(node, keys + list(self._revised))
 
@@ -124,7 +127,8 @@ class Matcher:
         """Return the nearest of some keys, the nearest first. None: of all documents."""
         few = self._not_excluded(near, keys, near.count)
         found = self._distances(near, keys if few is None else few)
-        self._spend(len(found) * min(near.count, len(found)).bit_length() // 8)
+        self._work.weigh_keys(found)
+        self._work.spend(len(found) * min(near.count, len(found)).bit_length() // 8)
         nearest = nsmallest(near.count, zip(found.values(), found, strict=True))
         self.distances[near.name] = {key: distance for distance, key in nearest}
         return [key for _, key in nearest]
@@ -139,7 +143,7 @@ class Matcher:
 
     def length(self, key: bytes) -> int:
         """Return the length of a document of a ranked index."""
-        self._spend(1 + len(self._index.schema.fields) // 4)
+        self._work.spend(1 + len(self._index.schema.fields) // 4)
         return length_of(self._index.schema, self._cells_of(key))
 
     def total_length(self) -> int:
@@ -154,15 +158,16 @@ class Matcher:
         found = self._frequencies.get((field, term))
         if found is None:
             assert isinstance(self._index, indexes.RankedIndex), "only it has frequencies"
-            self._spend(SEEK_STEPS // 2 + len(self._revised))
+            self._work.spend(SEEK_STEPS // 2 + len(self._revised))
             found = self._frequencies[field, term] = {}
             for key, count in self._index.frequencies(field, term):
-                self._spend(1)
+                self._work.spend(1)
                 if key not in self._overdue:
                     found[key] = count
             for key, entry in self._revised.items():
                 if count := entry.counts.get(field, {}).get(term, 0):
                     found[key] = count
+            self._work.weigh_keys(found)
         return found
 
     def expanded(self, node: Fuzzy | WordPart) -> list[bytes]:
@@ -175,10 +180,11 @@ class Matcher:
                 for piece in terms_of(self._terms(key, node.field) or b"")
                 for term in piece
             ]
+            self._work.spend_on_length(sum(map(len, revised)) // BYTES_PER_ELEMENT)
             is_text, fitting = self._index.schema.fields[node.field].kind == TEXT, set()
-            self._spend(len(self._index.schema.stop_words or ()) // 16)
+            self._work.spend(len(self._index.schema.stop_words or ()) // 16)
             for term in chain(self._index.vocabulary(node.field, prefix), revised):
-                self._spend(SEEK_STEPS // 2)
+                self._work.spend(SEEK_STEPS // 2)
                 if not (is_text and term.startswith(stems.MARK)) and self._fits(node, term):
                     fitting.add(term)
             self._expanded[node] = sorted(fitting - self._index.schema.stops() if is_text else fitting)
@@ -186,16 +192,17 @@ class Matcher:
 
     def _fits(self, node: Fuzzy | WordPart, term: bytes) -> bool:
         if isinstance(node, WordPart):
+            self._work.spend_on_finding(node.part, len(term))
             return (b"\0%b\0" % term).find(node.part) >= 0
         word, other = (each.decode("utf-8", "surrogateescape") for each in (node.word, term))
         if abs(len(word) - len(other)) <= node.edits:
-            self._spend(len(word) * len(other) // 8)
+            self._work.spend(len(word) * len(other) // 8)
         return is_within(word, other, node.edits)
 
     def _cells_of(self, key: bytes) -> Sequence[Cell]:
         cells = self._cells.get(key)
         if cells is None:
-            self._spend(2)
+            self._work.spend(2)
             cells = self._cells[key] = self._index.cells(key) or []
         return cells
 
@@ -215,12 +222,12 @@ class Matcher:
         ctx, data, schema = self._ctx, self._ctx.data, self._index.schema
         overdue: dict[bytes, Entry | None] = {}
         for key in self._index.stale():
-            self._spend(2)
+            self._work.spend(2)
             overdue[key] = self._entry_of(key)
         if not data.has_due(ctx.now_ms):
             return overdue
         for row in data.expiries.keys(data.first_entry, index_key(ctx.now_ms + 1, b"")):
-            self._spend(2 + len(schema.prefixes) // 8)
+            self._work.spend(2 + len(schema.prefixes) // 8)
             if (key := index_name(row)).startswith(tuple(schema.prefixes)):
                 overdue[key] = self._entry_of(key)
         return overdue
@@ -237,9 +244,9 @@ class Matcher:
 
     def _candidates(self, node: Node) -> _Candidates | None:
         """Return what reads nothing until it is asked. None: each document is a candidate."""
-        self._spend(2)
+        self._work.spend(2)
         if isinstance(node, Terms):
-            self._spend(len(node.terms) // 2)
+            self._work.spend(len(node.terms) // 2)
             return self._one_by_one(self._index.with_term(node.field, term) for term in sorted(node.terms))
         if isinstance(node, WordPart) and _is_prefix(node):
             return self._one_by_one(iter([self._index.with_term(node.field, node.part[1:], is_prefix=True)]))
@@ -259,9 +266,9 @@ class Matcher:
 
     def _one_by_one(self, ranges: Iterator[Iterator[bytes]]) -> _Candidates:
         for keys in ranges:
-            self._spend(SEEK_STEPS // 2)
+            self._work.spend(SEEK_STEPS // 2)
             for key in keys:
-                self._spend(1)
+                self._work.spend(1)
                 yield key
             yield None
 
@@ -270,7 +277,8 @@ class Matcher:
     def _filter(self, node: Node, keys: list[bytes]) -> list[bytes]:
         if not keys:
             return keys
-        self._spend(1 + len(keys) // 2)
+        self._work.weigh_keys(keys)
+        self._work.spend(1 + len(keys) // 2)
         if isinstance(node, And):
             for operand in sorted(node.operands, key=lambda each: isinstance(each, Near)):
                 keys = self._filter(operand, keys)
@@ -297,7 +305,10 @@ class Matcher:
         cells = {key: cell[0] for key in keys if (cell := self.cell(key, node.field)) is not None}
         if isinstance(node, Missing):
             return [key for key in keys if key not in cells]
-        self._spend(sum(map(len, cells.values())) // _bytes_per_element(node))
+        self._work.spend(sum(map(len, cells.values())) // _bytes_per_element(node))
+        if isinstance(node, WordPart):
+            for terms in cells.values():
+                self._work.spend_on_finding(node.part, len(terms))
         return list(compress(cells, map(_test_of(node), cells.values())))
 
     def _with_terms(
@@ -306,7 +317,7 @@ class Matcher:
         """Words and stems are looked up in their rows. All else is sought in the terms of the field."""
         field = node.field
         if isinstance(node, Terms) and index.schema.fields[field].kind == TEXT and _is_exact(node):
-            self._spend(len(keys) * len(node.terms) // (4 if self.scores else 1))
+            self._work.spend(len(keys) * len(node.terms) // (4 if self.scores else 1))
             having: set[bytes] = set()
             for term in sorted(node.terms):
                 if self.scores:
@@ -319,18 +330,21 @@ class Matcher:
         test, bytes_per_element, found = _test_of(node), _bytes_per_element(node), []
         for key in keys:
             if (terms := self._terms(key, field)) is not None:
-                self._spend(1 + len(terms) // bytes_per_element)
-                found += [key] * test(terms)
+                self._work.spend(1 + len(terms) // bytes_per_element)
+                if isinstance(node, WordPart):
+                    self._work.spend_on_finding(node.part, len(terms))
+                if test(terms):
+                    found.append(key)
         return found
 
     def _has_word(self, index: indexes.RankedIndex, field: int, term: bytes, key: bytes) -> bool:
-        self._spend(1)
+        self._work.spend(1)
         entry = self._revised.get(key)
         return index.has_term(field, term, key) if entry is None else term in entry.counts.get(field, ())
 
     def _is_inside(self, circle: Circle, cell: Cell) -> bool:
         points = [] if cell is None else list(zip(cell[1], cell[0], strict=True))
-        self._spend(POINT_ELEMENTS * len(points))
+        self._work.spend(POINT_ELEMENTS * len(points))
         return any(distance_m(circle.centre, point) <= circle.radius_m for point in points)
 
     # Vectors.
@@ -344,7 +358,7 @@ class Matcher:
         matrix = self._matrix(near.field)
         if matrix is None:
             return None
-        self._spend(
+        self._work.spend(
             len(matrix)
             * (64 + self._index.schema.fields[near.field].dimensions)
             // CACHED_NUMBERS_PER_ELEMENT
@@ -380,7 +394,7 @@ class Matcher:
         """Return the distance of each key that has a vector. With several, the nearest counts."""
         field = self._index.schema.fields[near.field]
         each = 3 + field.dimensions // DISTANCE_NUMBERS_PER_ELEMENT
-        self._spend(each * (self._index.head().documents if keys is None else len(keys)))
+        self._work.spend(each * (self._index.head().documents if keys is None else len(keys)))
         rows = (row for row in self._index.vectors(near.field, keys) if row[0] not in self._overdue)
         revised = [
             (key, entry.vectors[near.field])
@@ -392,7 +406,7 @@ class Matcher:
         while block := list(islice(left, 1 + BLOCK_NUMBERS // field.dimensions)):
             joined = b"".join([vector for _, vector in block])
             owners = [key for key, vector in block for _ in range(len(vector) // len(near.vector))]
-            self._spend(DISTANCE_CALL_ELEMENTS + each * (len(owners) - len(block) + 1))
+            self._work.spend(DISTANCE_CALL_ELEMENTS + each * (len(owners) - len(block) + 1))
             distances = vectors.distances(joined, near.vector, field.number_type, field.metric)
             for key, distance in zip(owners, distances, strict=True):
                 found[key] = min(distance, found.get(key, inf))

@@ -3,9 +3,10 @@
 from heapq import nsmallest
 from typing import Final
 
-from respraft.commands.search.indexes import check_working, find_index
+from respraft.commands.search.indexes import check_working, find_index, work_of
 from respraft.commands.search.matching import Matcher
 from respraft.commands.search.scoring import Scorer
+from respraft.costs import ARGUMENT_BYTES_PER_ELEMENT
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
@@ -45,7 +46,9 @@ class Request:
             ctx, args, args[1], ReplyError("ERR", f"{shown(args[1])}: no such index")
         )
         check_working(self.index)
-        ctx.budget.spend(len(args))
+        self.work: Final = work_of(ctx)
+        self.work.spend(len(args))
+        self.work.spend_on_length(sum(map(len, args)) // ARGUMENT_BYTES_PER_ELEMENT)
         self.schema: Final = self.index.schema
         self.is_whole: Final = ctx.compat.whole_search
         self.dialect = dialect
@@ -84,9 +87,7 @@ class Request:
         """Return a parser with the options."""
         if not 1 <= self.dialect <= DIALECT_MAX:
             raise ReplyError("ERR", f"DIALECT requires an integer from 1 to {DIALECT_MAX}")
-        parser = QueryParser(
-            self.schema, self.parameters, self.dialect, self.ctx.budget.spend, is_whole=self.is_whole
-        )
+        parser = QueryParser(self.schema, self.parameters, self.dialect, self.work, is_whole=self.is_whole)
         if not self._has_stop_words:
             parser.stops = frozenset()
         parser.stems &= not self._is_verbatim
@@ -104,7 +105,7 @@ class Request:
             # The connection sends a client's own read again for a while.
             text = f"the index {name} is being built. Wait until FT.INFO has 0 for indexing"
             raise ReplyError("TRYAGAIN", text) if ctx.is_write or ctx.budget.is_nested else Held(False, text)
-        self.matcher = Matcher(ctx, self.index, self._args)
+        self.matcher = Matcher(ctx, self.index, self._args, self.work)
         self.matcher.scores = scores
 
     def matches(self, query: Query, among: list[bytes] | None = None) -> list[bytes]:
@@ -120,13 +121,11 @@ class Request:
         """Return the scores of some matches."""
         if not keys or (query.nearest is not None and query.scored == EVERYTHING):
             return dict.fromkeys(keys, 0.0)
-        return Scorer(self.matcher, self.schema, self.ctx.budget.spend, scores_tags=of_tags).scores(
-            query.scored, keys
-        )
+        return Scorer(self.matcher, self.schema, self.work, scores_tags=of_tags).scores(query.scored, keys)
 
     def matched_terms(self, query: Query, keys: list[bytes]) -> dict[bytes, list[bytes]]:
         """Return the words by which some matches were found. As in Redis, + marks a stem."""
-        scorer = Scorer(self.matcher, self.schema, self.ctx.budget.spend, scores_tags=False)
+        scorer = Scorer(self.matcher, self.schema, self.work, scores_tags=False)
         scorer.matched = {}
         scorer.scores(query.scored, keys)
         return {
@@ -136,5 +135,5 @@ class Request:
 
     def best(self, scores: dict[bytes, float], count: int) -> list[bytes]:
         """Return the keys with the highest scores."""
-        self.ctx.budget.spend(len(scores) * (2 + min(count, len(scores)).bit_length()) // 16)
+        self.work.spend(len(scores) * (2 + min(count, len(scores)).bit_length()) // 16)
         return [key for _, key in nsmallest(count, [(-score, key) for key, score in scores.items()])]

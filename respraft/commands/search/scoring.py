@@ -10,7 +10,6 @@ from typing import Final
 
 from respraft.commands.search.matching import Matcher
 from respraft.costs import DECIMAL_ELEMENTS
-from respraft.json.text import Spend
 from respraft.search import stems
 from respraft.search.arithmetic import log
 from respraft.search.nodes import (
@@ -28,6 +27,7 @@ from respraft.search.nodes import (
     scoring,
 )
 from respraft.search.schema import NO_INDEX, TEXT, Schema
+from respraft.search.work import Work
 
 K1: Final = 1.2000000476837158
 """1.2 as a float32, which Redis uses."""
@@ -39,12 +39,12 @@ STEM_DIVISOR: Final = 5
 class Scorer:
     """For one command on a ranked index."""
 
-    def __init__(self, matcher: Matcher, schema: Schema, spend: Spend, *, scores_tags: bool = True) -> None:
+    def __init__(self, matcher: Matcher, schema: Schema, work: Work, *, scores_tags: bool = True) -> None:
         self._matcher: Final = matcher
         self._schema: Final = schema
-        self._spend: Final = spend
+        self._work: Final = work
         self._scores_tags: Final = scores_tags
-        spend(1 + len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
+        work.spend(1 + len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
         self._stops: Final = schema.stops()
         self._weights: Final = {
             at: field.weight
@@ -70,7 +70,7 @@ class Scorer:
         return self._scores
 
     def _add(self, node: Node, keys: list[bytes], weight: float) -> None:
-        self._spend(1)
+        self._work.spend(1)
         if not keys or not weight:
             return
         if isinstance(node, Weighted):
@@ -80,16 +80,16 @@ class Scorer:
                 self._add(operand, keys, weight)
         elif isinstance(node, (Or, Maybe)):
             for operand in node.operands if isinstance(node, Or) else [node.operand]:
-                self._spend(sum([1 for _ in scoring(operand)]))
+                self._work.spend(sum([1 for _ in scoring(operand)]))
                 self._add(operand, self._matcher.matching(plain(operand), keys), weight)
         elif isinstance(node, Text):
             self._add_text(node, keys, weight)
         elif isinstance(node, (Terms, WordPart)) and self._scores_tags:
-            self._spend(len(keys) // 8)
+            self._work.spend(len(keys) // 8)
             wanted = set(keys)
             for tag in sorted(node.terms) if isinstance(node, Terms) else self._matcher.expanded(node):
                 having = self._matcher.frequencies(node.field, tag)
-                self._spend(len(having) // 8)
+                self._work.spend(len(having) // 8)
                 self._add_term(
                     dict.fromkeys(having, 1), wanted.intersection(having), weight * self._idf(len(having))
                 )
@@ -105,20 +105,20 @@ class Scorer:
                 for term in leaf.terms if isinstance(leaf, Terms) else self._matcher.expanded(leaf):
                     fields_of.setdefault(term, []).append(leaf.field)
         wanted = set(keys)
-        self._spend(len(keys) // 8)
+        self._work.spend(len(keys) // 8)
         for term in sorted(fields_of.keys() - self._stops):
             frequencies: dict[bytes, int] = {}
             having: set[bytes] = set()
             for field, full in self._weights.items():
                 factor = max(1, full // STEM_DIVISOR) if term.startswith(stems.MARK) else full
                 in_field = self._matcher.frequencies(field, term)
-                self._spend(1 + len(in_field) // 4)
+                self._work.spend(1 + len(in_field) // 4)
                 for key, count in in_field.items():
                     frequencies[key] = frequencies.get(key, 0) + factor * count
                 if field in fields_of[term]:
                     having |= wanted.intersection(in_field)
             if self.matched is not None:
-                self._spend(len(having) // 2)
+                self._work.spend(len(having) // 2)
                 for key in having:
                     self.matched.setdefault(key, []).append(term)
             if having:
@@ -128,12 +128,12 @@ class Scorer:
 
     def _add_term(self, frequencies: dict[bytes, int], keys: Iterable[bytes], factor: float) -> None:
         keys = list(keys)
-        self._spend(1 + len(keys) // 4)
+        self._work.spend(1 + len(keys) // 4)
         for key in keys:
             self._scores[key] += (
                 factor * frequencies[key] * (K1 + 1) / (frequencies[key] + self._damping[key])
             )
 
     def _idf(self, having: int) -> float:
-        self._spend(DECIMAL_ELEMENTS)
+        self._work.spend(DECIMAL_ELEMENTS)
         return log(1 + (self._documents - having + 0.5) / (having + 0.5))

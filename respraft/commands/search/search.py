@@ -87,12 +87,12 @@ def search(ctx: Context, args: Args) -> Reply:
             if query.nearest is None:
                 keys = request.best(scores, end)
             else:
-                ctx.budget.spend(total * total.bit_length() // 16)
+                request.work.spend(total * total.bit_length() // 16)
                 keys.sort(key=scores.__getitem__, reverse=True)
         else:
             keys = _sorted(request, query, options, keys) if options.count else []
     keys = keys[options.offset : end]
-    ctx.budget.spend(3 * len(keys))
+    request.work.spend(3 * len(keys))
     columns: dict[bytes, list[Any]] = {b"id": keys}
     if options.has_scores:
         scores = scores or request.scores(query, keys)
@@ -180,7 +180,7 @@ def _parse_query(request: Request, text: bytes, options: _Options) -> Query:
 
 def _sorted(request: Request, query: Query, options: _Options, keys: list[bytes]) -> list[bytes]:
     """Documents without the field of SORTBY come last in both directions."""
-    request.ctx.budget.spend(len(keys) * len(keys).bit_length() // 16)
+    request.work.spend(len(keys) * len(keys).bit_length() // 16)
     if options.sorted_by is None:
         return keys if query.nearest is not None else sorted(keys)
     order = _order(request, options.sorted_by, keys)
@@ -212,5 +212,5 @@ def _contents(request: Request, query: Query, options: _Options, keys: list[byte
     rows = map(Contents(request, wanted, distances, is_whole=is_whole, as_numbers=as_numbers).of, keys)
     if not as_numbers:
         return list(rows)
-    request.ctx.budget.spend(len(keys) * len(wanted) // 2)
+    request.work.spend(len(keys) * len(wanted) // 2)
     return [{name: reply_of(value) for name, value in row.items()} for row in rows]
