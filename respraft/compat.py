@@ -204,6 +204,8 @@ class Compat:
         """RAFT.SKIP gives up writes that clients may have seen, and says so as a restore does."""
         self.charges_search_lengths: Final = level >= 6
         """FT.* commands pay for long names, keys, values and definitions (`search/work.py`)."""
+        self.old_indexes_keep_terms: Final = level >= 6
+        """A query on an index of level 4 reads numbers, escapes and fields as at that level."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

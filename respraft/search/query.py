@@ -12,6 +12,10 @@ make no phrase. A field's name covers a whole union. `-` covers all up to the ne
 all up to the next `~`.
 
 Below feature level 5, those three cover one operand, and what concerns scores, stems and points is refused.
+
+An index from before that level has *old terms*, except at level 5 itself. Punctuation divides a number as it
+does in a document, and a minus is never a sign. A parameter has no escapes. A field's name replaces the
+fields around it, an unknown one matches nothing, and any word continues a list of words.
 """
 
 import re
@@ -88,6 +92,7 @@ _LACKING: Final = re.compile(rb"[~%]|w'")
 _ATTRIBUTES: Final = re.compile(rb"\s*=>\s*\{")
 _END: Final = re.compile(rb"\Z|[|)]|=>")
 _END_OF_MINUS: Final = re.compile(rb'\Z|[|)~"]|=>|-(?![0-9])')
+_END_OF_OLD_MINUS: Final = re.compile(rb'\Z|[|)~"-]|=>')
 _END_OF_TILDE: Final = re.compile(rb"\Z|[|)~]|=>")
 _NUMBER: Final = re.compile(rb"()(-?[0-9]+(?:\.[0-9]+)?(?:[eE]-?[0-9]+)?)(\*?)")
 """It is one word, with its sign. Its groups are those of `_TERM`."""
@@ -124,7 +129,8 @@ class QueryParser:
         dialect: int,
         work: Work,
         *,
-        is_whole: bool = True,
+        is_whole: bool,
+        has_old_terms: bool,
     ) -> None:
         """`is_whole` is `Compat.whole_search`."""
         work.spend(len(schema.fields) // 4 + len(schema.stop_words or ()) // 16)
@@ -133,6 +139,7 @@ class QueryParser:
         """The fields in which words are sought."""
         self.stems = schema.is_ranked
         self._is_whole = is_whole
+        self._has_old_terms = has_old_terms
         self._is_ranked = schema.is_ranked
         self._groups_widely = is_whole and dialect == 1
         self._fields = schema.fields
@@ -164,7 +171,8 @@ class QueryParser:
         for name in dict.fromkeys(names):
             at = self._positions.get(name)
             if at is not None and self._fields[at].kind == kind:
-                found += [at] * (NO_INDEX not in self._fields[at].flags)
+                if NO_INDEX not in self._fields[at].flags:
+                    found.append(at)
             elif self._dialect > 1 or kind == VECTOR:
                 fault = "Unknown field" if at is None else f"Expected a {kind.decode()} field"
                 raise ReplyError("ERR", f"{fault} at offset {self._at} near {shown(name)}")
@@ -221,8 +229,9 @@ class QueryParser:
             raise ReplyError("ERR", f"a query may be nested {NESTING_MAX} levels deep")
         self._skip(self._noise)
         found: _Operand
-        if not (self._is_whole and _NUMBER.match(self._text, self._at)) and self._takes(b"-"):
-            found = _around(Not, self._expression(_END_OF_MINUS) if self._groups_widely else self._operand())
+        if not self._peek_number() and self._takes(b"-"):
+            end = _END_OF_OLD_MINUS if self._has_old_terms else _END_OF_MINUS
+            found = _around(Not, self._expression(end) if self._groups_widely else self._operand())
         elif self._is_whole and self._takes(b"~"):
             found = _around(
                 Maybe, self._expression(_END_OF_TILDE) if self._groups_widely else self._operand()
@@ -268,10 +277,10 @@ class QueryParser:
         self._expect(b":")
         if (has_tags := self._takes(b"{")) or self._takes(b"["):
             node = self._tags(self.positions(names, TAG)) if has_tags else self._bracket(names)
-            is_left_out = self._groups_widely and self._positions.keys().isdisjoint(names)
-            return _Stop(node) if is_left_out else node
+            skips_unknown = self._dialect == 1 and not self._has_old_terms
+            return _Stop(node) if skips_unknown and self._positions.keys().isdisjoint(names) else node
         outer, self.scope = self.scope, self.positions(names, TEXT)
-        if self._is_whole:
+        if not self._has_old_terms:
             self._spend(len(outer) // 8)
             self.scope = sorted(set(self.scope).intersection(outer))
         found = self._union(self._operand) if self._groups_widely else self._operand()
@@ -289,7 +298,7 @@ class QueryParser:
     # Words and tags.
 
     def _words(self) -> _Operand:
-        is_list = self._dialect == 1 and (not self._is_whole or self._continues_list(0))
+        is_list = self._dialect == 1 and (self._has_old_terms or self._continues_list(0))
         operands = [self._word()]
         while is_list and self._skip(self._noise) and self._continues_list(len(operands)):
             operands.append(self._word())
@@ -298,14 +307,17 @@ class QueryParser:
     def _continues_list(self, count: int) -> bool:
         """Tell whether the next token joins a list of so many words, which is one operand in dialect 1."""
         found = self._peek_term()
-        if found is None or not self._is_whole:
+        if found is None or self._has_old_terms:
             return found is not None
         is_late_number = count > 1 and _NUMBER.fullmatch(found[0])
         return found[0] == found[2] and found[0].lower() not in self.stops and not is_late_number
 
+    def _peek_number(self) -> re.Match[bytes] | None:
+        return None if self._has_old_terms else _NUMBER.match(self._text, self._at)
+
     def _peek_term(self) -> re.Match[bytes] | None:
         term = _TERM.match(self._text, self._at)
-        number = _NUMBER.match(self._text, self._at) if self._is_whole else None
+        number = self._peek_number()
         return number if number and (term is None or number.end() > term.end()) else term
 
     def _word(self) -> _Operand:
@@ -358,13 +370,15 @@ class QueryParser:
         words = [word for word in words if word not in skipped]
         alternatives = []
         for field in fields if words else ():
-            order: list[Node] = [WordPart(field, b"\0".join([b"", *words, b""]), skipped)] * (len(words) > 1)
-            alternatives.append(joined(And, [*[self._leaf(field, word) for word in words], *order]))
+            parts = [self._leaf(field, word) for word in words]
+            if len(words) > 1:
+                parts.append(WordPart(field, b"\0".join([b"", *words, b""]), skipped))
+            alternatives.append(joined(And, parts))
         return self._as_text(joined(Or, alternatives), is_phrase=True)
 
     def _tags(self, fields: list[int]) -> Node:
         leaves: list[Node] = []
-        unescape = with_plain_punctuation if self._is_whole else unescaped
+        unescape = unescaped if self._has_old_terms else with_plain_punctuation
         exact: dict[int, set[bytes]] = {field: set() for field in fields}
         while True:
             self._skip(_SPACE)
@@ -393,7 +407,8 @@ class QueryParser:
             text = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
             raise ReplyError("ERR", text)
         if term and (star_before or star_after):
-            return WordPart(field, b"\0" * (not star_before) + term + b"\0" * (not star_after))
+            start, end = b"" if star_before else b"\0", b"" if star_after else b"\0"
+            return WordPart(field, start + term + end)
         return Terms(field, frozenset([term]))
 
     # Numbers and vectors.
@@ -503,7 +518,7 @@ class QueryParser:
             return unescape(text)
         value = self._resolved(text)
         self._work.spend_on_case(value)
-        if not self._is_whole:
+        if self._has_old_terms:
             return value
         self._spend(value.count(b"\\") // 4)
         return with_plain_punctuation(value)

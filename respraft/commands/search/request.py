@@ -87,7 +87,15 @@ class Request:
         """Return a parser with the options."""
         if not 1 <= self.dialect <= DIALECT_MAX:
             raise ReplyError("ERR", f"DIALECT requires an integer from 1 to {DIALECT_MAX}")
-        parser = QueryParser(self.schema, self.parameters, self.dialect, self.work, is_whole=self.is_whole)
+        keeps_terms = self.ctx.compat.old_indexes_keep_terms and not self.schema.is_ranked
+        parser = QueryParser(
+            self.schema,
+            self.parameters,
+            self.dialect,
+            self.work,
+            is_whole=self.is_whole,
+            has_old_terms=keeps_terms or not self.is_whole,
+        )
         if not self._has_stop_words:
             parser.stops = frozenset()
         parser.stems &= not self._is_verbatim
