@@ -208,6 +208,10 @@ class Machine(Protocol):
         """Use this offset from the next entry on. It is a part of the run."""
         raise TypeError("the log has an offset to the wall clocks, but this state machine has none")
 
+    def abandon_history(self, time_ms: int, raises_revisions: bool) -> None:
+        """Tell clients that what they have seen up to this time may be lost. It is a part of the run."""
+        return
+
     def apply(
         self,
         index: int,
