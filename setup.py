@@ -152,6 +152,7 @@ MODULES: Final = (
     "respraft/replica/reads.py",
     "respraft/replica/replica.py",
     "respraft/replica/reservations.py",
+    "respraft/replica/ruling_log.py",
     "respraft/replica/session.py",
     "respraft/replica/snapshots.py",
     "respraft/replica/suspects.py",

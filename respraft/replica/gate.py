@@ -20,6 +20,7 @@ are running, and the leader waits a while for them before it says KEEP.
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from respraft.config import ClientConfig
@@ -41,6 +42,7 @@ from respraft.replica.proposer import Proposer
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import FAILURES, Effect, LongRun, LongWrite, Verdict
 from respraft.replica.status import LongWriteStatus, ReplicaMessage
+from respraft.replica.supervisor import ATTEMPTS_MAX, Supervisor
 from respraft.worker.interface import TaskState
 
 REPORT_MS: Final = 100.0
@@ -52,17 +54,8 @@ REPORT_VALID_MS: Final = 5 * REPORT_MS
 FOLLOWERS_MS_MIN: Final = 1000.0
 """The leader waits for the workers of followers as long as its own worker has taken, and at least this."""
 
-ATTEMPTS_MAX: Final = 3
-"""Workers that a node starts for one entry without a pause. If all fail and the write is kept, the node asks
-for a snapshot."""
-
-RETRY_MS: Final = 1000.0
-RETRY_MS_MAX: Final = 60_000.0
-"""It goes on trying, because no other node may have a snapshot with the write. The pause doubles each
-time."""
-
 OVERDUE_MS_MIN: Final = 60_000.0
-"""A node also asks for a snapshot if the write is kept, and its worker has run for twice the timeout and at
+"""A node asks for a snapshot if the write is kept, and its worker has run for twice the timeout and at
 least this. The worker may hang, or loop because this node's state differs. It goes on meanwhile."""
 
 _SCAN_BYTES: Final = 1 << 20
@@ -74,19 +67,21 @@ _log: Final = logging.getLogger("respraft.replica")
 class _Wait:
     """What a node knows about the long entry in front of which it waits."""
 
-    def __init__(self, entry: Entry, write: LongWrite, sessions: SessionTable, now_ms: float) -> None:
+    def __init__(
+        self,
+        entry: Entry,
+        write: LongWrite,
+        sessions: SessionTable,
+        workers: Supervisor[LongRun],
+        now_ms: float,
+    ) -> None:
         self.entry = entry
         self.write = write
         self.since_ms = now_ms
         self.scanned: Index = entry.index  # No committed entry up to here is its verdict.
         self.sessions = sessions  # With the batches up to there.
         self.verdict: Verdict | None = None
-        self.run: LongRun | None = None
-        self.attempts = 0
-        self.retry_ms: float | None = None  # When the pause before the next attempt ends.
-        self.is_overdue = False
-        self.has_given_up = False
-        self.running_ms: float | None = None  # When the present worker began.
+        self.workers = workers
         self.done_ms: float | None = None
         self.killers: list[tuple[Client, float]] = []  # Clients of this node that wait for the verdict.
         self.is_killed = False  # A client of any node has asked for it.
@@ -140,10 +135,10 @@ class Gate:
     def needs_snapshot(self) -> bool:
         """Return True, once, if the write is kept but the workers of this node have failed to execute it."""
         wait = self._wait
-        if wait is None or wait.has_given_up or (wait.retry_ms is None and not wait.is_overdue):
+        if wait is None or wait.verdict is not Verdict.KEEP:
             return False
-        wait.has_given_up = True
-        return True
+        has_failed = wait.workers.failures >= ATTEMPTS_MAX or wait.workers.is_overdue
+        return has_failed and wait.workers.give_up(is_follower=self._is_follower)
 
     def status(self, now_ms: float) -> LongWriteStatus | None:
         """Return the long write in front of which this node waits."""
@@ -158,14 +153,15 @@ class Gate:
         assert self._wait is None, "no entry is handed out while the gate is closed"
         sessions = self._applier.sessions.copy()
         sessions.advance(*read_header(entry.payload)[1:])
-        self._wait = _Wait(entry, self._applier.long_write(entry), sessions, now_ms)
+        write = self._applier.long_write(entry)
+        workers = Supervisor(partial(self._applier.machine.begin_long, write))
+        self._wait = _Wait(entry, write, sessions, workers, now_ms)
 
     def abandon(self) -> None:
         """End the worker and open the gate, because the state is replaced or the node stops."""
         wait, self._wait = self._wait, None
         if wait is not None:
-            if wait.run is not None:
-                wait.run.close()
+            wait.workers.close()
             self._answers += [Answer(client, 1, (), Refusal.OUTCOME_UNKNOWN) for client, _ in wait.killers]
 
     def kill(self, client: Client, now_ms: float) -> bool:
@@ -205,20 +201,20 @@ class Gate:
             self._answer_killers(wait, now_ms)
         if wait.verdict is not None and wait.verdict is not Verdict.KEEP:
             return  # So a node that replays the entry does not begin the write.
-        run = self._worker(wait, now_ms)
+        self._supervise(wait, now_ms)
         if wait.verdict is None and self._core.takes_proposals:
-            self._decide(wait, run, now_ms)
-        elif wait.verdict is None and self._core.leader not in (NOBODY, self._core.node_id):
-            self._report(wait, run, now_ms)
+            self._decide(wait, now_ms)
+        elif wait.verdict is None and self._is_follower:
+            self._report(wait, now_ms)
 
     def open(self, now_ms: float) -> tuple[Entry, list[Answer], list[Effect]] | None:
         """Apply the long entry if that is possible now. Return it, with its answers and effects."""
         wait = self._wait
         if wait is None or wait.verdict is None or not self._core.may_apply:
             return None
-        run = wait.run
+        run = wait.workers.finished
         if wait.verdict is Verdict.KEEP:
-            if run is None or run.state is not TaskState.DONE:
+            if run is None:
                 return None
             answers, effects = self._applier.keep_long(wait.entry, run, now_ms)
         else:
@@ -252,70 +248,61 @@ class Gate:
         while wait.killers and wait.killers[0][1] <= now_ms:
             self._answers.append(Answer(wait.killers.pop(0)[0], 1, (), Refusal.OUTCOME_UNKNOWN))
 
-    def _worker(self, wait: _Wait, now_ms: float) -> LongRun:
-        """Return this node's worker. Start one if there is none, or if another attempt makes sense."""
-        run = wait.run
-        if run is None or self._tries_again(wait, run, now_ms):
-            if run is not None:
+    @property
+    def _is_follower(self) -> bool:
+        return self._core.leader not in (NOBODY, self._core.node_id)
+
+    def _supervise(self, wait: _Wait, now_ms: float) -> None:
+        """Look at this node's worker. Start one if there is none, and an attempt makes sense."""
+        workers = wait.workers
+        workers.look(now_ms)
+        if self._wants_worker(wait) and workers.start(now_ms):
+            if workers.failures:
                 _log.warning("the worker for log entry %d has failed. Another one starts", wait.entry.index)
-                run.close()
-            run = wait.run = self._applier.machine.begin_long(wait.write)
-            wait.attempts += 1
-            wait.running_ms = wait.retry_ms = None
-        state = run.state
-        if wait.running_ms is None and state is not TaskState.PREPARING:
-            wait.running_ms = now_ms
-        if wait.done_ms is None and state is TaskState.DONE:
+            workers.look(now_ms)
+        if wait.done_ms is None and workers.state is TaskState.DONE:
             wait.done_ms = now_ms
-        if wait.verdict is Verdict.KEEP and wait.running_ms is not None and state is TaskState.RUNNING:
-            wait.is_overdue = now_ms - wait.running_ms >= max(OVERDUE_MS_MIN, 2 * run.timeout_ms)
-        return run
+        if workers.run is not None:
+            workers.is_overdue = workers.clock.elapsed_ms >= max(OVERDUE_MS_MIN, 2 * workers.run.timeout_ms)
 
-    def _tries_again(self, wait: _Wait, run: LongRun, now_ms: float) -> bool:
-        state, excess = run.state, wait.attempts - ATTEMPTS_MAX
-        if state not in FAILURES:
-            return False
-        if wait.verdict is None:
-            return excess < 0 and state is TaskState.DIED and self._core.leader != self._core.node_id
-        if excess >= 0 and wait.retry_ms is None:
-            wait.retry_ms = now_ms + retry_pause_ms(wait.attempts)
-        return wait.retry_ms is None or now_ms >= wait.retry_ms
+    def _wants_worker(self, wait: _Wait) -> bool:
+        workers = wait.workers
+        if not workers.failures or wait.verdict is Verdict.KEEP:
+            return True
+        may_be_chance = workers.state is TaskState.DIED and workers.failures < ATTEMPTS_MAX
+        return may_be_chance and self._core.leader != self._core.node_id
 
-    def _decide(self, wait: _Wait, run: LongRun, now_ms: float) -> None:
+    def _decide(self, wait: _Wait, now_ms: float) -> None:
         """Append a verdict if one is due, once in a term."""
         core = self._core
-        verdict = _due_verdict(wait, run, now_ms)
+        verdict = _due_verdict(wait, now_ms)
         if verdict is not None and wait.decided_term != core.term:
             wait.decided_term = core.term
             index = core.propose(verdict_payload(wait.entry.index, verdict))
             for peer in core.peers:
                 core.expect_commit(peer, index)
 
-    def _report(self, wait: _Wait, run: LongRun, now_ms: float) -> None:
+    def _report(self, wait: _Wait, now_ms: float) -> None:
         core = self._core
-        running = run.state in (TaskState.PREPARING, TaskState.RUNNING)
+        running = wait.workers.state in (TaskState.PREPARING, TaskState.RUNNING)
         report = WorkerReport(core.node_id, core.term, wait.entry.index, running, wait.is_killed)
         if wait.reported is None or wait.reported[1] != report or now_ms - wait.reported[0] >= REPORT_MS:
             wait.reported = now_ms, report
             self._send(core.leader, report)
 
 
-def retry_pause_ms(attempts: int) -> float:
-    """Return the pause before the next worker, after so many have failed."""
-    excess = attempts - ATTEMPTS_MAX
-    return 0.0 if excess < 0 else min(RETRY_MS * (1 << min(excess, 16)), RETRY_MS_MAX)
-
-
-def _due_verdict(wait: _Wait, run: LongRun, now_ms: float) -> Verdict | None:
+def _due_verdict(wait: _Wait, now_ms: float) -> Verdict | None:
+    workers = wait.workers
     if wait.is_killed:
         return Verdict.KILLED
-    if wait.running_ms is None:  # The time for copying the state does not count.
-        return None
+    if workers.run is None:
+        return FAILURES[workers.state]
     if wait.done_ms is not None:
-        waited_enough = now_ms - wait.done_ms >= max(FOLLOWERS_MS_MIN, wait.done_ms - wait.running_ms)
+        waited_enough = now_ms - wait.done_ms >= max(FOLLOWERS_MS_MIN, workers.clock.elapsed_ms)
         has_reports = any(now_ms - at_ms < REPORT_VALID_MS for at_ms in wait.running_peers.values())
         return Verdict.KEEP if waited_enough or not has_reports else None
-    return FAILURES.get(run.state, Verdict.TIMED_OUT if now_ms - wait.running_ms >= run.timeout_ms else None)
+    is_late = workers.state is TaskState.RUNNING and workers.clock.elapsed_ms >= workers.run.timeout_ms
+    return Verdict.TIMED_OUT if is_late else None
 
 
 def verdict_in(entry: Entry, index: Index) -> Verdict | None:

@@ -15,6 +15,7 @@ from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.bundle import Bundle, Client
 from respraft.replica.state_machine import FAILURES, Command, InWorker, ReadRun, Reply, RunLater, Verdict
 from respraft.replica.status import LongReadStatus
+from respraft.replica.supervisor import WorkerClock
 from respraft.worker.interface import TaskState
 
 
@@ -24,7 +25,7 @@ class _Job:
     def __init__(self, run: ReadRun, now_ms: float) -> None:
         self.run = run
         self.since_ms = now_ms
-        self.running_ms: float | None = None  # When the copy of the state was ready.
+        self.clock = WorkerClock()
         self.has_ended = False
         self.replies: Sequence[Reply] | None = None  # After the end, None means that it needs a log entry.
 
@@ -131,16 +132,13 @@ class LongReads:
             self._drop(job, Verdict.WORKER_DIED)
 
     def _look_at(self, job: _Job, now_ms: float) -> None:
-        state = job.run.state
+        state = job.clock.look(job.run, now_ms)
         if state is TaskState.DONE:
             self._end(job, job.run.finish())
         elif state in FAILURES:
             self._drop(job, FAILURES[state])
-        elif state is TaskState.RUNNING:
-            if job.running_ms is None:
-                job.running_ms = now_ms
-            if now_ms - job.running_ms >= job.run.timeout_ms:
-                self._drop(job, Verdict.TIMED_OUT)
+        elif state is TaskState.RUNNING and job.clock.elapsed_ms >= job.run.timeout_ms:
+            self._drop(job, Verdict.TIMED_OUT)
 
     def _drop(self, job: _Job, reason: Verdict) -> None:
         self._end(job, job.run.drop(reason))

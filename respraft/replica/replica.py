@@ -738,7 +738,7 @@ class Replica:
         self._effects_missed = True
         applied_before = self._applier.index
         self.snapshots.switch_state(install)
-        self.suspects.state_switched()
+        self.suspects.rulings.state_switched()
         self._applied_elsewhere(applied_before)
 
     def _applied_elsewhere(self, applied_before: Index) -> None:
@@ -816,7 +816,7 @@ class Replica:
         if not self.membership.removed:
             suspects.advance(self._now_ms)
         self._answers += suspects.take_answers()
-        if index := suspects.disobeyed():
+        if index := suspects.rulings.disobeyed():
             _log.critical(
                 "this node has executed log entry %d, which an operator has dropped with RAFT.SKIP. It "
                 "serves no clients until it has copied the data of the leader",

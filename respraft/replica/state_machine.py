@@ -89,11 +89,19 @@ class Kept:
     effects: list[Effect]
 
 
-class LongRun(Protocol):
-    """A long write in a worker. The state does not change before `keep`."""
+class Run(Protocol):
+    """Work in a worker."""
 
     @property
     def state(self) -> TaskState: ...
+
+    def close(self) -> None:
+        """End the worker. This is the last call."""
+        ...
+
+
+class LongRun(Run, Protocol):
+    """A long write in a worker. The state does not change before `keep`."""
 
     @property
     def timeout_ms(self) -> int:
@@ -104,23 +112,16 @@ class LongRun(Protocol):
         """Add the changes and `LongWrite.meta` to the state, atomically. The state of the run is DONE."""
         ...
 
-    def close(self) -> None:
-        """End the worker. This is the last call."""
+
+class EntryRun(Run, Protocol):
+    """A suspect entry in a worker (`suspects.py`)."""
+
+    def keep(self) -> Sequence[Effect]:
+        """See `LongRun.keep`."""
         ...
 
 
-class EntryRun(Protocol):
-    """A suspect entry in a worker (`suspects.py`). The methods are as those of `LongRun`."""
-
-    @property
-    def state(self) -> TaskState: ...
-
-    def keep(self) -> Sequence[Effect]: ...
-
-    def close(self) -> None: ...
-
-
-class ReadRun(Protocol):
+class ReadRun(Run, Protocol):
     """Reads in a worker, on a copy of the state (`long_reads.py`)."""
 
     @property
@@ -130,9 +131,6 @@ class ReadRun(Protocol):
     def database(self) -> int:
         """Return the database of the first read."""
         ...
-
-    @property
-    def state(self) -> TaskState: ...
 
     @property
     def timeout_ms(self) -> int:
@@ -145,10 +143,6 @@ class ReadRun(Protocol):
 
     def drop(self, reason: Verdict) -> Sequence[Reply]:
         """Return an error for each read, in place of `finish`."""
-        ...
-
-    def close(self) -> None:
-        """End the worker. This is the last call."""
         ...
 
 

@@ -23,8 +23,15 @@ to have executed such an entry gives up its state. So does one whose workers can
 
 A dropped entry runs no command and no upkeep. The later entries run as usual. The ruling has a `Blame`, by
 which the state machine keeps the same work off the event loop (`Machine.avoid`).
+
+This module has the wait of one node. `judge.py` makes the rulings, and `ruling_log.py` finds them in the log.
+
+    TRYING --> FAILED --> PROMISED --> KEPT            any stage --> DROPPING --> DROPPED
+       |         |                      |                               |
+       +---------+------> FINISHED <----+                               +-------> CLEARED
 """
 
+import enum
 import logging
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -36,19 +43,22 @@ from msgspec.structs import replace
 from respraft.compat import at_level
 from respraft.config import ClientConfig, Config, RaftConfig
 from respraft.raft.log import ITERATE_BYTES
-from respraft.raft.message import KIND_NORMAL, NOBODY, Entry, Index, NodeId, Term
+from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.bundle import Client
-from respraft.replica.gate import ATTEMPTS_MAX, REPORT_MS, RETRY_MS_MAX, retry_pause_ms
+from respraft.replica.gate import REPORT_MS
+from respraft.replica.judge import Judge
 from respraft.replica.message import SuspectReport
-from respraft.replica.payload import KIND_RULING, parse_ruling, ruling_payload
+from respraft.replica.payload import parse_ruling
 from respraft.replica.proposer import Proposer
-from respraft.replica.ruling import Blame, Mark, MarkStore, Ruling
-from respraft.replica.state_machine import FAILURES, Effect, EntryRun, Machine
+from respraft.replica.ruling import Blame, Mark, MarkStore, Ruling, Trace
+from respraft.replica.ruling_log import RulingLog
+from respraft.replica.state_machine import Effect, EntryRun, Machine
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples, SuspectStatus
+from respraft.replica.supervisor import ATTEMPTS_MAX, Supervisor
 from respraft.watchdog.activity import RunningStep
 from respraft.worker.interface import TaskState
 
@@ -59,37 +69,44 @@ gets a ruling, and its quarantine. The worker goes on."""
 UNWATCHED_MS: Final = 15_000.0
 """The same if the watchdog has no limit. A sound entry takes 2 s at most."""
 
-SILENT_MS: Final = 2000.0
-"""A member is silent if its last report is older."""
-
 SHOWN_MS: Final = 600_000.0
 """For how long the status has an entry after its ruling."""
 
-RULINGS_KEPT: Final = 16
-"""Rulings that a node remembers after it has applied them, so that a late report gets no second one."""
-
 _log: Final = logging.getLogger("respraft.replica")
+
+
+class Stage(enum.Enum):
+    """How far a node is with the suspect in front of which it waits. It follows from the log, the mark and
+    the workers, so a restart or a new leader cannot leave a wrong one."""
+
+    TRYING = enum.auto()
+    """Workers run the entry."""
+    FAILED = enum.auto()
+    """They have died or hang. The node stays here only if the feature level has no rulings."""
+    PROMISED = enum.auto()
+    """The node shows no result before a ruling."""
+    KEPT = enum.auto()
+    """The entry counts. The node needs the result of a worker, or a snapshot."""
+    FINISHED = enum.auto()
+    """A worker has the result, and the node may show it."""
+    DROPPING = enum.auto()
+    """The log has a drop that is not committed. No worker starts."""
+    DROPPED = enum.auto()
+    CLEARED = enum.auto()
+    """Only a drop has stopped this node, and another leader has replaced that."""
 
 
 class _Wait:
     """What a node knows about the entry in front of which it waits."""
 
-    def __init__(self, entry: Entry, now_ms: float) -> None:
+    def __init__(self, entry: Entry, workers: Supervisor[EntryRun], now_ms: float) -> None:
         self.entry = entry
+        self.workers = workers
         self.since_ms = now_ms
-        self.run: EntryRun | None = None
         self.blame: Blame | None = None  # Where a worker was last seen in the entry.
-        self.running_ms = math.inf  # When the present worker began the entry.
-        self.retry_ms = now_ms
-        self.attempts = 0
+        self.entered_ms = math.inf  # When the present worker began the entry, by its clock.
         self.deaths = 0  # Of workers inside the entry.
-        self.has_tried = False  # Whether this process has seen a worker fail.
-        self.has_given_up = False
         self.askers: list[tuple[Client, Ruling, float]] = []  # Each with its deadline.
-
-    @property
-    def is_done(self) -> bool:
-        return self.run is not None and self.run.state is TaskState.DONE
 
 
 class Suspects:
@@ -113,6 +130,8 @@ class Suspects:
         """
         self.is_active = False
         """Whether there is anything to do. Otherwise a turn calls only `note`."""
+        self.rulings: Final = RulingLog(core, applier)
+        self._judge = Judge(core, applier, self.rulings)
         self._core = core
         self._applier = applier
         self._client = config.client
@@ -121,16 +140,10 @@ class Suspects:
         self._send = send
         self._store: MarkStore | None = None
         self._marks: dict[Index, Mark] = {}
-        self._rulings: list[Entry] = []  # As in the log. They may not be committed.
         self._wait: _Wait | None = None
         self._failed: Index = 0  # The last entry in which the workers of this process have failed.
-        self._reports: dict[NodeId, tuple[SuspectReport, float]] = {}  # The last one of each node, and when.
-        self._promises: dict[NodeId, SuspectReport] = {}  # The last report with one. It holds for ever.
-        self._hung: dict[NodeId, Index] = {}  # A node that gets a snapshot afterwards never promises.
         self._reported_ms = -math.inf
-        self._disobeyed: Index = 0  # The last ruling for which this node has given up its state.
-        self._logged: Index = applier.index  # The rulings up to here are in the node's log.
-        self._replayed: Index = 0  # An earlier process may have logged those up to here.
+        self._replayed: Index = 0  # An earlier process may have announced the rulings up to here.
         self._last: tuple[SuspectStatus, float] | None = None
         self._answers: list[Answer] = []
 
@@ -166,10 +179,8 @@ class Suspects:
 
     def note(self, entries: Iterable[Entry]) -> None:
         """Look for rulings in entries that the log has got."""
-        for entry in entries:
-            if entry.payload and entry.payload[0] == KIND_RULING and entry.kind == KIND_NORMAL:
-                self._rulings = [each for each in self._rulings if each.index < entry.index] + [entry]
-                self.is_active = True
+        if self.rulings.note(entries):
+            self.is_active = True
 
     def link_up(self) -> None:
         """Report at once, so that the new peer hears of a hang before it gets the entry."""
@@ -177,7 +188,8 @@ class Suspects:
 
     def on_report(self, report: SuspectReport, now_ms: float) -> None:
         """Take the report of a peer. An entry in which it has hung would hang this node, too."""
-        self._hear(report, now_ms)
+        self.is_active = True
+        self._judge.hear(report, now_ms)
         index, core = report.index, self._core
         if index <= self._applier.index:
             if not report.has_finished:
@@ -201,7 +213,7 @@ class Suspects:
             `Refusal.OUTCOME_UNKNOWN`.
         """
         wait = self._wait
-        if wait is None or not self._can_rule or self._ruling_of(wait.entry.index) is not None:
+        if wait is None or not self._can_rule or self.rulings.decision(wait.entry.index) is not None:
             return False
         wait.askers.append((client, ruling, now_ms + self._client.request_timeout_ms))
         return True
@@ -218,16 +230,9 @@ class Suspects:
         log = self._core.log
         return log.entries(index, log.last_index + 1, ITERATE_BYTES) if index <= log.last_index else []
 
-    def rulings(self) -> list[Entry]:
-        """Return the last rulings that are committed, applied or not."""
-        return [
-            each for each in self._rulings if each.index <= self._committed_index and self._is_in_log(each)
-        ]
-
     def unsuspected(self, entries: Sequence[Entry]) -> int:
         """Return how many of the next entries may run on the event loop."""
-        first = entries[0].index
-        dropped = [about for about, ruling, _ in map(parse_ruling, self._rulings) if ruling != Ruling.KEEP]
+        first, dropped = entries[0].index, self.rulings.dropped()
         return min([len(entries), *[index - first for index in (*self._marks, *dropped) if index >= first]])
 
     def stop_at(self, entry: Entry, now_ms: float) -> None:
@@ -236,96 +241,71 @@ class Suspects:
         if not at_level(self._applier.level).long_commands:  # There are no workers.
             self._unmark(entry.index)
             return
-        wait = self._wait = _Wait(entry, now_ms)
+        wait = self._wait = _Wait(entry, Supervisor(partial(self._begin, entry)), now_ms)
         mark = self._marks.get(entry.index)
-        if self._store is not None and mark is not None and mark.deaths >= ATTEMPTS_MAX:
-            wait.blame = mark.promise or self._store.trace.read()
-            wait.attempts = wait.deaths = mark.deaths
-            wait.retry_ms += RETRY_MS_MAX if wait.blame else 0  # The next worker may end this node, too.
+        if mark is not None and mark.deaths >= ATTEMPTS_MAX:
+            wait.blame, wait.deaths = mark.promise or self._trace.read(), mark.deaths
+            if wait.blame is not None:
+                wait.workers.hold_back(mark.deaths, now_ms)
 
     def abandon(self) -> None:
         """End the worker and the wait. The mark stays."""
         wait, self._wait = self._wait, None
         if wait is not None:
-            if wait.run is not None:
-                wait.run.close()
+            wait.workers.close()
             self._answers += [Answer(each[0], 1, (), Refusal.OUTCOME_UNKNOWN) for each in wait.askers]
 
     def advance(self, now_ms: float) -> None:
         """Keep a worker running, promise, report and rule. Call this once per turn, before it applies."""
-        self._follow_log(now_ms)
+        self._unmark(self._applier.index)
+        for entry in self.rulings.follow():
+            if entry.index > self._replayed:
+                self._announce(entry, now_ms)
         if self._wait is not None:
             self._try(self._wait, now_ms)
         if self._marks:
             self._report(self._marks[min(self._marks)], now_ms)
-        self._reports = {node: each for node, each in self._reports.items() if now_ms - each[1] < SILENT_MS}
-        core = self._core
-        # All entries in front of the first one of its term have gone through `note`.
-        if (
-            core.takes_proposals
-            and not core.log.restoring
-            and core.log.term(core.log.stable_index) == core.term
-        ):
-            for index in sorted(
-                {each.index for each, _ in self._reports.values() if each.promise is not None}
-            ):
-                self._rule(index, now_ms)
-        has_ruling = bool(self._rulings) and self._rulings[-1].index > self._logged
-        self.is_active = bool(self._marks or self._reports or self._answers) or has_ruling
+        wait = self._wait
+        self._judge.advance(now_ms, wait.entry.index if wait else 0, wait.since_ms if wait else now_ms)
+        has_work = self._judge.has_reports or self.rulings.has_unapplied
+        self.is_active = bool(self._marks or self._answers) or has_work
 
     def open(self, now_ms: float, samples: Samples) -> tuple[bool, Sequence[Effect]] | None:
         """Apply the suspect if that is possible now. Return whether a worker has run it, and its effects."""
         wait = self._wait
         if wait is None or not self._core.may_apply:
             return None
-        entry, run = wait.entry, wait.run
-        found, mark = self._ruling_of(entry.index), self._marks.get(entry.index)
-        ruling = None if found is None else parse_ruling(found)[1]
-        is_dropped = ruling not in (None, Ruling.KEEP)
-        is_free = ruling is Ruling.KEEP or (mark is not None and mark.promise is None)
-        if not is_dropped and not (is_free and wait.is_done):
+        entry, stage = wait.entry, self._stage(wait)
+        if stage not in (Stage.FINISHED, Stage.DROPPED):
             return None
+        ruling = self.rulings.decision(entry.index) or Ruling.KEEP
         self._unmark(entry.index)
-        if found is not None and is_dropped:
-            effects = self._applier.drop_suspect(entry, found, now_ms, samples)
+        if stage is Stage.DROPPED:
+            ruled = self.rulings.first_for(entry.index)
+            assert ruled is not None, "a ruling has dropped it"
+            effects = self._applier.drop_suspect(entry, ruled, now_ms, samples)
         else:
-            assert run is not None, "it is done"
+            run = wait.workers.finished
+            assert run is not None, "a worker has finished it"
             effects = self._applier.keep_suspect(entry, run)
             _log.info("a worker has executed log entry %d, and this node continues", entry.index)
-        self._answer(wait, ruling or Ruling.KEEP)
+        self._answers += [Answer(client, 1, (ruling,)) for client, _, _ in wait.askers]
+        wait.askers = []
         self.abandon()
-        return not is_dropped, effects
+        return stage is Stage.FINISHED, effects
 
     def needs_snapshot(self) -> bool:
         """Return True, once, if the entry counts, but the workers of this node have failed to execute it."""
         wait = self._wait
-        if wait is None or wait.has_given_up or self._failed != wait.entry.index or wait.is_done:
+        if wait is None or self._failed != wait.entry.index:
             return False
-        found, leader = self._ruling_of(self._failed), self._linked.get(self._core.leader)
-        if leader is None and not wait.has_tried:
-            return False  # The only voter would stop at each start, even if the fault is mended.
-        if found is None:
-            # An earlier release would have stopped in the entry.
+        leader = self._linked.get(self._core.leader)
+        if self._can_rule:
+            counts = self._stage(wait) is Stage.KEPT
+        else:  # An earlier release would have stopped in the entry.
             is_past = leader is not None and not at_level(leader.level).drops_bad_entries
-            wait.has_given_up = not self._can_rule and (is_past or self._is_finished(self._failed))
-        else:
-            wait.has_given_up = parse_ruling(found)[1] is Ruling.KEEP
-        return wait.has_given_up
-
-    def disobeyed(self) -> Index:
-        """Return, once for each state, an entry that this state has executed although it is dropped; or 0."""
-        applier = self._applier
-        for entry in self._rulings:
-            about, ruling, _ = parse_ruling(entry)
-            is_new = max(applier.index, self._disobeyed) < entry.index <= self._committed_index
-            if is_new and ruling != Ruling.KEEP and about <= applier.index and about not in applier.dropped:
-                self._disobeyed = entry.index
-                return about
-        return 0
-
-    def state_switched(self) -> None:
-        """Note that a snapshot has replaced the state."""
-        self._disobeyed = 0
+            counts = is_past or self._judge.is_finished(self._failed)
+        return counts and wait.workers.give_up(is_follower=leader is not None)
 
     def take_answers(self) -> list[Answer]:
         """Return the answers to `ask` since the last call."""
@@ -338,72 +318,93 @@ class Suspects:
         if wait is None:
             return last[0] if last is not None and now_ms - last[1] < SHOWN_MS else None
         index, blame = wait.entry.index, wait.blame or Blame()
-        found, promises = self._ruling_of(index), self._promises_for(index)
-        awaits_others = found is None and self._core.node_id in promises and not self._is_finished(index)
-        members = self._members() if awaits_others else []
+        ruling = self.rulings.decision(index)
+        silent: list[NodeId] = []
+        unsure: list[NodeId] = []
+        if self._stage(wait) is Stage.PROMISED:
+            silent, unsure = self._judge.obstacles(index)
         return SuspectStatus(
             index,
             wait.entry.term,
             blame.work,
             blame.user,
-            ruling="" if found is None else parse_ruling(found)[1].name,
+            ruling="" if ruling is None else ruling.name,
             is_waiting=True,
-            has_failed=self._failed == index or self._core.node_id in promises,
-            silent=tuple([node for node in members if node not in promises and node not in self._reports]),
-            unsure=tuple([node for node in members if node in promises and promises[node].may_have_shown]),
+            has_failed=self._failed == index or self._core.node_id in self._judge.promises_for(index),
+            silent=tuple(silent),
+            unsure=tuple(unsure),
         )
 
     # -- This node's worker --------------------------------------------------------------------------
 
-    def _try(self, wait: _Wait, now_ms: float) -> None:
+    def _stage(self, wait: _Wait) -> Stage:
         index = wait.entry.index
-        found, mark = self._ruling_of(index, committed=False), self._marks.get(index)
+        ruled, decision = self.rulings.first_for(index), self.rulings.decision(index)
+        if ruled is not None and parse_ruling(ruled)[1] is not Ruling.KEEP:
+            return Stage.DROPPING if decision is None else Stage.DROPPED
+        if index not in self._marks:
+            return Stage.CLEARED
+        if decision is None and self._marks[index].promise is not None:
+            return Stage.PROMISED
+        if wait.workers.finished is not None:
+            return Stage.FINISHED
+        if decision is not None:
+            return Stage.KEPT
+        return Stage.FAILED if self._failed == index else Stage.TRYING
+
+    def _try(self, wait: _Wait, now_ms: float) -> None:
+        index, stage = wait.entry.index, self._stage(wait)
         while wait.askers and wait.askers[0][2] <= now_ms:
             self._answers.append(Answer(wait.askers.pop(0)[0], 1, (), Refusal.OUTCOME_UNKNOWN))
-        if found is not None and parse_ruling(found)[1] is not Ruling.KEEP:
+        if stage in (Stage.DROPPING, Stage.DROPPED):
             return  # So a node that replays the entry does not begin it.
-        if mark is None:  # The ruling that has stopped this node was never committed.
+        if stage is Stage.CLEARED:
             self.abandon()
             return
-        if self._has_failed(wait, now_ms) and self._failed != index:
+        self._supervise(wait, now_ms)
+        if (wait.deaths >= ATTEMPTS_MAX or wait.workers.is_overdue) and self._failed != index:
             self._failed = index
             key = f", at the key {wait.blame.key!r}" if wait.blame and wait.blame.key else ""
             _log.error("%s fails in a worker, too%s", self.status(now_ms), key)
-        if mark.promise is not None or wait.is_done:
+        mark = self._marks[index]
+        if mark.promise is not None or wait.workers.finished is not None:
             return
-        if wait.blame is not None and self._can_rule and (self._failed == index or self._asked(index)):
+        if wait.blame is not None and self._can_rule and (self._failed == index or self._judge.asked(index)):
             self._marks[index] = replace(mark, promise=wait.blame)
             self._save()
-        elif wait.run is None and wait.attempts - wait.deaths >= ATTEMPTS_MAX:
+        elif wait.workers.run is None and wait.workers.failures - wait.deaths >= ATTEMPTS_MAX:
             _log.warning("this node cannot use a worker for log entry %d, and runs it itself", index)
             self._failed = index
             self._unmark(index)
             self.abandon()
 
-    def _has_failed(self, wait: _Wait, now_ms: float) -> bool:
-        """Keep a worker running. Tell whether too many have died in the entry, or one takes too long."""
-        assert self._store is not None, "there is a mark"
-        trace = self._store.trace
-        if wait.run is None and now_ms >= wait.retry_ms:
-            trace.write(None)
-            wait.run = self._applier.machine.begin_entry(partial(apply_alone, wait.entry), trace)
-            wait.attempts, wait.running_ms = wait.attempts + 1, math.inf
-        if (run := wait.run) is not None:
-            state = run.state  # First, so that the trace is the last one of a worker that has died.
-            if (blame := trace.read()) is not None:
-                wait.blame, wait.running_ms = blame, min(wait.running_ms, now_ms)
-            if state in FAILURES:
-                run.close()
-                wait.run, wait.retry_ms = None, now_ms + retry_pause_ms(wait.attempts)
-                wait.deaths, wait.has_tried = wait.deaths + (blame is not None), True
-            if state is TaskState.RUNNING and now_ms - wait.running_ms >= self._worker_ms:
-                wait.has_tried = True
-                return True
-        return wait.deaths >= ATTEMPTS_MAX
+    def _begin(self, entry: Entry) -> EntryRun:
+        self._trace.write(None)
+        return self._applier.machine.begin_entry(partial(apply_alone, entry), self._trace)
 
-    def _answer(self, wait: _Wait, ruling: Ruling) -> None:
-        self._answers += [Answer(client, 1, (ruling,)) for client, _, _ in wait.askers]
-        wait.askers = []
+    def _supervise(self, wait: _Wait, now_ms: float) -> None:
+        """Keep a worker running. Note whether it dies in the entry, or takes too long."""
+        workers = wait.workers
+        if workers.start(now_ms):
+            wait.entered_ms = math.inf
+        if workers.run is None:
+            return
+        has_died = workers.look(now_ms)  # First, so that the trace is the last one of a worker that has died.
+        blame, used_ms = self._trace.read(), workers.clock.elapsed_ms
+        if blame is None:
+            return
+        wait.blame, wait.entered_ms = blame, min(wait.entered_ms, used_ms)
+        if has_died:
+            wait.deaths += 1
+        elif workers.state is TaskState.RUNNING and used_ms - wait.entered_ms >= self._worker_ms:
+            workers.is_overdue = True
+
+    @property
+    def _trace(self) -> Trace:
+        assert self._store is not None, "only `resume` allows marks"
+        return self._store.trace
+
+    # -- Marks ---------------------------------------------------------------------------------------
 
     def _has_other(self, mark: Mark) -> bool:
         """Tell whether another entry is committed in its place: the data was restored."""
@@ -429,115 +430,29 @@ class Suspects:
             node_id,
             mark.index,
             mark.term,
-            has_finished=wait is not None and wait.is_done,
+            has_finished=wait is not None and wait.workers.finished is not None,
             has_hung=mark.has_hung,
             may_have_shown=mark.may_have_shown,
             promise=mark.promise,
             asked=max([ruling for _, ruling, _ in wait.askers]) if wait is not None and wait.askers else None,
         )
-        before = self._reports.get(node_id)
-        if before is None or before[0] != report or now_ms - self._reported_ms >= REPORT_MS:
+        if report not in self._judge.reports_for(mark.index) or now_ms - self._reported_ms >= REPORT_MS:
             self._reported_ms = now_ms
-            self._hear(report, now_ms)
+            self._judge.hear(report, now_ms)
             for peer in self._linked.values():
                 if at_level(peer.level).drops_bad_entries:
                     self._send(peer.node_id, report)
-
-    def _hear(self, report: SuspectReport, now_ms: float) -> None:
-        self.is_active = True
-        self._reports[report.sender] = report, now_ms
-        if report.has_hung:
-            self._hung[report.sender] = report.index
-        if report.promise is not None:
-            self._promises[report.sender] = report
-
-    def _reports_for(self, index: Index) -> list[SuspectReport]:
-        return [report for report, _ in self._reports.values() if report.index == index]
-
-    def _promises_for(self, index: Index) -> dict[NodeId, SuspectReport]:
-        return {node: report for node, report in self._promises.items() if report.index == index}
-
-    def _asked(self, index: Index) -> list[Ruling]:
-        return [report.asked for report in self._reports_for(index) if report.asked is not None]
-
-    def _is_finished(self, index: Index) -> bool:
-        return index <= self._applier.index or any(each.has_finished for each in self._reports_for(index))
-
-    # -- Rulings -------------------------------------------------------------------------------------
 
     @property
     def _can_rule(self) -> bool:
         return at_level(self._applier.level).drops_bad_entries
 
-    @property
-    def _committed_index(self) -> Index:
-        return min(self._core.log.commit_index, self._core.log.stable_index)
-
-    def _members(self) -> list[NodeId]:
-        """Return the members of all configurations since the applied state."""
-        before, now = self._applier.configuration, self._core.configuration
-        assert before is not None and now is not None, "the first entry of a log is a configuration"
-        return sorted(before.ids() | now.ids() | (set(now.removed_ids) - set(before.removed_ids)))
-
-    def _is_unanimous(self, promises: Mapping[NodeId, SuspectReport]) -> bool:
-        return all(node in promises and not promises[node].may_have_shown for node in self._members())
-
-    def _rule(self, index: Index, now_ms: float) -> None:
-        """Append a ruling if one is due. This node leads, and some node has promised."""
-        core, wait, promises = self._core, self._wait, self._promises_for(index)
-        earlier = [blame for about, _, blame in map(parse_ruling, self._rulings) if about == index]
-        blame = promises[core.node_id if core.node_id in promises else min(promises)].promise
-        if self._is_finished(index):
-            # A fault of a minority stops no cluster, so all clients must not pay for it.
-            stopped = {*promises, *[node for node, hung in self._hung.items() if hung == index]}
-            if core.quorum.has_quorum([node for node in core.quorum.voters if node not in stopped]):
-                blame = None
-            if not earlier or (blame is not None and not any(earlier)):
-                self._append(index, Ruling.KEEP, blame)
-        elif not earlier and wait is not None and wait.entry.index == index and core.node_id in promises:
-            has_heard_all = now_ms - wait.since_ms >= SILENT_MS  # Each peer that runs has had time to report.
-            is_tried = any(report.promise is None for report in self._reports_for(index))
-            if self._is_unanimous(promises):
-                self._append(index, Ruling.DROP, blame)
-            elif Ruling.SKIP in self._asked(index) and has_heard_all and not is_tried:
-                self._append(index, Ruling.SKIP, blame)
-
-    def _append(self, index: Index, ruling: Ruling, blame: Blame | None) -> None:
-        core = self._core
-        at = core.propose(ruling_payload(index, ruling, blame))
-        self.note(core.log.entries(at, at + 1, 0))
-        for peer in core.peers:
-            core.expect_commit(peer, at)
-
-    def _ruling_of(self, index: Index, *, committed: bool = True) -> Entry | None:
-        """Return the entry with the first ruling."""
-        for entry in self._rulings:
-            if parse_ruling(entry)[0] == index and self._is_in_log(entry):
-                return entry if not committed or entry.index <= self._committed_index else None
-        return None
-
-    def _is_in_log(self, entry: Entry) -> bool:
-        log = self._core.log
-        return entry.index >= log.base.index and log.matches(entry.index, entry.term)
-
-    def _follow_log(self, now_ms: float) -> None:
-        """Forget what the state has passed and what another leader has replaced. Log applied rulings."""
-        applied = self._applier.index
-        self._unmark(applied)
-        self._rulings = [entry for entry in self._rulings if self._is_in_log(entry)]
-        while len(self._rulings) > RULINGS_KEPT and self._rulings[0].index <= self._logged:
-            del self._rulings[0]
-        for entry in self._rulings:
-            if max(self._logged, self._replayed) < entry.index <= applied:
-                self._announce(entry, now_ms)
-        self._logged = applied
-
     def _announce(self, entry: Entry, now_ms: float) -> None:
         index, ruling, blame = parse_ruling(entry)
         is_announced = self._last is not None and self._last[0].index == index  # Its ruling may be compacted.
-        if is_announced or self._ruling_of(index) is not entry:
+        if is_announced or self.rulings.first_for(index) is not entry:
             return
-        blame = blame or next((each.promise for each in self._promises_for(index).values()), None)
+        blame = blame or next((each.promise for each in self._judge.promises_for(index).values()), None)
         term: Term = self._core.log.term(index) if index >= self._core.log.base.index else 0
         work, user = (blame.work, blame.user) if blame else ("", "")
         status = SuspectStatus(index, term, work, user, ruling=ruling.name, has_failed=True)

@@ -21,7 +21,7 @@ from respraft.engine.long.writes import NO_LIMIT
 from respraft.engine.quarantine import UNKNOWN
 from respraft.keyspace.settings import DEFAULTS, QUARANTINE_TIME
 from respraft.raft.message import KIND_NORMAL
-from respraft.replica import suspects
+from respraft.replica import supervisor
 from respraft.replica.payload import KIND_RULING, parse_ruling
 from respraft.replica.ruling import Ruling
 from respraft.worker.interface import TaskState
@@ -161,7 +161,7 @@ class BadEntrySimulation(Simulation):
         # The clients' models know no refusal of equal arguments.
         with (
             patch.dict(DEFAULTS, {QUARANTINE_TIME: QUARANTINE_MS}),
-            patch.object(suspects, "RETRY_MS_MAX", 500.0),
+            patch.object(supervisor, "RETRY_MS_MAX", 500.0),
             patch.object(suspect_entries, "digest_of", lambda *_: UNKNOWN),
             patch.object(state_machine, "digest_of", lambda *_: UNKNOWN),
         ):

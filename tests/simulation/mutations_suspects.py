@@ -1,6 +1,7 @@
 """Deliberate errors in the protocol of suspect entries. See `mutations.py`."""
 
 from respraft.compat import FEATURE_LEVEL
+from respraft.replica.judge import Judge
 from respraft.replica.suspects import Suspects
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.mutations import Mutation
@@ -14,7 +15,7 @@ def _majority_drops():
     def is_unanimous(self, promises):
         return self._core.quorum.has_quorum([node for node in promises if not promises[node].may_have_shown])
 
-    return [(Suspects, "_is_unanimous", is_unanimous)]
+    return [(Judge, "_is_unanimous", is_unanimous)]
 
 
 def _shown_is(wrong):

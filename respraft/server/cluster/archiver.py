@@ -198,7 +198,7 @@ class Archiver:
         if not entries and until_ms == span.until_ms:
             return False
         segment = Segment(span.last, last, until_ms, newest_offset(entries[-1:], before_ms))
-        ahead = [each for each in self._node.replica.suspects.rulings() if each.index > self._ruled]
+        ahead = [each for each in self._node.replica.suspects.rulings.committed() if each.index > self._ruled]
         decisions = [*self._emptied, *ahead, *[each for each in entries if kind_of(each) == KIND_RULING]]
 
         def write() -> None:

@@ -11,9 +11,10 @@ from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.raft.ready import HardState
 from respraft.replica import gate
 from respraft.replica.answer import Refusal
-from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN, RETRY_MS
+from respraft.replica.gate import FOLLOWERS_MS_MIN
 from respraft.replica.message import ForwardRequest, WorkerReport
 from respraft.replica.state_machine import Verdict
+from respraft.replica.supervisor import ATTEMPTS_MAX, RETRY_MS
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore

@@ -10,11 +10,11 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.raft.configuration import Member
 from respraft.replica.conf_change import AddMember, RemoveMember
-from respraft.replica.gate import ATTEMPTS_MAX
+from respraft.replica.judge import SILENT_MS
 from respraft.replica.message import SuspectReport
 from respraft.replica.payload import parse_ruling
 from respraft.replica.ruling import Ruling
-from respraft.replica.suspects import SILENT_MS
+from respraft.replica.supervisor import ATTEMPTS_MAX
 from respraft.watchdog.activity import RunningStep
 from respraft.worker.interface import TaskState
 from tests.support.marks import MemoryMarks
@@ -253,5 +253,5 @@ def test_a_node_that_has_hung_counts_for_the_quarantine_without_a_promise(cluste
     cluster.become(TaskState.DONE, 2)
     cluster.end_in_entry(3)
     cluster.hang(3)
-    [entry] = cluster.leader().replica.suspects._rulings
+    [entry] = cluster.leader().replica.suspects.rulings.entries
     assert (parse_ruling(entry)[2] is not None) == has_hung

@@ -1,0 +1,104 @@
+"""Keeps a worker running for the log entry in front of which a node waits.
+
+The gate (`gate.py`) and the suspects (`suspects.py`) both use this. They decide what a failure means.
+"""
+
+from collections.abc import Callable
+from typing import Final, Generic, TypeVar
+
+from respraft.replica.state_machine import FAILURES, Run
+from respraft.worker.interface import TaskState
+
+ATTEMPTS_MAX: Final = 3
+"""Workers that a node starts for one entry without a pause. If all fail and the entry is kept, the node asks
+for a snapshot."""
+
+RETRY_MS: Final = 1000.0
+RETRY_MS_MAX: Final = 60_000.0
+"""It goes on trying, because no other node may have a snapshot with the entry. The pause doubles each
+time."""
+
+_Run = TypeVar("_Run", bound=Run)
+
+
+class WorkerClock:
+    """Measures for how long a worker runs. The time for copying the state does not count."""
+
+    def __init__(self) -> None:
+        self.elapsed_ms = 0.0
+        self._looked_ms: float | None = None
+
+    def look(self, run: Run, now_ms: float) -> TaskState:
+        """Return the state of the worker. Call this once per turn."""
+        state = run.state
+        if self._looked_ms is not None:
+            self.elapsed_ms += now_ms - self._looked_ms
+        self._looked_ms = now_ms if state is TaskState.RUNNING else None
+        return state
+
+
+class Supervisor(Generic[_Run]):
+    """The workers of one entry, one after the other."""
+
+    def __init__(self, begin: Callable[[], _Run]) -> None:
+        """Begin without a worker. `begin` starts one."""
+        self.run: _Run | None = None
+        """The present worker. None: there has been none, or the last one has failed."""
+        self.state = TaskState.PREPARING
+        """Of the last worker, at the last `look`."""
+        self.clock = WorkerClock()
+        self.failures = 0
+        self.is_overdue = False
+        """A worker has taken too long. It goes on."""
+        self._has_seen_failure = False  # In this process.
+        self._begin = begin
+        self._retry_ms = 0.0
+        self._has_given_up = False
+
+    def hold_back(self, deaths: int, now_ms: float) -> None:
+        """Wait before the first worker, because so many have ended together with this node."""
+        self.state, self.failures = TaskState.DIED, deaths
+        self._retry_ms = now_ms + RETRY_MS_MAX
+
+    def start(self, now_ms: float) -> bool:
+        """Start a worker, unless there is one, or the pause after a failure lasts. Tell whether it did."""
+        if self.run is not None or (self.failures and now_ms < self._retry_ms):
+            return False
+        self.run, self.clock = self._begin(), WorkerClock()
+        self.state = TaskState.PREPARING
+        return True
+
+    def look(self, now_ms: float) -> bool:
+        """Update `state` and `clock`. Return True, once for each worker, if it has failed."""
+        if self.run is None:
+            return False
+        self.state = self.clock.look(self.run, now_ms)
+        if self.state not in FAILURES:
+            return False
+        self.close()
+        self.failures, self._has_seen_failure = self.failures + 1, True
+        excess = self.failures - ATTEMPTS_MAX
+        self._retry_ms = now_ms + (0 if excess < 0 else min(RETRY_MS * (1 << min(excess, 16)), RETRY_MS_MAX))
+        return True
+
+    @property
+    def finished(self) -> _Run | None:
+        """The worker, if it has a result."""
+        return self.run if self.state is TaskState.DONE else None
+
+    def give_up(self, *, is_follower: bool) -> bool:
+        """Return True, once, if the node should ask for a snapshot in place of the workers' result.
+
+        A node without another leader first tries a worker. Otherwise the only voter would stop at each
+        start, even if the fault is mended.
+        """
+        if self._has_given_up or self.finished is not None:
+            return False
+        self._has_given_up = is_follower or self._has_seen_failure or self.is_overdue
+        return self._has_given_up
+
+    def close(self) -> None:
+        """End the present worker."""
+        run, self.run = self.run, None
+        if run is not None:
+            run.close()
