@@ -206,6 +206,8 @@ class Compat:
         """FT.* commands pay for long names, keys, values and definitions (`search/work.py`)."""
         self.old_indexes_keep_terms: Final = level >= 6
         """A query on an index of level 4 reads numbers, escapes and fields as at that level."""
+        self.excuses_starved_workers: Final = level >= 6
+        """The log has `Verdict.STARVED`."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -145,8 +145,8 @@ class Executor:
         """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
         undone after all raises CannotUndo."""
         self.on_command: Callable[[Definition, Args, int], None] | None = None
-        """If a worker sets this, it gets each command that no script has called, with its revision. A series
-        has no arguments."""
+        """If a worker sets this, it gets each command with its revision, or with 0 if a script has called it.
+        A series has no arguments."""
         self.quarantine: Quarantine | None = None
         """Set it with `use_quarantine`. None: nothing has ever failed."""
         self._transaction: Final = Definition(
@@ -191,8 +191,8 @@ class Executor:
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
         context, slots, user = self.context, self._keyspace.slots, self.resolver.user
-        if self.on_command is not None and caller is not _SCRIPT:
-            self.on_command(definition, args, context.revision)
+        if self.on_command is not None:
+            self.on_command(definition, args, 0 if caller is _SCRIPT else context.revision)
         quarantine, rejection = self.quarantine, None
         if quarantine is None or not quarantine.has_command(definition, args, context.now_ms):
             quarantine = None

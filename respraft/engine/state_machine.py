@@ -274,10 +274,11 @@ class KeyspaceMachine:
         begun = self._long_write
         took_us = begun[1].took_us if begun is not None and begun[0] == write.index else 0.0
         count_dropped(self.meter, WRITE, write.command, took_us, verdict)
-        drop_upkeep(self._keyspace, write, verdict)
         found = self._in_quarantine(write)
-        for kind, digest in found:
-            self._note_failure(kind, digest if len(found) == 1 else UNKNOWN, write.time_ms)
+        if verdict is not Verdict.STARVED:
+            drop_upkeep(self._keyspace, write, verdict)
+            for kind, digest in found:
+                self._note_failure(kind, digest if len(found) == 1 else UNKNOWN, write.time_ms)
         timeout_ms = self._keyspace.settings.long_command_timeout
         error = error_of(write.command, verdict, timeout_ms, bool(found) and timeout_ms > WRITE_MS_MAX)
         if not self._compat.records_dropped_once:

@@ -15,7 +15,9 @@ from respraft.storage.directory import SUSPECTS, new_file, sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_directory import WORKERS
 
-_HEAD: Final = struct.Struct("<II")  # The length and the checksum of what follows.
+_HEAD: Final = struct.Struct(
+    "<II"
+)  # The length and the checksum of the blame. A count of the writes follows that.
 
 
 class TraceFile:
@@ -23,13 +25,15 @@ class TraceFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._writes = 0
 
     def write(self, blame: Blame | None) -> None:
         data = msgspec.msgpack.encode(blame)
+        self._writes += 1
         with contextlib.suppress(OSError):
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600)
             try:
-                os.write(descriptor, _HEAD.pack(len(data), crc32(data)) + data)
+                os.write(descriptor, _HEAD.pack(len(data), crc32(data)) + data + b"%d" % self._writes)
             finally:
                 os.close(descriptor)
 
@@ -44,6 +48,12 @@ class TraceFile:
             msgspec.msgpack.decode(data, type=Blame | None) if data and crc32(data) == checksum else None
         )
         return blame
+
+    def progress(self) -> int:
+        try:
+            return crc32(self._path.read_bytes())
+        except OSError:
+            return 0
 
 
 class MarkFile:

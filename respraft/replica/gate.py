@@ -23,6 +23,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from respraft.compat import at_level
 from respraft.config import ClientConfig
 from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
@@ -276,6 +277,8 @@ class Gate:
         """Append a verdict if one is due, once in a term."""
         core = self._core
         verdict = _due_verdict(wait, now_ms)
+        if verdict is Verdict.STARVED and not at_level(self._applier.level).excuses_starved_workers:
+            verdict = Verdict.TIMED_OUT
         if verdict is not None and wait.decided_term != core.term:
             wait.decided_term = core.term
             index = core.propose(verdict_payload(wait.entry.index, verdict))
@@ -301,8 +304,7 @@ def _due_verdict(wait: _Wait, now_ms: float) -> Verdict | None:
         waited_enough = now_ms - wait.done_ms >= max(FOLLOWERS_MS_MIN, workers.clock.elapsed_ms)
         has_reports = any(now_ms - at_ms < REPORT_VALID_MS for at_ms in wait.running_peers.values())
         return Verdict.KEEP if waited_enough or not has_reports else None
-    is_late = workers.state is TaskState.RUNNING and workers.clock.elapsed_ms >= workers.run.timeout_ms
-    return Verdict.TIMED_OUT if is_late else None
+    return workers.clock.verdict(workers.run.timeout_ms)
 
 
 def verdict_in(entry: Entry, index: Index) -> Verdict | None:

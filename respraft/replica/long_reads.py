@@ -137,8 +137,8 @@ class LongReads:
             self._end(job, job.run.finish())
         elif state in FAILURES:
             self._drop(job, FAILURES[state])
-        elif state is TaskState.RUNNING and job.clock.elapsed_ms >= job.run.timeout_ms:
-            self._drop(job, Verdict.TIMED_OUT)
+        elif (reason := job.clock.verdict(job.run.timeout_ms)) is not None:
+            self._drop(job, reason)
 
     def _drop(self, job: _Job, reason: Verdict) -> None:
         self._end(job, job.run.drop(reason))

@@ -74,6 +74,10 @@ class Trace(Protocol):
 
     def read(self) -> Blame | None: ...
 
+    def progress(self) -> int:
+        """Return a number that changes with each `write`."""
+        ...
+
 
 class MarkStore(Protocol):
     @property

@@ -60,6 +60,8 @@ class Verdict(enum.IntEnum):
     TIMED_OUT = 3
     OUT_OF_MEMORY = 4
     WORKER_DIED = 5
+    STARVED = 6
+    """It has timed out on a host that hardly let its worker run. That says nothing about the write."""
 
 
 FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
@@ -94,6 +96,11 @@ class Run(Protocol):
 
     @property
     def state(self) -> TaskState: ...
+
+    @property
+    def busy_ms(self) -> float:
+        """See `Task.busy_ms`."""
+        ...
 
     def close(self) -> None:
         """End the worker. This is the last call."""

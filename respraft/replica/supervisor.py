@@ -6,7 +6,7 @@ The gate (`gate.py`) and the suspects (`suspects.py`) both use this. They decide
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-from respraft.replica.state_machine import FAILURES, Run
+from respraft.replica.state_machine import FAILURES, Run, Verdict
 from respraft.worker.interface import TaskState
 
 ATTEMPTS_MAX: Final = 3
@@ -18,6 +18,12 @@ RETRY_MS_MAX: Final = 60_000.0
 """It goes on trying, because no other node may have a snapshot with the entry. The pause doubles each
 time."""
 
+PAUSE_MS: Final = 1000.0
+"""If two turns are further apart, the host was paused. The rest of that time does not count for a worker."""
+
+STARVED_SHARE: Final = 1 / 3
+"""A worker that was busy for less of its time has starved."""
+
 _Run = TypeVar("_Run", bound=Run)
 
 
@@ -26,15 +32,24 @@ class WorkerClock:
 
     def __init__(self) -> None:
         self.elapsed_ms = 0.0
+        self.busy_ms = 0.0
+        """The part of it in which the worker did not wait for its host. Only this can show a defect."""
         self._looked_ms: float | None = None
 
     def look(self, run: Run, now_ms: float) -> TaskState:
         """Return the state of the worker. Call this once per turn."""
         state = run.state
         if self._looked_ms is not None:
-            self.elapsed_ms += now_ms - self._looked_ms
+            self.elapsed_ms += min(now_ms - self._looked_ms, PAUSE_MS)
+            self.busy_ms = min(self.elapsed_ms, run.busy_ms)
         self._looked_ms = now_ms if state is TaskState.RUNNING else None
         return state
+
+    def verdict(self, timeout_ms: int) -> Verdict | None:
+        """Return why a running worker must stop, if its time is over."""
+        if self._looked_ms is None or self.elapsed_ms < timeout_ms:
+            return None
+        return Verdict.STARVED if self.busy_ms < STARVED_SHARE * timeout_ms else Verdict.TIMED_OUT
 
 
 class Supervisor(Generic[_Run]):

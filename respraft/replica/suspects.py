@@ -60,14 +60,16 @@ from respraft.replica.state_machine import Effect, EntryRun, Machine
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples, SuspectStatus
 from respraft.replica.supervisor import ATTEMPTS_MAX, Supervisor
 from respraft.watchdog.activity import RunningStep
+from respraft.watchdog.process import SLOW_STEP_FACTOR
 from respraft.worker.interface import TaskState
 
 WATCHDOG_SHARE: Final = 0.75
-"""A worker has failed after this share of `node.watchdog_s`. So an entry that is too slow for the event loop
-gets a ruling, and its quarantine. The worker goes on."""
+"""If a watchdog has ended a node in the entry, a worker has failed after this share of `node.watchdog_s`. So
+an entry that is too slow for the event loop gets a ruling, and its quarantine. Otherwise a worker has as much
+time as the event loop. It goes on in both cases."""
 
-UNWATCHED_MS: Final = 15_000.0
-"""The same if the watchdog has no limit. A sound entry takes 2 s at most."""
+UNWATCHED_MS: Final = 20_000.0
+"""In place of `node.watchdog_s` if the watchdog has no limit. A sound entry takes 2 s at most."""
 
 SHOWN_MS: Final = 600_000.0
 """For how long the status has an entry after its ruling."""
@@ -104,7 +106,8 @@ class _Wait:
         self.workers = workers
         self.since_ms = now_ms
         self.blame: Blame | None = None  # Where a worker was last seen in the entry.
-        self.entered_ms = math.inf  # When the present worker began the entry, by its clock.
+        self.entered_ms = math.inf  # When the present worker began the entry, in its busy time.
+        self.progress = -1, math.inf  # The last one of the trace, and since when.
         self.deaths = 0  # Of workers inside the entry.
         self.askers: list[tuple[Client, Ruling, float]] = []  # Each with its deadline.
 
@@ -135,7 +138,7 @@ class Suspects:
         self._core = core
         self._applier = applier
         self._client = config.client
-        self._worker_ms: float = WATCHDOG_SHARE * 1000 * config.node.watchdog_s or UNWATCHED_MS
+        self._worker_ms: float = 1000 * config.node.watchdog_s or UNWATCHED_MS
         self._linked = linked
         self._send = send
         self._store: MarkStore | None = None
@@ -386,18 +389,26 @@ class Suspects:
         """Keep a worker running. Note whether it dies in the entry, or takes too long."""
         workers = wait.workers
         if workers.start(now_ms):
-            wait.entered_ms = math.inf
+            wait.entered_ms, wait.progress = math.inf, (-1, math.inf)
         if workers.run is None:
             return
         has_died = workers.look(now_ms)  # First, so that the trace is the last one of a worker that has died.
-        blame, used_ms = self._trace.read(), workers.clock.elapsed_ms
-        if blame is None:
+        if (blame := self._trace.read()) is None:
             return
-        wait.blame, wait.entered_ms = blame, min(wait.entered_ms, used_ms)
+        wait.blame = blame
         if has_died:
             wait.deaths += 1
-        elif workers.state is TaskState.RUNNING and used_ms - wait.entered_ms >= self._worker_ms:
+        elif workers.state is TaskState.RUNNING and self._is_stuck(wait):
             workers.is_overdue = True
+
+    def _is_stuck(self, wait: _Wait) -> bool:
+        """Judge a worker that is in the entry, by the rules of the watchdog."""
+        busy_ms, progress = wait.workers.clock.busy_ms, self._trace.progress()
+        wait.entered_ms = min(wait.entered_ms, busy_ms)
+        if progress != wait.progress[0]:
+            wait.progress = progress, busy_ms
+        share = WATCHDOG_SHARE if self._judge.hung_in(wait.entry.index) else float(SLOW_STEP_FACTOR)
+        return max(busy_ms - wait.progress[1], (busy_ms - wait.entered_ms) / share) >= self._worker_ms
 
     @property
     def _trace(self) -> Trace:

@@ -66,6 +66,13 @@ class Sample(NamedTuple):
     """Some thread is held. The event loop may be waiting for it."""
 
 
+def busy_s(last: Sample, sample: Sample) -> float:
+    """Return for how long a process has computed or slept between two samples, `SAMPLE_S` or more apart."""
+    if sample.state == last.state == _SLEEPING and not sample.held:
+        return SAMPLE_S  # Not the real time, which also passes while the whole host is paused.
+    return sample.processor_s - last.processor_s
+
+
 class Stopwatch:
     """Measures for how long a node has been stuck in its present step."""
 
@@ -84,10 +91,7 @@ class Stopwatch:
             return 0.0
         if sample.state == _RUNNING or not sample.held:
             self.stalled_s += SAMPLE_S
-        if sample.state == last.state == _SLEEPING and not sample.held:
-            passed_s = SAMPLE_S  # Not the real time, which also passes while the whole host is paused.
-        else:
-            passed_s = sample.processor_s - last.processor_s
+        passed_s = busy_s(last, sample)
         self._step_s += passed_s
         self._command_s = self._command_s + passed_s if sample.step == last.step else 0.0
         return max(self._command_s, self._step_s / SLOW_STEP_FACTOR)
@@ -96,8 +100,11 @@ class Stopwatch:
 def sample_of(pid: int, record: Path) -> Sample:
     """Return what a node does. Raises OSError if the node has ended."""
     step = step_in(record.read_bytes())
-    if step is None:
-        return Sample(None)
+    return Sample(None) if step is None else sample_of_process(pid, step)
+
+
+def sample_of_process(pid: int, step: RunningStep | None = None) -> Sample:
+    """Return what the main thread of a process does. Raises OSError if the process has ended."""
     threads: dict[str, list[str]] = {}
     for path in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(OSError):  # The thread has ended.

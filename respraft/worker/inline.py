@@ -1,5 +1,6 @@
 """Workers without a process, for tests, the simulator and the replay of an archive: a job runs at once."""
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic
 
@@ -45,6 +46,7 @@ class _Copy(MemoryStateStore):
 
 class _Done(Generic[Result]):
     state = TaskState.DONE
+    busy_ms = math.inf
 
     def __init__(self, result: Result, store: StateStore, copy: _Copy | None) -> None:
         self._result = result

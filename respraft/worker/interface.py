@@ -29,6 +29,14 @@ class Task(Protocol[Result_co]):
         """Return how far the job is. The last three states are final."""
         ...
 
+    @property
+    def busy_ms(self) -> float:
+        """Return for how long the worker has computed or slept. Ask at least in each tick.
+
+        As for the watchdog, pauses and waits for the disk or a processor do not count. Infinity: all counts.
+        """
+        ...
+
     def result(self) -> Result_co:
         """Return what the job has returned. The state is DONE."""
         ...

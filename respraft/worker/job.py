@@ -1,9 +1,11 @@
 """What a worker process does: it runs one job on a copy of the state.
 
+worker -> node    its process id
 node -> worker    `Request`; then the cleared ranges and the blocks of the buffered changes; then None
 worker -> node    `Finished` or `Failed`
 """
 
+import os
 import socket
 import traceback
 from collections.abc import Callable
@@ -56,6 +58,7 @@ def send_request(channel: Channel, request: Request, buffered: Step | None) -> N
 def work(connection: socket.socket) -> None:
     """Runs in the worker."""
     channel = Channel(connection, shares_gil=False)
+    channel.send(os.getpid())
     hurry_until(Future())  # There is no other thread to give way to.
     try:
         outcome: Finished | Failed = _run(channel)

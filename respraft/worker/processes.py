@@ -17,6 +17,7 @@ import logging
 import os
 import shutil
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
@@ -29,6 +30,7 @@ from respraft.storage.state_batches import Step
 from respraft.storage.state_directory import WORKERS
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
+from respraft.watchdog.process import SAMPLE_S, Sample, busy_s, sample_of_process
 from respraft.worker.channel import Channel
 from respraft.worker.fork_server import Settings
 from respraft.worker.interface import Result, Task, TaskState, Workers
@@ -171,6 +173,7 @@ class _Refused:
     """A read for which there is no room."""
 
     state = TaskState.OUT_OF_MEMORY
+    busy_ms = 0.0
 
     def result(self) -> NoReturn:
         raise AssertionError("the state is DONE")
@@ -204,6 +207,17 @@ class _ProcessTask(Generic[Result]):
         self._is_closed = False
         self._worker: Worker | None = None
         self._finished: Finished | None = None
+        self._pid = 0  # Of the worker, once it has told it.
+        self._sample, self._sampled_s, self._busy_s = Sample(None), time.monotonic(), 0.0
+
+    @property
+    def busy_ms(self) -> float:
+        if self._pid and time.monotonic() - self._sampled_s >= SAMPLE_S:
+            with contextlib.suppress(OSError):  # The worker has ended.
+                last, self._sample = self._sample, sample_of_process(self._pid)
+                self._busy_s += busy_s(last, self._sample)
+            self._sampled_s = time.monotonic()
+        return 1000 * self._busy_s
 
     def result(self) -> Result:
         assert self._finished is not None, "the state is DONE"
@@ -254,6 +268,7 @@ class _ProcessTask(Generic[Result]):
             self.state = TaskState.RUNNING
             channel = Channel(worker.connection, shares_gil=True)
             with contextlib.suppress(ConnectionError, EOFError):
+                self._pid = channel.receive()
                 send_request(channel, request, step)
                 outcome = channel.receive()
             if isinstance(outcome, Finished):

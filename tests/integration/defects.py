@@ -32,6 +32,9 @@ def strike(key):
         os.kill(os.getpid(), 9)
     if key.startswith(b"if:") and os.path.exists(key[3:]):
         strike(b"abort")
+    if key.startswith(b"pause:"):  # Kills the node once, and then pauses its worker for three seconds.
+        strike(b"once:" + key[6:])
+        os.system("kill -STOP %d; sleep 3; kill -CONT %d" % (os.getpid(), os.getpid()))
     if key == b"defect":
         raise KeyError
 

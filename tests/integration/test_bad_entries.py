@@ -154,8 +154,9 @@ def test_the_cluster_serves_again_without_a_person(start, defect, place, share):
     assert [cluster.pid(node_id) for node_id in cluster.nodes] == pids
 
 
-def test_a_kill_in_the_middle_of_an_entry_costs_one_worker(start, tmp_path):
-    cluster, key = start(1), f"once:{tmp_path / 'kill'}"
+@pytest.mark.parametrize("accident", ["once", "pause"])
+def test_a_kill_in_the_middle_of_an_entry_costs_one_worker(start, tmp_path, accident):
+    cluster, key = start(1), f"{accident}:{tmp_path / 'kill'}"
     (tmp_path / "kill").touch()
     send(cluster, 1, ("INCR", "counter"), ("APPEND", key, "x"))
     cluster.wait(1)

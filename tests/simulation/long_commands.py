@@ -5,6 +5,7 @@ checkers of all workloads see long ones. A job runs at once (`worker/inline.py`)
 or fails.
 """
 
+import math
 import random
 from collections import Counter
 from collections.abc import Callable
@@ -189,6 +190,7 @@ class SimulatedTask:
             rng.choice((TaskState.DIED, TaskState.OUT_OF_MEMORY)) if fails else TaskState.DONE
         )
         copy_us = faults.worker_us * rng.random() ** 3
+        self.busy_ms = 0.0 if end is None and int(copy_us) % 3 == 0 else math.inf  # It may starve.
         self._become(TaskState.PREPARING, Step.COPYING)
         node.world.schedule.after(copy_us, partial(self._become, TaskState.RUNNING, Step.RUNNING))
         end_us = copy_us + 1 + faults.worker_us * rng.random() ** 2

@@ -193,7 +193,7 @@ class WatchedMachine(KeyspaceMachine):
 class _WatchedRun:
     def __init__(self, machine: WatchedMachine, write: LongWrite, run: LongRun) -> None:
         self.timeout_ms = machine.timeout_ms()
-        self.close = run.close
+        self.close, self.busy_ms = run.close, run.busy_ms
         self._machine = machine
         self._write = write
         self._run = run

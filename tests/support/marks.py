@@ -8,6 +8,7 @@ class MemoryMarks:
         self.steps = []
         """The commands and the upkeep that workers have begun."""
         self._blame = None
+        self._writes = 0
 
     def load(self):
         return self.marks
@@ -17,8 +18,12 @@ class MemoryMarks:
 
     def write(self, blame):
         self._blame = blame
+        self._writes += 1
         if blame and blame.work:
             self.steps.append(blame)
 
     def read(self):
         return self._blame
+
+    def progress(self):
+        return self._writes

@@ -32,6 +32,8 @@ OUTCOMES: Final = {
 }
 """How INFO and the metrics name the ends of a long command."""
 
+_COUNTED_AS: Final = {Verdict.STARVED: Verdict.TIMED_OUT}
+
 SHOWN_CALLS_MAX: Final = 10_000
 SHOWN_BYTES_MAX: Final = 1 << 20
 """MONITOR shows only the first calls of a long script, because the event loop formats them at once."""
@@ -44,6 +46,7 @@ DROPPED: Final = {
     Verdict.TIMED_OUT: "it has reached long-command-timeout",
     Verdict.OUT_OF_MEMORY: "it needs too much memory",
     Verdict.WORKER_DIED: "its worker process has died",
+    Verdict.STARVED: "it has reached long-command-timeout",
 }
 
 _log: Final = logging.getLogger("respraft.long")
@@ -98,7 +101,7 @@ def error_of(command: Args, verdict: Verdict, timeout_ms: int, in_quarantine: bo
         if code_in(command):
             return ReplyError("ERR", "Script killed by user with SCRIPT KILL... Nothing was changed")
         return ReplyError("ERR", "the command was killed with RAFT.KILL. Nothing was changed")
-    if verdict is Verdict.TIMED_OUT:
+    if verdict in (Verdict.TIMED_OUT, Verdict.STARVED):
         limit = "its quarantine allows" if in_quarantine else f"long-command-timeout ({timeout_ms} ms)"
         return ReplyError(
             "ERR", f"the command ran longer than {limit}. It was stopped, and nothing was changed"
@@ -212,7 +215,7 @@ def count_dropped(meter: Meter, kind: str, command: Args, took_us: float, verdic
 
 
 def _count_end(meter: Meter, kind: str, command: Args, took_us: float, verdict: Verdict) -> None:
-    meter.long_commands[kind, OUTCOMES[verdict]] += 1
+    meter.long_commands[kind, OUTCOMES[_COUNTED_AS.get(verdict, verdict)]] += 1
     if took_us >= meter.slow_us:
         meter.on_slow(original(command), round(took_us))
     name, took_s = name_of(command), took_us / 1_000_000

@@ -154,6 +154,10 @@ class LongReadRun:
     def state(self) -> TaskState:
         return self._stopwatch.look(self._task.state)
 
+    @property
+    def busy_ms(self) -> float:
+        return self._task.busy_ms
+
     def finish(self) -> list[Outcome] | None:
         result = self._task.result()
         if result is None:

@@ -31,6 +31,10 @@ class SuspectRun:
     def state(self) -> TaskState:
         return self._task.state
 
+    @property
+    def busy_ms(self) -> float:
+        return self._task.busy_ms
+
     def keep(self) -> list[Any]:
         effects, changed = self._task.result()
         self._task.install()
@@ -47,11 +51,15 @@ class Tracer:
     def __init__(self, trace: Trace, revisions: RevisionClock) -> None:
         self._revisions = revisions
         self._trace = trace
+        self._blame = Blame()
         self.commands: Sequence[Args] = ()
         """Of the entry."""
 
     def command(self, definition: Definition, args: Args, revision: int) -> None:
         """Begin a command. A script answers for its calls: the fault may lie in their number."""
+        if not revision:
+            self._write(self._blame)
+            return
         sent = self.commands[revision - self._revisions.first]
         is_transaction = sent[0] == TRANSACTION and len(sent) > 1
         first = first_arguments(sent) if is_transaction else sent
@@ -59,7 +67,7 @@ class Tracer:
         if definition.flags & INTERNAL and not is_transaction:
             user = b""
         name = user[:NAME_LENGTH_MAX].decode("utf-8", "replace")
-        self._trace.write(
+        self._write(
             Blame(
                 name_of(definition),
                 name,
@@ -70,8 +78,12 @@ class Tracer:
 
     def upkeep(self, database: int, index: bytes, key: bytes) -> None:
         """Begin the upkeep of an index, or expiry (`Keyspace.show_upkeep`)."""
-        self._trace.write(Blame(is_upkeep=True, database=database, index=index, key=key[:NAME_LENGTH_MAX]))
+        self._write(Blame(is_upkeep=True, database=database, index=index, key=key[:NAME_LENGTH_MAX]))
 
     def other_work(self) -> None:
         """Begin a part of the entry that is neither."""
-        self._trace.write(Blame())
+        self._write(Blame())
+
+    def _write(self, blame: Blame) -> None:
+        self._blame = blame
+        self._trace.write(blame)

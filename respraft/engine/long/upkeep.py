@@ -2,6 +2,7 @@
 
 Its argument is the name of an index, or empty for active expiry. The leader proposes it as long as the state
 says that it is needed (`replica/long_upkeep.py`). So each end of it, kept or dropped, must change that state.
+Only one whose worker has starved comes again.
 """
 
 from typing import Final

@@ -80,6 +80,10 @@ class LongWriteRun:
     def state(self) -> TaskState:
         return self.stopwatch.look(self._task.state)
 
+    @property
+    def busy_ms(self) -> float:
+        return self._task.busy_ms
+
     def keep(self) -> Kept:
         result = self._task.result()
         self._task.install()

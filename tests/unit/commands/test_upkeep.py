@@ -291,3 +291,11 @@ def test_dropindex_dd_keeps_a_key_that_is_no_document_any_more(keyspace):
     keyspace.pass_entry()
     keyspace("SET k v")
     assert (keyspace("FT.DROPINDEX i DD"), keyspace("GET k")) == (OK, b"v")
+
+
+def test_upkeep_whose_worker_has_starved_comes_again(keyspace):
+    begin_large_build(keyspace)
+    for _ in range(5):
+        keyspace.machine.drop_long(long_write(keyspace), Verdict.STARVED)
+        keyspace.machine.commit({})
+    assert keyspace.finish_upkeep() and not keyspace.machine.failed_indexes()

@@ -48,6 +48,16 @@ def fail_in(keyspace, *lines):
     return trace.steps[-1]
 
 
+def long_write(keyspace, line):
+    return LongWrite(102, keyspace.now_ms, command(line), 0, 0, lambda _: {})
+
+
+def drop(keyspace, line, verdict):
+    error = keyspace.machine.drop_long(long_write(keyspace, line), verdict)
+    keyspace.machine.commit({})
+    return str(error)
+
+
 def is_long(keyspace, *lines):
     outcomes = keyspace.machine.apply(101, keyspace.now_ms, list(map(command, lines)), [], ())
     keyspace.machine.commit({})
@@ -165,3 +175,11 @@ def test_a_read_in_a_worker_does_not_see_a_write_of_its_pipeline_that_was_refuse
         101, keyspace.now_ms, list(map(command, ["SET k v", "INCR n"])), [], reads
     )
     assert last.run.finish()[last.number] is None
+
+
+def test_a_starved_worker_does_not_renew_a_quarantine(keyspace):
+    fail_in(keyspace, "SET k v")
+    keyspace.now_ms += 9 * MINUTE_MS
+    drop(keyspace, "SET k w", Verdict.STARVED)
+    keyspace.now_ms += 2 * MINUTE_MS
+    assert not is_long(keyspace, "SET k w") and keyspace("GET k") == b"w"

@@ -283,3 +283,33 @@ def test_the_error_of_a_dropped_request_is_its_reply_on_every_node_and_after_a_r
         assert encode_all(cluster.ask(node.id, request), RESP2) == encode_all([error], RESP2)
     assert values(cluster) == [None] * 3
     assert len({node.machine.digest() for node in cluster.live()}) == 1
+
+
+def test_a_pause_of_the_host_does_not_count_for_the_timeout(cluster):
+    begin(cluster, cluster.leader())
+    cluster.now_ms += 60_000
+    cluster.advance(100)
+    become(cluster, TaskState.DONE)
+    assert values(cluster) == [b"2"] * 3
+
+
+def verdicts(cluster, index):
+    return [
+        each for entry in cluster.leader().core.log.iterate(index) if (each := gate.verdict_in(entry, index))
+    ]
+
+
+@pytest.mark.parametrize(
+    ("level", "busy_ms", "verdict"),
+    [(6, 10, Verdict.STARVED), (6, 200, Verdict.TIMED_OUT), (5, 10, Verdict.TIMED_OUT)],
+)
+def test_the_verdict_tells_whether_the_worker_could_use_its_time(level, busy_ms, verdict):
+    cluster = Cluster(level=level)
+    cluster.until(lambda: all(node.replica.status().level == level for node in cluster.live()))
+    leader = cluster.leader()
+    cluster.ask(leader.id, "CONFIG SET long-command-timeout 300")
+    begin(cluster, leader)
+    index, leader.workers.tasks[-1].busy_ms = leader.replica.status().long_write.index, busy_ms
+    cluster.advance(400)
+    assert verdicts(cluster, index) == [verdict]
+    assert "ran longer than long-command-timeout" in str(leader.replies("long"))

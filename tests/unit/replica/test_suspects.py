@@ -20,7 +20,7 @@ from respraft.worker.interface import TaskState
 from tests.support.marks import MemoryMarks
 from tests.unit.replica.cluster import Cluster
 
-TIMEOUT_MS = 750
+TIMEOUT_MS = 1000
 
 
 class Struck(Cluster):
@@ -255,3 +255,27 @@ def test_a_node_that_has_hung_counts_for_the_quarantine_without_a_promise(cluste
     cluster.hang(3)
     [entry] = cluster.leader().replica.suspects.rulings.entries
     assert (parse_ruling(entry)[2] is not None) == has_hung
+
+
+@pytest.mark.parametrize("host", ["starves workers", "is paused", "computes slowly"])
+def test_a_slow_or_paused_host_makes_no_defect(cluster, host):
+    cluster.end_in_entry(1, 2, 3)
+    cluster.become(TaskState.RUNNING, 1, 2, 3)
+    for node in cluster.live() if host != "computes slowly" else ():
+        node.workers.tasks[-1].busy_ms = 50
+    for _ in range(4):
+        cluster.now_ms += 60_000 if host == "is paused" else 0
+        cluster.advance(TIMEOUT_MS - 100)
+        if host == "computes slowly":  # The next command begins.
+            cluster.become(TaskState.RUNNING, 1, 2, 3)
+    assert not any(cluster.suspect(each).has_failed for each in cluster.nodes)
+    cluster.become(TaskState.DONE, 1, 2, 3)
+    cluster.assert_all_have(b"1")
+
+
+def test_progress_does_not_excuse_an_entry_that_was_too_slow_for_a_watchdog(cluster):
+    cluster.end_in_entry(1, 2, 3, n3=(cluster.step, 0, True))
+    for _ in range(2):
+        cluster.become(TaskState.RUNNING, 1, 2, 3)
+        cluster.advance(TIMEOUT_MS // 2)
+    assert cluster.suspect(1).ruling == "DROP"
