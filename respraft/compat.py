@@ -208,6 +208,8 @@ class Compat:
         """A query on an index of level 4 reads numbers, escapes and fields as at that level."""
         self.excuses_starved_workers: Final = level >= 6
         """The log has `Verdict.STARVED`."""
+        self.quarantines_by_key: Final = level >= 6
+        """The quarantine of a command begins with its keys."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -43,6 +43,7 @@ from respraft.engine.disk_full import NO_ROOM, full_node
 from respraft.engine.effects import DENIALS
 from respraft.engine.long.entry_reads import EntryReads
 from respraft.engine.long.sliced_reads import Unfinished
+from respraft.engine.long.suspect_entries import Tracer
 from respraft.engine.multi import (
     ARGUMENTS_MAX,
     COMMANDS_MAX,
@@ -144,9 +145,8 @@ class Executor:
         self.on_forget: Callable[[], None] | None = None
         """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
         undone after all raises CannotUndo."""
-        self.on_command: Callable[[Definition, Args, int], None] | None = None
-        """If a worker sets this, it gets each command with its revision, or with 0 if a script has called it.
-        A series has no arguments."""
+        self.tracer: Tracer | None = None
+        """The worker of a suspect entry sets this."""
         self.quarantine: Quarantine | None = None
         """Set it with `use_quarantine`. None: nothing has ever failed."""
         self._transaction: Final = Definition(
@@ -191,8 +191,11 @@ class Executor:
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
         context, slots, user = self.context, self._keyspace.slots, self.resolver.user
-        if self.on_command is not None:
-            self.on_command(definition, args, 0 if caller is _SCRIPT else context.revision)
+        if self.tracer is not None:
+            if caller is _SCRIPT:
+                self.tracer.script_call()
+            else:
+                self.tracer.command(definition, args, context.revision)
         quarantine, rejection = self.quarantine, None
         if quarantine is None or not quarantine.has_command(definition, args, context.now_ms):
             quarantine = None
@@ -413,8 +416,8 @@ class Executor:
         replies: list[Reply] = []
         columns = calls.columns(start, end)
         indexes = context.data.indexes if context.is_write else None  # Their work must be charged.
-        if self.on_command is not None:
-            self.on_command(definition, [], context.revision)
+        if self.tracer is not None:
+            self.tracer.series(definition, columns[0], context.revision)
         is_free = self.quarantine is None or not self.quarantine.has(name_of(definition), context.now_ms)
         is_admitted = is_free and admits_series(
             calls.users[start:end], definition, columns, self._keyspace.slots, context.database

@@ -37,9 +37,8 @@ from respraft.engine.quarantine import (
     UNKNOWN,
     WRITE_MS_MAX,
     Quarantine,
-    digest_of,
+    blame_of,
     digest_of_key,
-    kind_of,
 )
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.scripting import ScriptUsage
@@ -277,8 +276,9 @@ class KeyspaceMachine:
         found = self._in_quarantine(write)
         if verdict is not Verdict.STARVED:
             drop_upkeep(self._keyspace, write, verdict)
-            for kind, digest in found:
-                self._note_failure(kind, digest if len(found) == 1 else UNKNOWN, write.time_ms)
+            for each in found:
+                digest = each.digest if len(found) == 1 else UNKNOWN
+                self._note_failure(each.kind, digest, write.time_ms, each.keys)
         timeout_ms = self._keyspace.settings.long_command_timeout
         error = error_of(write.command, verdict, timeout_ms, bool(found) and timeout_ms > WRITE_MS_MAX)
         if not self._compat.records_dropped_once:
@@ -286,19 +286,19 @@ class KeyspaceMachine:
         revision = self.revisions.for_writes(write.index, write.time_ms, 1)
         return record_dropped(self._executor, revision, write.command, error)
 
-    def _in_quarantine(self, write: LongWrite) -> list[tuple[str, int]]:
-        """Return kind and digest of the first two commands of a client's write that are in quarantine."""
+    def _in_quarantine(self, write: LongWrite) -> list[Blame]:
+        """Return the first two commands of a client's write that are in quarantine."""
         kinds = [] if write.command[0] == UPKEEP else self._quarantine.kinds(write.time_ms)
-        found: list[tuple[str, int]] = []
+        found: list[Blame] = []
         for args in islice(innermost(write.command), FIRST_TRY_COMMANDS_MAX if kinds else 0):
             definition = self._executor.resolver.for_keys(args)
-            if len(found) < 2 and (kind := kind_of(definition, args)) in kinds:
-                found.append((kind, digest_of(definition, args)))
+            if len(found) < 2 and self._quarantine.has_command(definition, args, write.time_ms):
+                found.append(blame_of(definition, args))
         return found
 
-    def _note_failure(self, kind: str, digest: int, time_ms: int) -> None:
+    def _note_failure(self, kind: str, digest: int, time_ms: int, keys: Sequence[int] = ()) -> None:
         self._keyspace.flusher.begin()
-        self._quarantine.add(kind, digest, time_ms)
+        self._quarantine.add(kind, digest, time_ms, keys if self._compat.quarantines_by_key else ())
         self._executor.use_quarantine(self._quarantine)
         self._has_new_failures = True
 
@@ -311,7 +311,7 @@ class KeyspaceMachine:
             if blame.key:
                 self._note_failure(DOCUMENT, digest_of_key(blame.key), time_ms)
         elif blame.kind:
-            self._note_failure(blame.kind, blame.digest, time_ms)
+            self._note_failure(blame.kind, blame.digest, time_ms, blame.keys)
 
     def quarantined(self, log_time_ms: int) -> list[str]:
         """Return the kinds of commands that run only in a worker."""
@@ -330,7 +330,7 @@ class KeyspaceMachine:
     def run_traced(self, apply: Callable[[Machine], Sequence[Any]], trace: Trace) -> EntryResult:
         """Apply a suspect entry to this copy, and write the changes to its store."""
         tracer = self._tracer = Tracer(trace, self.revisions)
-        self._executor.on_command, self._keyspace.show_upkeep = tracer.command, tracer.upkeep
+        self._executor.tracer, self._keyspace.show_upkeep = tracer, tracer.upkeep
         self.want_effects(ALL_KINDS)
         tracer.other_work()
         effects = apply(self)

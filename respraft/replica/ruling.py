@@ -14,6 +14,9 @@ NAME_LENGTH_MAX: Final = 100
 
 INDEX_NAME_BYTES_MAX: Final = 1024
 
+KEYS_MAX: Final = 1024
+"""Of a command with more keys, the first ones count."""
+
 
 class Ruling(enum.IntEnum):
     """What becomes of a suspect entry. The log has these numbers."""
@@ -40,6 +43,8 @@ class Blame(msgspec.Struct, array_like=True, frozen=True):
     index: Annotated[bytes, Meta(max_length=INDEX_NAME_BYTES_MAX)] = b""
     """The search index of the upkeep. Empty: it is expiry."""
     key: Annotated[bytes, Meta(max_length=NAME_LENGTH_MAX)] = b""
+    keys: Annotated[tuple[Count, ...], Meta(max_length=KEYS_MAX)] = ()
+    """Digests of the keys of the command. Empty: they are unknown. Releases before 0.6.0 ignore them."""
 
     @property
     def work(self) -> str:

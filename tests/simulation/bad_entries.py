@@ -15,10 +15,8 @@ from unittest.mock import patch
 
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL, at_level
-from respraft.engine import state_machine
-from respraft.engine.long import suspect_entries
+from respraft.engine import quarantine
 from respraft.engine.long.writes import NO_LIMIT
-from respraft.engine.quarantine import UNKNOWN
 from respraft.keyspace.settings import DEFAULTS, QUARANTINE_TIME
 from respraft.raft.message import KIND_NORMAL
 from respraft.replica import supervisor
@@ -162,8 +160,7 @@ class BadEntrySimulation(Simulation):
         with (
             patch.dict(DEFAULTS, {QUARANTINE_TIME: QUARANTINE_MS}),
             patch.object(supervisor, "RETRY_MS_MAX", 500.0),
-            patch.object(suspect_entries, "digest_of", lambda *_: UNKNOWN),
-            patch.object(state_machine, "digest_of", lambda *_: UNKNOWN),
+            patch.object(quarantine.Quarantine, "_has_equal", lambda *_: False),
         ):
             result = super().run()
         result.options = " --bad-entries"

@@ -8,7 +8,7 @@ from respraft.engine.catalog.definition import INTERNAL, Args, Definition
 from respraft.engine.effects import Effects
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import first_arguments
-from respraft.engine.quarantine import UNKNOWN, digest_of, kind_of, name_of
+from respraft.engine.quarantine import UNKNOWN, blame_of, digests_of, name_of
 from respraft.keyspace.revision_clock import RevisionClock
 from respraft.replica.ruling import NAME_LENGTH_MAX, Blame, Trace
 from respraft.worker.interface import Task, TaskState
@@ -56,25 +56,26 @@ class Tracer:
         """Of the entry."""
 
     def command(self, definition: Definition, args: Args, revision: int) -> None:
-        """Begin a command. A script answers for its calls: the fault may lie in their number."""
-        if not revision:
-            self._write(self._blame)
-            return
+        """Begin a command that no script has called."""
+        self._write(blame_of(definition, args, self._user(definition, revision)))
+
+    def series(self, definition: Definition, keys: Sequence[bytes], revision: int) -> None:
+        """Begin a series. Each of its calls may be the culprit."""
+        name = name_of(definition)
+        self._write(Blame(name, self._user(definition, revision), name, UNKNOWN, keys=digests_of(keys)))
+
+    def script_call(self) -> None:
+        """Show progress. A script answers for its calls: the fault may lie in their number."""
+        self._write(self._blame)
+
+    def _user(self, definition: Definition, revision: int) -> str:
         sent = self.commands[revision - self._revisions.first]
         is_transaction = sent[0] == TRANSACTION and len(sent) > 1
         first = first_arguments(sent) if is_transaction else sent
         user = first[1] if len(first) > 2 and first[0] == AS else DEFAULT
         if definition.flags & INTERNAL and not is_transaction:
             user = b""
-        name = user[:NAME_LENGTH_MAX].decode("utf-8", "replace")
-        self._write(
-            Blame(
-                name_of(definition),
-                name,
-                kind_of(definition, args),
-                digest_of(definition, args) if args else UNKNOWN,
-            )
-        )
+        return user[:NAME_LENGTH_MAX].decode("utf-8", "replace")
 
     def upkeep(self, database: int, index: bytes, key: bytes) -> None:
         """Begin the upkeep of an index, or expiry (`Keyspace.show_upkeep`)."""

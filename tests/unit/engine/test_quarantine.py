@@ -4,6 +4,7 @@ import shlex
 from hashlib import sha1
 
 import pytest
+from msgspec import msgpack
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.multi import encode_transaction
@@ -137,7 +138,7 @@ def test_level_4_has_no_such_setting(keyspace):
     "line", ["INCR n; SET k v", "EVAL \"redis.call('INCR', 'n') pcall(redis.pcall, 'SET', 'k', 'v')\" 0"]
 )
 def test_a_refusal_undoes_the_whole_transaction_or_script(keyspace, line, timeout_ms):
-    fail_in(keyspace, "SET k v" if timeout_ms else "SET other v")
+    fail_in(keyspace, "SET k v" if timeout_ms else "SET k other")
     keyspace.apply(command(f"CONFIG SET long-command-timeout {timeout_ms}"))
     assert ("hung or crashed" if timeout_ms else "To allow long commands") in keyspace.apply(
         command(line)
@@ -146,7 +147,7 @@ def test_a_refusal_undoes_the_whole_transaction_or_script(keyspace, line, timeou
 
 
 def test_a_retry_has_little_time_and_no_arguments_are_refused_on_a_guess(keyspace):
-    fail_in(keyspace, "SET other v")
+    fail_in(keyspace, "SET k other")
     write = LongWrite(102, keyspace.now_ms, command("SET k v; SET k w"), 0, 0, lambda _: {})
     assert keyspace.machine.begin_long(write).timeout_ms == WRITE_MS_MAX
     assert "its quarantine allows" in str(keyspace.machine.drop_long(write, Verdict.TIMED_OUT))
@@ -169,12 +170,12 @@ def test_other_indexes_leave_the_document_of_a_failed_one_to_a_worker(keyspace, 
 
 def test_a_read_in_a_worker_does_not_see_a_write_of_its_pipeline_that_was_refused(keyspace):
     fail_in(keyspace, "SET k v")
-    fail_in(keyspace, "INCR n; GET other")
-    reads = [(position, 0, command("GET k")) for position in (0, 1)]
+    fail_in(keyspace, "INCR n; MGET k other")
+    reads = [(position, 0, command("MGET k")) for position in (0, 1)]
     _, _, last, _ = keyspace.machine.apply(
         101, keyspace.now_ms, list(map(command, ["SET k v", "INCR n"])), [], reads
     )
-    assert last.run.finish()[last.number] is None
+    assert last.run.finish()[last.number] == [None]
 
 
 def test_a_starved_worker_does_not_renew_a_quarantine(keyspace):
@@ -183,3 +184,43 @@ def test_a_starved_worker_does_not_renew_a_quarantine(keyspace):
     drop(keyspace, "SET k w", Verdict.STARVED)
     keyspace.now_ms += 2 * MINUTE_MS
     assert not is_long(keyspace, "SET k w") and keyspace("GET k") == b"w"
+
+
+@pytest.mark.parametrize(
+    ("failed", "similar", "other"),
+    [
+        (["ZADD bad 1 m"], "ZADD bad 2 m", "ZADD {} 1 m"),
+        (["MSET a 1 bad 1"], "MSET b 2 bad 2", "MSET {} 1"),
+        ([*["SET a v"] * 20, "SET bad v"], "SET bad w", "SET {} v"),
+        (["INCR n; RAFT.ONCE c 1 LPUSH bad v"], "LPUSH bad w", "INCR n; LPUSH {} v"),
+        ([f'EVAL "{SCRIPT}" 1 bad v'], f"EVALSHA {SHA} 1 bad w", f'EVAL "{SCRIPT}" 1 {{}} v'),
+        (["PUBLISH bad v"], "PUBLISH bad w", "PUBLISH {} v"),
+        ([f"SADD {'k' * 200}bad m"], f"SADD {'k' * 200}bad n", f"SADD {'k' * 200}{{}} m"),
+    ],
+    ids=range(7),
+)
+def test_a_quarantine_has_the_failed_keys_until_another_key_fails(keyspace, failed, similar, other):
+    blame = fail_in(keyspace, *failed)
+    keyspace.machine.avoid(blame, 100, keyspace.now_ms)  # Once at the entry, and once at its ruling.
+    keyspace.machine.commit({})
+    keyspace.restart()
+    assert is_long(keyspace, similar)
+    drop(keyspace, similar, Verdict.WORKER_DIED)
+    assert not is_long(keyspace, other.format("sound")) and not is_long(
+        keyspace, *[other.format("sound")] * 20
+    )
+    fail_in(keyspace, other.format("second"))
+    keyspace.restart()
+    assert is_long(keyspace, other.format("sound"))
+    keyspace.now_ms += 10 * MINUTE_MS
+    fail_in(keyspace, *failed)
+    assert not is_long(keyspace, other.format("sound"))
+
+
+def test_a_quarantine_of_level_5_is_wide_and_stays_so(keyspace):
+    keyspace.machine.use_level(5)
+    blame = fail_in(keyspace, "SET k v")
+    assert keyspace.machine.meta(b"quarantine") == msgpack.encode({("SET", blame.digest): keyspace.now_ms})
+    keyspace.machine.use_level(6)
+    drop(keyspace, "SET k w", Verdict.WORKER_DIED)
+    assert is_long(keyspace, "SET other v")
