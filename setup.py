@@ -185,6 +185,7 @@ MODULES: Final = (
     "respraft/storage/state_thread.py",
     "respraft/storage/state_walk.py",
     "respraft/watchdog/activity.py",
+    "respraft/watchdog/underway.py",
 )
 
 

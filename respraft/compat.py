@@ -210,6 +210,8 @@ class Compat:
         """The log has `Verdict.STARVED`."""
         self.quarantines_by_key: Final = level >= 6
         """The quarantine of a command begins with its keys."""
+        self.bars_fatal_writes: Final = level >= 6
+        """The log has `Verdict.ENDED_NODE`."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

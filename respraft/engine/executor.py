@@ -20,6 +20,7 @@ import random
 from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Final
+from zlib import crc32
 
 from respraft.compat import Compat
 from respraft.costs import CHECKED_BYTES_PER_STEP
@@ -55,7 +56,8 @@ from respraft.engine.multi import (
 )
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome
-from respraft.engine.quarantine import Quarantine, name_of
+from respraft.engine.quarantine import Quarantine, keys_in, kind_of, name_of
+from respraft.engine.read_quarantine import IN_SERIES, ReadQuarantine
 from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
@@ -127,6 +129,7 @@ class Executor:
         lookup: Callable[[bytes], Definition | None],
         rng: random.Random,
         meter: Meter,
+        read_quarantine: ReadQuarantine | None = None,
     ) -> None:
         """Make the keyspace read-only until the first entry.
 
@@ -135,6 +138,7 @@ class Executor:
             lookup: Returns the definition of a command. Names come as clients spelled them.
             rng: Randomness for reads (RANDOMKEY). Writes draw from the log.
             meter: Counts the commands.
+            read_quarantine: That of the previous executor of this node.
         """
         keyspace.allow_writes(allowed=False)
         self._keyspace: Final = keyspace
@@ -149,6 +153,11 @@ class Executor:
         """The worker of a suspect entry sets this."""
         self.quarantine: Quarantine | None = None
         """Set it with `use_quarantine`. None: nothing has ever failed."""
+        self._underway: Final = meter.activity.underway
+        self.read_quarantine: Final = read_quarantine or ReadQuarantine(
+            self._underway, meter.clock_s, keyspace.settings
+        )
+        self.read_quarantine.use_settings(keyspace.settings)
         self._transaction: Final = Definition(
             name=TRANSACTION,
             arity=2,
@@ -228,6 +237,8 @@ class Executor:
             self._begin(definition, args, caller)
             if quarantine is not None:
                 raise quarantine.stop(definition, args, context.now_ms, self.budget)
+            if not context.is_write:
+                self._begin_read(definition, args, caller)
             reply: Reply = function(context, args)
             self.budget.charge_reply(reply)
             if (
@@ -295,6 +306,22 @@ class Executor:
                 budget.touch(size)
         if len(args) > _FEW_ARGUMENTS:
             self._check_arguments(definition, args)
+
+    def _begin_read(self, definition: Definition, args: Args, caller: Caller) -> None:
+        """Stop a read that is in quarantine. Note any other for the next start, in case it ends this node."""
+        quarantine = self.read_quarantine
+        if quarantine.is_active and quarantine.has_command(
+            definition, args, may_be_long=self.budget.may_be_long
+        ):
+            raise quarantine.stop(definition, args, self.budget)
+        if caller is _SCRIPT:
+            return
+        if definition.keys.first == 1:  # The same as below, but faster.
+            self._underway.begin_read(definition.name, crc32(args[1]))
+        else:
+            self._underway.begin_read(
+                kind_of(definition, args).encode("latin-1"), keys_in(definition, args)[0]
+            )
 
     def _check_arguments(self, definition: Definition, args: Args) -> None:
         """Send a command with very many arguments to a worker before it looks at them, or refuse it."""
@@ -419,6 +446,10 @@ class Executor:
         if self.tracer is not None:
             self.tracer.series(definition, columns[0], context.revision)
         is_free = self.quarantine is None or not self.quarantine.has(name_of(definition), context.now_ms)
+        if not context.is_write:
+            self._underway.begin_read(definition.name + IN_SERIES, 0)
+            if self.read_quarantine.is_active and not self.read_quarantine.allows_series(definition):
+                is_free = False
         is_admitted = is_free and admits_series(
             calls.users[start:end], definition, columns, self._keyspace.slots, context.database
         )
@@ -520,12 +551,17 @@ class Executor:
     def _try_read(self, calls: Calls, place: int, outcomes: list[Outcome]) -> bool:
         """Run a read of an entry. Return False if it needs a worker."""
         self._meter.lookups.begin()
+        has_run = True
         try:
             self._call_next(calls, place, place + 1, _CLIENT, outcomes)
+            self._meter.lookups.end()
         except NeedsWorker:
-            return False
-        self._meter.lookups.end()
-        return True
+            has_run = False
+        except StorageFailed:  # The read is not at fault.
+            self._underway.end_read()
+            raise
+        self._underway.end_read()
+        return has_run
 
     def _leave_read(self, left: EntryReads, place: int, outcomes: list[Outcome], *, is_long: bool) -> None:
         """Leave a read of an entry to a later turn or a worker. `is_long`: see `give_to_worker`."""
@@ -599,6 +635,8 @@ class Executor:
         lookups = self._meter.lookups
         found = missing = 0
         self.budget.shared.begin_turn()
+        if self.read_quarantine.is_active:
+            self.read_quarantine.begin_turn()
         context.may_pause = True
         try:
             while position < count and self.budget.shared.turn_allows_read():

@@ -8,6 +8,9 @@ writes would wait for its worker. A document whose upkeep has failed gets no fir
 A worker is slow, and most defects depend on the data. So a quarantine is *narrow* at first: it has only the
 calls that share a key with the failed one. When the same kind fails on other keys, it has all its calls.
 
+A long command whose worker has taken its node along is *barred*: similar commands get their first try, but no
+worker.
+
 The quarantine is a part of the state, so all nodes end an entry in front of the same command.
 """
 
@@ -38,6 +41,8 @@ DOCUMENT: Final = "the upkeep of a document"
 UNKNOWN: Final = 1 << 32
 """The digest of a failure that has several possible culprits. No arguments have it."""
 
+_HINT: Final = "RAFT.EVENTS names the log entry"
+
 _WITH_TEXT: Final = (b"EVAL", b"EVAL_RO")
 _WITH_NAME: Final = {
     b"EVALSHA": "script",
@@ -63,6 +68,11 @@ def kind_of(definition: Definition, args: Args) -> str:
     if name in _WITH_NAME:
         return f"{_WITH_NAME[name]} {args[1][:NAME_LENGTH_MAX].lower().decode('latin-1')}"[:NAME_LENGTH_MAX]
     return name_of(definition)
+
+
+def barred(kind: str) -> str:
+    """Return the kind under which the quarantine bars commands from workers."""
+    return f"{kind} as a long command"
 
 
 def digest_of(definition: Definition, args: Args) -> int:
@@ -99,7 +109,7 @@ def digest_of_key(key: bytes) -> int:
 class Quarantine:
     def __init__(self, settings: Settings, stored: bytes | None = None) -> None:
         """Continue from what `encode` has returned."""
-        self._settings = settings
+        self.settings = settings
         found = msgspec.msgpack.decode(stored, type=_Failures | tuple[_Failures, _Narrow]) if stored else {}
         failures, narrow = found if isinstance(found, tuple) else (found, {})
         self._narrow = {kind: frozenset(keys) for kind, keys in narrow.items()}
@@ -133,15 +143,15 @@ class Quarantine:
         return [kind for kind in self._kinds if self.has(kind, now_ms)]
 
     def has(self, kind: str, now_ms: int) -> bool:
-        return _is_recent(self._kinds.get(kind), now_ms, self._settings.quarantine_time)
+        return _is_recent(self._kinds.get(kind), now_ms, self.settings.quarantine_time)
 
     def has_document(self, key: bytes, now_ms: int) -> bool:
         return _is_recent(
-            self._failures.get((DOCUMENT, digest_of_key(key))), now_ms, self._settings.quarantine_time
+            self._failures.get((DOCUMENT, digest_of_key(key))), now_ms, self.settings.quarantine_time
         )
 
     def has_command(self, definition: Definition, args: Args, now_ms: int) -> bool:
-        if not _is_recent(self.last_ms, now_ms, self._settings.quarantine_time):
+        if not _is_recent(self.last_ms, now_ms, self.settings.quarantine_time):
             return False
         kind = kind_of(definition, args)
         return kind in self._kinds and self.has_call(kind, keys_in(definition, args), now_ms)
@@ -150,7 +160,9 @@ class Quarantine:
         narrow = self._narrow.get(kind)
         return self.has(kind, now_ms) and (narrow is None or not narrow.isdisjoint(keys))
 
-    def stop(self, definition: Definition, args: Args, now_ms: int, budget: Budget) -> Exception:
+    def stop(
+        self, definition: Definition, args: Args, now_ms: int, budget: Budget, hint: str = _HINT
+    ) -> Exception:
         """Return what ends the client's whole command, because this part of it is in quarantine."""
         kind, is_equal = kind_of(definition, args), self._has_equal(definition, args, now_ms)
         if budget.is_first_try and not is_equal:
@@ -160,7 +172,7 @@ class Quarantine:
             return ReplyError(
                 "ERR",
                 f"{kind} with these arguments has hung or crashed a node, so it is refused for a while "
-                "(quarantine-time). Nothing was changed. RAFT.EVENTS names the log entry",
+                f"(quarantine-time). Nothing was changed. {hint}",
             )
         text = f"{kind} has hung or crashed a node, so it runs only in a worker for a while (quarantine-time)"
         return budget.too_much(ReplyError("ERR", text))
@@ -169,7 +181,7 @@ class Quarantine:
         if definition.flags & INTERNAL:  # A node would send its own command again at once.
             return False
         failed_ms = self._failures.get((kind_of(definition, args), digest_of(definition, args)))
-        return _is_recent(failed_ms, now_ms, self._settings.quarantine_time // 2)
+        return _is_recent(failed_ms, now_ms, self.settings.quarantine_time // 2)
 
 
 def _is_recent(time_ms: int | None, now_ms: int, lasts_ms: int) -> bool:

@@ -23,7 +23,7 @@ from respraft.engine.command_stats import Meter
 from respraft.engine.disk_full import full_node
 from respraft.engine.effects import Effects, no_receivers
 from respraft.engine.executor import Executor
-from respraft.engine.long.commands import WRITE, Stopwatch, count_dropped, error_of, innermost
+from respraft.engine.long.commands import WRITE, Stopwatch, blame_of_long, count_dropped, error_of, innermost
 from respraft.engine.long.reads import LongReadStarter
 from respraft.engine.long.suspect_entries import EntryResult, SuspectRun, Tracer
 from respraft.engine.long.upkeep import NAME as UPKEEP
@@ -37,9 +37,11 @@ from respraft.engine.quarantine import (
     UNKNOWN,
     WRITE_MS_MAX,
     Quarantine,
+    barred,
     blame_of,
     digest_of_key,
 )
+from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.keyspace.cache import CACHE_BYTES_MAX
@@ -65,6 +67,7 @@ from respraft.replica.state_machine import (
 )
 from respraft.resp.replies import Reply, checksum
 from respraft.search.arguments import shown
+from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
 from respraft.worker.inline import InlineWorkers
@@ -131,6 +134,7 @@ class KeyspaceMachine:
         """How many keys have gone, or lost fields, because of their TTLs."""
         self._evicted_bytes = 0  # Of earlier states.
         self._tracer: Tracer | None = None  # In the worker of a suspect entry.
+        self._read_quarantine: ReadQuarantine | None = None  # It outlasts each state.
         self._open(store)
 
     def _open(self, store: StateStore) -> None:
@@ -144,7 +148,8 @@ class KeyspaceMachine:
         )
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
-        self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter)
+        self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter, self._read_quarantine)
+        self._read_quarantine = self._executor.read_quarantine
         self._quarantine = Quarantine(self._keyspace.settings, self._keyspace.flusher.meta(META_QUARANTINE))
         self._has_new_failures = False  # The next commit stores the quarantine.
         self._executor.use_quarantine(self._quarantine)
@@ -171,6 +176,10 @@ class KeyspaceMachine:
     def activity(self) -> Activity:
         """Return the record of what is running."""
         return self.meter.activity
+
+    @property
+    def read_quarantine(self) -> ReadQuarantine:
+        return self._executor.read_quarantine
 
     @property
     def evicted_bytes(self) -> int:
@@ -274,7 +283,11 @@ class KeyspaceMachine:
         took_us = begun[1].took_us if begun is not None and begun[0] == write.index else 0.0
         count_dropped(self.meter, WRITE, write.command, took_us, verdict)
         found = self._in_quarantine(write)
-        if verdict is not Verdict.STARVED:
+        if verdict is Verdict.ENDED_NODE and write.command[0] != UPKEEP:
+            if not self.bars(write):  # A refusal is no new failure.
+                blame = blame_of_long(self._executor, write.command)
+                self._note_failure(barred(blame.kind), UNKNOWN, write.time_ms, blame.keys)
+        elif verdict is not Verdict.STARVED:
             drop_upkeep(self._keyspace, write, verdict)
             for each in found:
                 digest = each.digest if len(found) == 1 else UNKNOWN
@@ -285,6 +298,13 @@ class KeyspaceMachine:
             return error
         revision = self.revisions.for_writes(write.index, write.time_ms, 1)
         return record_dropped(self._executor, revision, write.command, error)
+
+    def bars(self, write: LongWrite) -> bool:
+        """Tell whether a long write gets no worker (`Machine.bars`)."""
+        if not self._quarantine.kinds(write.time_ms):
+            return False
+        blame = blame_of_long(self._executor, write.command)
+        return self._quarantine.has_call(barred(blame.kind), blame.keys, write.time_ms)
 
     def _in_quarantine(self, write: LongWrite) -> list[Blame]:
         """Return the first two commands of a client's write that are in quarantine."""
@@ -314,8 +334,8 @@ class KeyspaceMachine:
             self._note_failure(blame.kind, blame.digest, time_ms, blame.keys)
 
     def quarantined(self, log_time_ms: int) -> list[str]:
-        """Return the kinds of commands that run only in a worker."""
-        return self._quarantine.kinds(log_time_ms)
+        """Return the kinds of commands that are in quarantine."""
+        return list(dict.fromkeys(self._quarantine.kinds(log_time_ms) + self.read_quarantine.kinds()))
 
     def begin_entry(self, apply: Callable[[Machine], Sequence[Any]], trace: Trace) -> EntryRun:
         """Begin a suspect entry in a worker (`Machine.begin_entry`)."""
@@ -443,9 +463,13 @@ class KeyspaceMachine:
         self.activity.begin(0, 0)
         try:
             outcomes = self._executor.read(calls, databases if any(databases) else [], log_time_ms, now_ms)
+        except StorageFailed:  # The read is not at fault. After other exceptions, the next start suspects it.
+            self.activity.underway.end_read()
+            raise
         finally:
             self.activity.end()
             self._keyspace.cache.trim()
+        self.activity.underway.end_read()
         if outcomes is None:
             self.meter.inside = []  # The same transactions run again.
             return None

@@ -1,4 +1,4 @@
-"""The files of a node for its suspect entries (`replica/suspects.py`)."""
+"""The files of a node for its suspect entries (`replica/suspects.py`) and its deaths."""
 
 import contextlib
 import os
@@ -10,8 +10,8 @@ from zlib import crc32
 
 import msgspec
 
-from respraft.replica.ruling import Blame, Mark
-from respraft.storage.directory import SUSPECTS, new_file, sync_directory
+from respraft.replica.ruling import Blame, Death, Mark
+from respraft.storage.directory import DEATHS, SUSPECTS, new_file, sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_directory import WORKERS
 
@@ -61,6 +61,7 @@ class MarkFile:
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / SUSPECTS
+        self._deaths = data_dir / DEATHS
         self.trace: Final = TraceFile(data_dir.absolute() / WORKERS / "trace")
 
     def load(self) -> list[Mark]:
@@ -85,3 +86,13 @@ class MarkFile:
                 sync_directory(self._path.parent)
         except OSError as error:
             raise StorageFailed(f"cannot write {self._path}: {error}") from error
+
+    def load_deaths(self) -> list[Death]:
+        try:
+            return msgspec.json.decode(self._deaths.read_bytes(), type=list[Death])
+        except (OSError, ValueError, msgspec.DecodeError):
+            return []
+
+    def save_deaths(self, deaths: Sequence[Death]) -> None:
+        with contextlib.suppress(OSError), new_file(self._deaths) as file:
+            file.write(msgspec.json.encode(deaths))

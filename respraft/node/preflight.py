@@ -20,7 +20,7 @@ SECRET_OPTIONAL: Final = (
 
 _NOT_YET: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 
-_NAMES_IN_DATA_DIR: Final = {"activity", "checkpoint", "state", "worker"}
+_NAMES_IN_DATA_DIR: Final = {"activity", "checkpoint", "state", "underway", "worker"}
 """What a node overwrites or deletes in its directory."""
 
 

@@ -11,6 +11,9 @@ ends the worker. So its state never has a part of the write.
 Batches between a long entry and its verdict use up their sequences, but their commands do not run. Their
 proposers take them back as soon as they are committed. So no write of unknown outcome waits behind the gate.
 
+A worker may take its node along, if the OOM killer ends a whole container. A node that has died so too often
+starts no worker (`deaths.py`), and drops the write if it leads. No result can have been shown by then.
+
 Reads go on. If a read's barrier lies before the verdict, then no node had applied the long entry when the
 read arrived. So the state in front of the gate is a linearizable answer (`readable_index`).
 
@@ -30,6 +33,7 @@ from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.bundle import Client
+from respraft.replica.deaths import Deaths
 from respraft.replica.message import WorkerReport
 from respraft.replica.payload import (
     KIND_VERDICT,
@@ -83,6 +87,7 @@ class _Wait:
         self.sessions = sessions  # With the batches up to there.
         self.verdict: Verdict | None = None
         self.workers = workers
+        self.is_fatal = False  # Its worker would end this node.
         self.done_ms: float | None = None
         self.killers: list[tuple[Client, float]] = []  # Clients of this node that wait for the verdict.
         self.is_killed = False  # A client of any node has asked for it.
@@ -95,6 +100,7 @@ class Gate:
     def __init__(
         self,
         *,
+        deaths: Deaths,
         core: RaftNode,
         applier: Applier,
         proposer: Proposer,
@@ -104,12 +110,14 @@ class Gate:
         """Begin open.
 
         Args:
+            deaths: Of this node.
             core: Has the log, and appends verdicts if this node leads.
             applier: Starts workers, and applies the long entry.
             proposer: Takes back its batches that lie behind the long entry.
             client: How long a client waits for the outcome of `kill`.
             send: Sends a message to another node.
         """
+        self._deaths = deaths
         self._core = core
         self._applier = applier
         self._proposer = proposer
@@ -155,8 +163,18 @@ class Gate:
         sessions = self._applier.sessions.copy()
         sessions.advance(*read_header(entry.payload)[1:])
         write = self._applier.long_write(entry)
-        workers = Supervisor(partial(self._applier.machine.begin_long, write))
+        machine = self._applier.machine
+        workers = Supervisor(entry, partial(machine.begin_long, write), self._deaths)
+        workers.hold_back(now_ms)
+        if workers.failures:
+            _log.error(
+                "this node was killed %d times while a worker ran the long write in log entry %d, so it "
+                "starts none now. Its host or container may have less memory than node.memory_bytes",
+                workers.failures,
+                entry.index,
+            )
         self._wait = _Wait(entry, write, sessions, workers, now_ms)
+        self._wait.is_fatal = workers.failures > 0 or machine.bars(write)
 
     def abandon(self) -> None:
         """End the worker and open the gate, because the state is replaced or the node stops."""
@@ -268,7 +286,7 @@ class Gate:
 
     def _wants_worker(self, wait: _Wait) -> bool:
         workers = wait.workers
-        if not workers.failures or wait.verdict is Verdict.KEEP:
+        if wait.verdict is Verdict.KEEP or not (workers.failures or wait.is_fatal):
             return True
         may_be_chance = workers.state is TaskState.DIED and workers.failures < ATTEMPTS_MAX
         return may_be_chance and self._core.leader != self._core.node_id
@@ -279,6 +297,8 @@ class Gate:
         verdict = _due_verdict(wait, now_ms)
         if verdict is Verdict.STARVED and not at_level(self._applier.level).excuses_starved_workers:
             verdict = Verdict.TIMED_OUT
+        if verdict is Verdict.ENDED_NODE and not at_level(self._applier.level).bars_fatal_writes:
+            verdict = Verdict.WORKER_DIED
         if verdict is not None and wait.decided_term != core.term:
             wait.decided_term = core.term
             index = core.propose(verdict_payload(wait.entry.index, verdict))
@@ -299,7 +319,7 @@ def _due_verdict(wait: _Wait, now_ms: float) -> Verdict | None:
     if wait.is_killed:
         return Verdict.KILLED
     if workers.run is None:
-        return FAILURES[workers.state]
+        return Verdict.ENDED_NODE if wait.is_fatal else FAILURES[workers.state]
     if wait.done_ms is not None:
         waited_enough = now_ms - wait.done_ms >= max(FOLLOWERS_MS_MIN, workers.clock.elapsed_ms)
         has_reports = any(now_ms - at_ms < REPORT_VALID_MS for at_ms in wait.running_peers.values())

@@ -48,6 +48,7 @@ from respraft.replica.applied_log import AppliedLog
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
 from respraft.replica.bundle import Bundle, Client
+from respraft.replica.deaths import Deaths
 from respraft.replica.feature_level import LevelRaiser, LevelWait
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
@@ -159,7 +160,9 @@ class Replica:
         self.level_wait = LevelWait(core, min(identity.level, held_level or identity.level))
         self.wall_offset = WallOffset(core, self._applier)
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
+        self.deaths = Deaths(machine.activity.underway)
         self.suspects = Suspects(
+            deaths=self.deaths,
             core=core,
             applier=self._applier,
             config=config,
@@ -190,6 +193,7 @@ class Replica:
         )
         self.applied_log = AppliedLog(core, self._applier)
         self.gate = Gate(
+            deaths=self.deaths,
             core=core,
             applier=self._applier,
             proposer=self._proposer,

@@ -63,10 +63,23 @@ class Mark(msgspec.Struct, frozen=True):
     may_have_shown: bool
     has_hung: bool = False
     """The watchdog has ended this node in it."""
-    deaths: int = 0
-    """How often the node has ended together with a worker that was in the entry."""
     promise: Blame | None = None
     """Where the worker was when the node promised to show no result before a ruling. None: it has not."""
+
+
+class Death(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Work in which a process of a node has ended: an entry, or a read (`deaths.py`)."""
+
+    unix_ms: Count
+    """When the next process has started."""
+    entry: Index = 0
+    term: Term = 0
+    kind: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)] = ""
+    key: Count = 0
+    """This and `kind` are as in a `Blame`."""
+    in_worker: bool = False
+    is_crash: bool = False
+    """Otherwise the process was killed."""
 
 
 class Trace(Protocol):
@@ -92,4 +105,10 @@ class MarkStore(Protocol):
 
     def save(self, marks: Sequence[Mark]) -> None:
         """Replace all marks, durably. Raises StorageFailed."""
+        ...
+
+    def load_deaths(self) -> Sequence[Death]: ...
+
+    def save_deaths(self, deaths: Sequence[Death]) -> None:
+        """Replace all deaths, if that is possible. No safety depends on them."""
         ...

@@ -62,6 +62,8 @@ class Verdict(enum.IntEnum):
     WORKER_DIED = 5
     STARVED = 6
     """It has timed out on a host that hardly let its worker run. That says nothing about the write."""
+    ENDED_NODE = 7
+    """The leader has died too often together with its worker, or `Machine.bars` it."""
 
 
 FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
@@ -266,6 +268,10 @@ class Machine(Protocol):
         This may store the reply, the same on every node. `commit` follows.
         """
         raise TypeError("the log has a long write, but this state machine has no workers")
+
+    def bars(self, write: LongWrite) -> bool:
+        """Tell whether a long write gets no worker, because a similar one has ended nodes."""
+        return False
 
     def begin_entry(self, apply: Callable[["Machine"], Sequence[Effect]], trace: Trace) -> EntryRun:
         """Let a worker call `apply` with a copy of this state machine, which writes its steps to `trace`.

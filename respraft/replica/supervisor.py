@@ -6,6 +6,8 @@ The gate (`gate.py`) and the suspects (`suspects.py`) both use this. They decide
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
+from respraft.raft.message import Entry
+from respraft.replica.deaths import Deaths
 from respraft.replica.state_machine import FAILURES, Run, Verdict
 from respraft.worker.interface import TaskState
 
@@ -17,6 +19,9 @@ RETRY_MS: Final = 1000.0
 RETRY_MS_MAX: Final = 60_000.0
 """It goes on trying, because no other node may have a snapshot with the entry. The pause doubles each
 time."""
+
+DOUBLINGS_MAX: Final = 6
+"""If workers end their node, the pause begins with `RETRY_MS_MAX`, and doubles so often."""
 
 PAUSE_MS: Final = 1000.0
 """If two turns are further apart, the host was paused. The rest of that time does not count for a worker."""
@@ -55,7 +60,7 @@ class WorkerClock:
 class Supervisor(Generic[_Run]):
     """The workers of one entry, one after the other."""
 
-    def __init__(self, begin: Callable[[], _Run]) -> None:
+    def __init__(self, entry: Entry, begin: Callable[[], _Run], deaths: Deaths) -> None:
         """Begin without a worker. `begin` starts one."""
         self.run: _Run | None = None
         """The present worker. None: there has been none, or the last one has failed."""
@@ -66,19 +71,27 @@ class Supervisor(Generic[_Run]):
         self.is_overdue = False
         """A worker has taken too long. It goes on."""
         self._has_seen_failure = False  # In this process.
+        self._entry = entry
         self._begin = begin
+        self._deaths = deaths
         self._retry_ms = 0.0
         self._has_given_up = False
 
-    def hold_back(self, deaths: int, now_ms: float) -> None:
-        """Wait before the first worker, because so many have ended together with this node."""
-        self.state, self.failures = TaskState.DIED, deaths
-        self._retry_ms = now_ms + RETRY_MS_MAX
+    def hold_back(self, now_ms: float) -> None:
+        """Count the workers that have died together with this node as failures, if there are too many.
+
+        The next one may end the node again. So it waits long enough for a verdict, a ruling or a snapshot.
+        """
+        deaths = self._deaths.in_entry(self._entry)
+        if deaths >= ATTEMPTS_MAX:
+            self.state, self.failures = TaskState.DIED, deaths
+            self._retry_ms = now_ms + RETRY_MS_MAX * (1 << min(deaths - ATTEMPTS_MAX, DOUBLINGS_MAX))
 
     def start(self, now_ms: float) -> bool:
         """Start a worker, unless there is one, or the pause after a failure lasts. Tell whether it did."""
         if self.run is not None or (self.failures and now_ms < self._retry_ms):
             return False
+        self._deaths.underway.set_entry(self._entry.index, self._entry.term)
         self.run, self.clock = self._begin(), WorkerClock()
         self.state = TaskState.PREPARING
         return True
@@ -88,6 +101,8 @@ class Supervisor(Generic[_Run]):
         if self.run is None:
             return False
         self.state = self.clock.look(self.run, now_ms)
+        if self.state is TaskState.DONE:
+            self._deaths.underway.set_entry(0, 0)
         if self.state not in FAILURES:
             return False
         self.close()
@@ -117,3 +132,4 @@ class Supervisor(Generic[_Run]):
         run, self.run = self.run, None
         if run is not None:
             run.close()
+            self._deaths.underway.set_entry(0, 0)

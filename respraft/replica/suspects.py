@@ -49,6 +49,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.bundle import Client
+from respraft.replica.deaths import Deaths
 from respraft.replica.gate import REPORT_MS
 from respraft.replica.judge import Judge
 from respraft.replica.message import SuspectReport
@@ -116,6 +117,7 @@ class Suspects:
     def __init__(
         self,
         *,
+        deaths: Deaths,
         core: RaftNode,
         applier: Applier,
         config: Config,
@@ -125,6 +127,7 @@ class Suspects:
         """Begin without marks. A node that never calls `resume` gets none.
 
         Args:
+            deaths: Of this node.
             core: Has the log, and appends rulings if this node leads.
             applier: Has the state machine, and applies the suspect.
             config: How long a worker may take, and how long a client waits for the outcome of `ask`.
@@ -135,6 +138,7 @@ class Suspects:
         """Whether there is anything to do. Otherwise a turn calls only `note`."""
         self.rulings: Final = RulingLog(core, applier)
         self._judge = Judge(core, applier, self.rulings)
+        self._deaths = deaths
         self._core = core
         self._applier = applier
         self._client = config.client
@@ -169,9 +173,6 @@ class Suspects:
         self._applier.machine.activity.show(shown)
         self._replayed = shown
         self._marks = {mark.index: mark for mark in marks}
-        if marks and store.trace.read() is not None:  # The OOM killer may end a whole container.
-            first = self._marks[min(self._marks)]
-            self._marks[first.index] = replace(first, deaths=first.deaths + 1)
         if step is not None and step.entry > applied and log.matches(step.entry, step.term):
             self._marks.setdefault(step.entry, Mark(step.entry, step.term, step.entry <= shown, has_hung))
         if list(self._marks.values()) != stored:
@@ -244,12 +245,13 @@ class Suspects:
         if not at_level(self._applier.level).long_commands:  # There are no workers.
             self._unmark(entry.index)
             return
-        wait = self._wait = _Wait(entry, Supervisor(partial(self._begin, entry)), now_ms)
+        wait = self._wait = _Wait(entry, Supervisor(entry, partial(self._begin, entry), self._deaths), now_ms)
         mark = self._marks.get(entry.index)
-        if mark is not None and mark.deaths >= ATTEMPTS_MAX:
-            wait.blame, wait.deaths = mark.promise or self._trace.read(), mark.deaths
-            if wait.blame is not None:
-                wait.workers.hold_back(mark.deaths, now_ms)
+        blame = None if mark is None else mark.promise or self._trace.read()
+        if blame is not None:  # Without it, the node could not promise.
+            wait.workers.hold_back(now_ms)
+        if wait.workers.failures:
+            wait.blame, wait.deaths = blame, wait.workers.failures
 
     def abandon(self) -> None:
         """End the worker and the wait. The mark stays."""

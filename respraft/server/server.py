@@ -48,6 +48,7 @@ from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
+from respraft.server.cluster.bad_reads import BadReads
 from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
 from respraft.server.cluster.fanout import FanOut
@@ -316,6 +317,8 @@ class Server:
         )
         bus.receive(Topic.DIGESTS, digests)
         bus.receive(Topic.FINGERPRINTS, fingerprints)
+        bad_reads = BadReads(node.replica.deaths, keyspace.read_quarantine, bus.sender(Topic.BAD_READS))
+        bus.receive(Topic.BAD_READS, bad_reads)
         bus.receive(Topic.REPORTS, self.reports)
         keyspace.count_receivers(self.subscriptions.receivers)
         keyspace.meter.attach(on_slow=self.stats.slow_log.add, running_function=self.busy.running_function)

@@ -8,6 +8,8 @@
         checkpoint/N/ copies of the state that are being sent to other nodes
         worker/N/     copies of the state on which long commands run (`worker/processes.py`)
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
+        underway      its reads, and what its workers run (`watchdog/underway.py`)
+        deaths.json   the work in which its processes have died (`replica/deaths.py`)
         suspects.json the entries that it runs only in a worker (`node/marks.py`)
         skipped-N.txt the commands of a log entry that RAFT.SKIP or `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
@@ -34,6 +36,8 @@ from typing import Any, BinaryIO, Final
 from respraft.storage.interface import DirectoryInUse, StorageFailed
 
 ACTIVITY: Final = "activity"
+UNDERWAY: Final = "underway"
+DEATHS: Final = "deaths.json"
 SUSPECTS: Final = "suspects.json"
 
 PARTIAL: Final = ".partial"

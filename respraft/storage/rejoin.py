@@ -21,7 +21,15 @@ from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import ACTIVITY, SUSPECTS, DataDirectory, dated_directory, sync_directory
+from respraft.storage.directory import (
+    ACTIVITY,
+    DEATHS,
+    SUSPECTS,
+    UNDERWAY,
+    DataDirectory,
+    dated_directory,
+    sync_directory,
+)
 from respraft.storage.interface import NodeIdentity, StartRefused
 from respraft.storage.state_directory import CHECKPOINTS, STATES, WORKERS, WRONG_STATE
 
@@ -35,6 +43,8 @@ _REMOVED: Final = "removed"
 
 _DATA: Final = (
     ACTIVITY,
+    UNDERWAY,
+    DEATHS,
     WRONG_STATE,
     STATES,
     CHECKPOINTS,

@@ -7,6 +7,8 @@ start can read it after a crash. The shown index follows the record.
 import struct
 from typing import Any, Final, NamedTuple
 
+from respraft.watchdog.underway import Underway
+
 _NAME_BYTES: Final = 32
 _RECORD: Final = struct.Struct(f"<QQQB{_NAME_BYTES}s{_NAME_BYTES}s")
 _NAME: Final = struct.Struct(f"{_NAME_BYTES}s")
@@ -77,6 +79,7 @@ class Activity:
         """Any writable buffer of this size."""
         self.shown = 0
         """No process of this node has finished a later entry, so none has shown the result of one."""
+        self.underway: Final = Underway()
         self._steps = 0
         self._progress = 0
         self._command = b""

@@ -2,7 +2,7 @@
 
 import enum
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import NoReturn, Protocol, TypeVar
 
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
@@ -52,6 +52,22 @@ class Task(Protocol[Result_co]):
     def close(self) -> None:
         """End the worker if it still runs, and delete its files. Call this once for each task."""
         ...
+
+
+class Refused:
+    """A read for which there is no room."""
+
+    state = TaskState.OUT_OF_MEMORY
+    busy_ms = 0.0
+
+    def result(self) -> NoReturn:
+        raise AssertionError("the state is DONE")
+
+    def install(self) -> NoReturn:
+        raise AssertionError("the state is DONE")
+
+    def close(self) -> None:
+        """Do nothing: there is no process and no file."""
 
 
 class Workers(Protocol):

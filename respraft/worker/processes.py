@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any, Final, Generic, NoReturn
+from typing import Any, Final, Generic
 
 from respraft.config.memory import resident_bytes
 from respraft.storage.interface import StorageFailed
@@ -33,7 +33,7 @@ from respraft.storage.state_thread import ThreadedStateStore
 from respraft.watchdog.process import SAMPLE_S, Sample, busy_s, sample_of_process
 from respraft.worker.channel import Channel
 from respraft.worker.fork_server import Settings
-from respraft.worker.interface import Result, Task, TaskState, Workers
+from respraft.worker.interface import Refused, Result, Task, TaskState, Workers
 from respraft.worker.job import Failed, Finished, Request, send_request
 from respraft.worker.launcher import Launcher, Worker
 
@@ -121,7 +121,7 @@ class ProcessWorkers(Workers):
         if waiting <= 0:
             self._unqueued_bytes = resident
         if waiting >= WAITING_MAX or resident - self._unqueued_bytes > self._memory_bytes // WAITING_SHARE:
-            return _Refused()
+            return Refused()
         self._read_count += 1
         if self._shared is None or not self._shared.is_copy_of(store):
             self._shared = self._new_checkpoint(store)
@@ -167,22 +167,6 @@ class ProcessWorkers(Workers):
             self._remover.submit(checkpoint.remove)
             if self._shared is checkpoint:
                 self._shared = None
-
-
-class _Refused:
-    """A read for which there is no room."""
-
-    state = TaskState.OUT_OF_MEMORY
-    busy_ms = 0.0
-
-    def result(self) -> NoReturn:
-        raise AssertionError("the state is DONE")
-
-    def install(self) -> NoReturn:
-        raise AssertionError("the state is DONE")
-
-    def close(self) -> None:
-        """Do nothing: there is no process and no file."""
 
 
 class _ProcessTask(Generic[Result]):

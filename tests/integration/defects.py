@@ -8,6 +8,8 @@ SOURCE = '''
 """Python imports this at its start. It plants defects into APPEND, STRLEN and the upkeep of indexes."""
 import ctypes, os, resource, time
 
+NODE_PID = os.getpid()
+
 def strike(key):
     if os.environ.get("IS_SOUND"):
         return
@@ -35,6 +37,11 @@ def strike(key):
     if key.startswith(b"pause:"):  # Kills the node once, and then pauses its worker for three seconds.
         strike(b"once:" + key[6:])
         os.system("kill -STOP %d; sleep 3; kill -CONT %d" % (os.getpid(), os.getpid()))
+    if key == b"kill":
+        os.kill(os.getpid(), 9)
+    if key == b"container":
+        os.kill(NODE_PID, 9)
+        strike(b"kill")
     if key == b"defect":
         raise KeyError
 

@@ -199,3 +199,48 @@ def test_an_acknowledged_write_that_fails_in_a_replay_is_not_dropped(make_cluste
     supervised(cluster, lambda: "node 1 may have shown it" in findings(cluster, 1))
     switch.unlink()
     assert supervised(cluster, lambda: ask(cluster, 1, "GET", f"if:{switch}")) == "x"
+
+
+def deaths_by(cluster, *commands):
+    """Send a pipeline to each node in turn, until all answer. Return how many have died, and an error."""
+    deaths = answers = 0
+    while answers < len(cluster.nodes):
+        assert deaths < 6
+        node_id = (deaths + answers) % len(cluster.nodes) + 1
+        with cluster.client(node_id) as client, client.pipeline(transaction=False) as pipeline:
+            for command in commands:
+                pipeline.execute_command(*command)
+            with pytest.raises(redis.RedisError) as error:
+                pipeline.execute()
+        if isinstance(error.value, redis.ResponseError):
+            answers += 1
+            continue
+        cluster.wait(node_id)
+        deaths, answers = deaths + 1, 0
+        supervised(cluster, lambda: all_serve(cluster))
+    return deaths, str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("defect", "nodes", "in_entry", "deaths"),
+    [
+        pytest.param("abort", 3, False, 1, marks=pytest.mark.compiled),
+        ("deadlock", 1, True, 1),
+        ("allocate", 1, False, 1),
+        ("kill", 1, True, 1),
+        ("container", 1, False, 2),
+    ],
+)
+def test_a_read_does_not_end_node_after_node(start, defect, nodes, in_entry, deaths):
+    cluster, writes = start(nodes), [("INCR", "n")] if in_entry else []
+    assert deaths_by(cluster, *writes, ("STRLEN", defect), *writes)[0] == deaths
+    with pytest.raises(redis.ResponseError, match="is refused for a while"):
+        ask(cluster, 1, "STRLEN", defect)
+    assert ask(cluster, 1, "STRLEN", "probe") == 1
+    assert ask(cluster, 1, "INFO", "raft")["raft_long_reads"]["completed"] == 0
+
+
+def test_a_long_write_does_not_end_its_container_for_ever(start):
+    script = "for i = 1, 1e7 do end redis.call('APPEND', 'container', 'x')"
+    deaths, error = deaths_by(start(1), ("EVAL", script, 0))
+    assert deaths == 1 and "killed repeatedly" in error  # The supervisor has seen the other two.

@@ -4,6 +4,8 @@ A *defect* belongs to one entry, and strikes in its commands or in its upkeep. O
 each node each time, so the entry must be dropped. Any other one spares some nodes, the workers or the first
 execution, and ends with the other faults. The operator sends RAFT.SKIP only for a final defect, and only when
 the status asks for it. So no run may lose a write.
+
+The workers of some entries, long or suspect, take their node along, as in a container without enough memory.
 """
 
 import random
@@ -22,6 +24,7 @@ from respraft.raft.message import KIND_NORMAL
 from respraft.replica import supervisor
 from respraft.replica.payload import KIND_RULING, parse_ruling
 from respraft.replica.ruling import Ruling
+from respraft.watchdog.underway import Underway
 from respraft.worker.interface import TaskState
 from tests.simulation.long_commands import SimulatedTask, SimulatedWorkers
 from tests.simulation.machine import WatchedMachine
@@ -106,6 +109,7 @@ class DefectiveMachine(WatchedMachine):
 
 class DefectiveWorkers(SimulatedWorkers):
     def start_write(self, store, job):
+        self._node.risk_container()
         try:
             return super().start_write(store, job)
         except Struck as struck:
@@ -120,6 +124,7 @@ class DefectiveNode(SimulatedNode):
         super().__init__(*arguments, **options)
         self._marks = {}  # By incarnation, like the next one.
         self._left = {}  # What the activity record has.
+        self._underway = b""
         self.struck = None
 
     def before_turns(self):
@@ -128,12 +133,23 @@ class DefectiveNode(SimulatedNode):
         marks = self._marks.setdefault(self.incarnation, Marks(self))
         step, shown, has_hung = self._left.get(self.incarnation, (None, None, False))
         self.replica.suspects.resume(marks, step, shown, has_hung=has_hung)
+        left = Underway(self._underway if self.incarnation in self._left else b"")
+        self.replica.deaths.resume(marks, left, self.lives, is_crash=has_hung)
+
+    def risk_container(self):
+        """A worker starts."""
+        life = self.lives
+        if self.world.ends_container(self):
+            self.world.schedule.after(
+                0, lambda: self.up and self.lives == life and self.die("with its worker", killed=True)
+            )
 
     def die(self, why, *, killed=False):
         defect, self.struck, activity = self.struck, None, self.machine.activity
         if defect is not None:
             why, killed = f"in {activity.step.place()}", self.rng.random() < 0.97
         self._left.clear()
+        self._underway = bytes(activity.underway.record)
         if killed:
             self._left[self.incarnation] = activity.step, activity.shown, bool(defect and defect.hangs)
         super().die(why, killed=killed)
@@ -152,6 +168,7 @@ class BadEntrySimulation(Simulation):
         self._share = self._own_rng.choice((0.04, 0.15))
         self._is_faulty = False
         self._defects = {}
+        self._fatal = {}  # By index: whose container the worker ends, with a bit for each id.
         self._executed_by = {}
         self._rulings = {}  # The first committed one of each entry.
 
@@ -160,6 +177,7 @@ class BadEntrySimulation(Simulation):
         with (
             patch.dict(DEFAULTS, {QUARANTINE_TIME: QUARANTINE_MS}),
             patch.object(supervisor, "RETRY_MS_MAX", 500.0),
+            patch.object(supervisor, "DOUBLINGS_MAX", 2),
             patch.object(quarantine.Quarantine, "_has_equal", lambda *_: False),
         ):
             result = super().run()
@@ -183,6 +201,7 @@ class BadEntrySimulation(Simulation):
 
     def _recovered(self):
         last = max([index for index, defect in self._defects.items() if defect], default=0)
+        last = max([last, *[index for index, victims in self._fatal.items() if victims]])
         for node in self.members():
             assert node.up and node.replica.applied_index >= last, f"n{node.id} does not get past {last}"
 
@@ -201,6 +220,15 @@ class BadEntrySimulation(Simulation):
         if defect.strikes == "final" or (self._is_faulty and strikes[defect.strikes]):
             node.struck = None if machine.in_worker else defect
             raise Struck(defect)
+
+    def ends_container(self, node):
+        """A long write that ends all nodes does so for ever. Other workers do until the faults end."""
+        index = node.replica.applied_index + 1
+        if index not in self._fatal:
+            rng = random.Random(f"containers {self.seed} {index}")
+            victims = rng.choice((-1 if node.replica.gate.is_closed else 0, rng.getrandbits(32)))
+            self._fatal[index] = victims if self._is_faulty and rng.random() < self._share else 0
+        return self._fatal[index] == -1 or (self._is_faulty and self._fatal[index] >> node.id & 1)
 
     def _draw(self, compat, in_upkeep):
         rng = self._own_rng

@@ -5,6 +5,7 @@ class MemoryMarks:
     def __init__(self):
         self.trace = self
         self.marks = []
+        self.deaths = []
         self.steps = []
         """The commands and the upkeep that workers have begun."""
         self._blame = None
@@ -15,6 +16,12 @@ class MemoryMarks:
 
     def save(self, marks):
         self.marks = list(marks)
+
+    def load_deaths(self):
+        return self.deaths
+
+    def save_deaths(self, deaths):
+        self.deaths = list(deaths)
 
     def write(self, blame):
         self._blame = blame

@@ -355,7 +355,13 @@ async def _start(
     collector = Collector(server)
     metrics.before_render.append(collector.update)
     record = undo.enter_context(
-        supervision.shared(node.machine.activity, node.replica.suspects, config.node.data_dir)
+        supervision.shared(
+            node.machine.activity,
+            node.replica.suspects,
+            node.replica.deaths,
+            node.machine.read_quarantine,
+            config.node.data_dir,
+        )
     )
     undo.enter_context(supervision.watched(record, config, client_hosts))
     node.start(collector.collect)

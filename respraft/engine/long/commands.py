@@ -16,6 +16,8 @@ from respraft.engine.executor import Executor
 from respraft.engine.key_stats import Extent
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
+from respraft.engine.quarantine import digests_of, keys_in, kind_of
+from respraft.replica.ruling import Blame
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
 from respraft.worker.interface import TaskState
@@ -32,7 +34,7 @@ OUTCOMES: Final = {
 }
 """How INFO and the metrics name the ends of a long command."""
 
-_COUNTED_AS: Final = {Verdict.STARVED: Verdict.TIMED_OUT}
+_COUNTED_AS: Final = {Verdict.STARVED: Verdict.TIMED_OUT, Verdict.ENDED_NODE: Verdict.WORKER_DIED}
 
 SHOWN_CALLS_MAX: Final = 10_000
 SHOWN_BYTES_MAX: Final = 1 << 20
@@ -47,6 +49,7 @@ DROPPED: Final = {
     Verdict.OUT_OF_MEMORY: "it needs too much memory",
     Verdict.WORKER_DIED: "its worker process has died",
     Verdict.STARVED: "it has reached long-command-timeout",
+    Verdict.ENDED_NODE: "a node was killed repeatedly while a worker ran it",
 }
 
 _log: Final = logging.getLogger("respraft.long")
@@ -89,6 +92,15 @@ def innermost(command: Args) -> Iterator[Args]:
         yield args[at:] if at else args
 
 
+def blame_of_long(executor: Executor, command: Args) -> Blame:
+    """Return kind and keys of a whole long command. A transaction may be too large to decode."""
+    if command[0] == TRANSACTION:
+        return Blame(kind="EXEC", keys=digests_of(command[-1:]))
+    args = next(innermost(command), command)
+    definition = executor.resolver.for_keys(args)
+    return Blame(kind=kind_of(definition, args), keys=keys_in(definition, args))
+
+
 def busy_with(code: Code) -> ReplyError:
     """Return the error that says how to end a script or a function."""
     text = f"You can only call {code.value.decode()} KILL or SHUTDOWN NOSAVE."
@@ -110,6 +122,12 @@ def error_of(command: Args, verdict: Verdict, timeout_ms: int, in_quarantine: bo
         return ReplyError(
             "OOM",
             "the command needs too much memory (node.memory_bytes). It was stopped, and nothing was changed",
+        )
+    if verdict is Verdict.ENDED_NODE:
+        return ReplyError(
+            "ERR",
+            "a node was killed repeatedly while a worker ran such a command, so it is refused for a while "
+            "(quarantine-time). Nothing was changed. Lower node.memory_bytes to what the hosts can give",
         )
     return ReplyError("ERR", "the worker process of the command has died. Nothing was changed. Try again")
 

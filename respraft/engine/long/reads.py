@@ -22,6 +22,7 @@ from respraft.engine.long.commands import (
     Counted,
     Stopwatch,
     WorkerMeter,
+    blame_of_long,
     count_completed,
     count_dropped,
     error_of,
@@ -29,14 +30,14 @@ from respraft.engine.long.commands import (
 from respraft.engine.long.entry_reads import EntryReads, StateCopy
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome, replies_of
-from respraft.engine.quarantine import Quarantine
+from respraft.engine.quarantine import WRITE_MS_MAX, Quarantine
 from respraft.keyspace.keyspace import Keyspace
-from respraft.replica.state_machine import InWorker, RunLater, Verdict
+from respraft.replica.state_machine import FAILURES, InWorker, RunLater, Verdict
 from respraft.resp.errors import Held
 from respraft.resp.large_replies import encode_ahead, is_large
 from respraft.resp.replies import size_of
 from respraft.storage.state_interface import StateStore
-from respraft.worker.interface import Task, TaskState, Workers
+from respraft.worker.interface import Refused, Task, TaskState, Workers
 
 _SEED_BITS: Final = 64
 
@@ -132,20 +133,28 @@ class LongReadStarter:
             WorkerMeter(self._meter),
             None if executor.quarantine is None else executor.quarantine.encode(),
         )
-        task = self._workers.start_read(self._store, partial(_run, job), copy.buffered)
-        return LongReadRun(task, [call for call in calls if not call.revision], executor, self._meter)
+        start = partial(self._workers.start_read, self._store, partial(_run, job), copy.buffered)
+        return LongReadRun(start, [call for call in calls if not call.revision], executor, self._meter)
 
 
 class LongReadRun:
     """See `ReadRun`."""
 
     def __init__(
-        self, task: Task[_Result | None], reads: list[_Call], executor: Executor, meter: Meter
+        self, start: Callable[[], Task[_Result | None]], reads: list[_Call], executor: Executor, meter: Meter
     ) -> None:
         self.commands: Final = [read.args for read in reads]
         self.database: Final = reads[0].database
-        self.timeout_ms: Final = executor.context.keyspace.settings.long_command_timeout
-        self._task = task
+        quarantine, blame = executor.read_quarantine, blame_of_long(executor, reads[0].args)
+        self._is_barred = quarantine.bars(blame)
+        self._task: Task[_Result | None] = Refused() if self._is_barred else start()
+        self._stopped = None if isinstance(self._task, Refused) else quarantine.begin_long(self, blame)
+        timeout_ms = executor.context.keyspace.settings.long_command_timeout
+        # Few reads have a worker at a time, so the others would wait for one that hangs.
+        self._is_hurried = (
+            self._stopped is not None and not self._stopped.is_trial and timeout_ms > WRITE_MS_MAX
+        )
+        self.timeout_ms: Final = WRITE_MS_MAX if self._is_hurried else timeout_ms
         self._stopwatch = Stopwatch(meter.clock_s)
         self._executor = executor
         self._meter = meter
@@ -171,11 +180,16 @@ class LongReadRun:
         return result.outcomes
 
     def drop(self, reason: Verdict) -> list[Outcome]:
+        if self._is_barred:
+            reason = Verdict.ENDED_NODE
+        if self._stopped is not None and (reason is Verdict.TIMED_OUT or self._task.state in FAILURES):
+            self._executor.read_quarantine.fail(self._stopped.blame)
         count_dropped(self._meter, READ, self.commands[0], self._stopwatch.took_us, reason)
-        return [error_of(self.commands[0], reason, self.timeout_ms)] * len(self.commands)
+        return [error_of(self.commands[0], reason, self.timeout_ms, self._is_hurried)] * len(self.commands)
 
     def close(self) -> None:
         self._task.close()
+        self._executor.read_quarantine.end_long(self)
 
 
 def _replay_of(

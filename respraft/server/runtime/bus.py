@@ -31,6 +31,7 @@ class Topic(bytes, Enum):
     EVENTS = b"e"
     SENTINEL_PORTS = b"n"
     ADDRESSES = b"a"
+    BAD_READS = b"b"
     UPGRADE = b"u"
 
 

@@ -10,18 +10,23 @@ import mmap
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
 
 from respraft.config import Config, parse_address
+from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.logs import LINES
 from respraft.node.marks import MarkFile
+from respraft.raft.message import NOBODY
+from respraft.replica.deaths import Deaths
 from respraft.replica.suspects import Suspects
-from respraft.storage.directory import ACTIVITY
+from respraft.storage.directory import ACTIVITY, UNDERWAY
 from respraft.watchdog import process as watchdog
 from respraft.watchdog.activity import MAPPED_BYTES, RECORD_BYTES, SHOWN, Activity, step_in
+from respraft.watchdog.underway import UNDERWAY_BYTES, Underway
 
 CHECK_S: Final = 5.0
 """How often a node checks that its watchdog is running."""
@@ -30,6 +35,9 @@ STACK_BYTES_MAX: Final = 16 << 10
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
+_CRASH: Final = "Fatal Python error"
+"""Begins the stack of a crash, but not that of a hang."""
+
 _BOOT_BYTES: Final = 16
 _STACK_AT: Final = MAPPED_BYTES + _BOOT_BYTES
 
@@ -37,11 +45,13 @@ _log: Final = logging.getLogger("respraft.server")
 
 
 @contextlib.contextmanager
-def shared(activity: Activity, suspects: Suspects, data_dir: Path) -> Iterator[int]:
+def shared(
+    activity: Activity, suspects: Suspects, deaths: Deaths, reads: ReadQuarantine, data_dir: Path
+) -> Iterator[int]:
     """Keep the activity record in a mapped file, and yield its descriptor.
 
-    The file has the record, the shown index, and `_boot_of` the process. If the watchdog ends the process,
-    its stack follows. `suspects` gets what the previous process has left there.
+    The file has the record, the shown index, and `_boot_of` the process. If the process hangs or crashes,
+    its stack follows. `suspects`, `deaths` and `reads` get what the previous process has left.
 
     Raises:
         OSError, StartRefused, StorageFailed: A file cannot be used.
@@ -51,18 +61,41 @@ def shared(activity: Activity, suspects: Suspects, data_dir: Path) -> Iterator[i
     try:
         left, boot = os.pread(descriptor, _STACK_AT + STACK_BYTES_MAX, 0), _boot_of(descriptor)
         step, stack = step_in(left), left[_STACK_AT:].decode("utf-8", "replace").strip()
-        if step is not None and (stack or step.entry):
-            _log.warning("the previous process of this node ended in %s", step.place(), extra={LINES: stack})
+        if step is not None or stack:
+            place = "outside of a log entry or read" if step is None else f"in {step.place()}"
+            _log.warning("the previous process of this node ended %s", place, extra={LINES: stack})
         shown = SHOWN.unpack_from(left, RECORD_BYTES)[0] if left[MAPPED_BYTES:_STACK_AT] == boot else None
-        suspects.resume(MarkFile(data_dir), step, shown, has_hung=bool(stack))
+        store, unix_ms = MarkFile(data_dir), time.time_ns() // 1_000_000
+        suspects.resume(store, step, shown, has_hung=bool(stack) and not stack.startswith(_CRASH))
         os.write(descriptor, bytes(private) + boot)
         os.ftruncate(descriptor, _STACK_AT)
         os.fsync(descriptor)  # The disk may go back to a host that has not booted since.
-        with mmap.mmap(descriptor, MAPPED_BYTES) as activity.record:
+        with (
+            mmap.mmap(descriptor, MAPPED_BYTES) as activity.record,
+            _mapped(activity.underway, data_dir) as work,
+        ):
+            deaths.resume(store, work, unix_ms, is_crash=bool(stack))
+            reads.learn(NOBODY, deaths.in_reads(), unix_ms)
             yield descriptor
     finally:
         activity.record = private
         os.close(descriptor)
+
+
+@contextlib.contextmanager
+def _mapped(underway: Underway, data_dir: Path) -> Iterator[Underway]:
+    """Keep this record in a mapped file, and yield that of the previous process."""
+    private = underway.record
+    with os.fdopen(os.open(data_dir / UNDERWAY, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
+        left = Underway(file.read(UNDERWAY_BYTES))
+        os.pwrite(file.fileno(), private, 0)
+        with mmap.mmap(file.fileno(), UNDERWAY_BYTES) as mapped:
+            underway.record = mapped
+            try:
+                yield left
+            finally:
+                mapped[:] = bytes(UNDERWAY_BYTES)  # A stop is no death.
+                underway.record = private
 
 
 @contextlib.contextmanager
@@ -80,6 +113,7 @@ def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]
     libc = ctypes.CDLL(None)
     libc.signal(watchdog.EXIT_SIGNAL, libc["_exit"])
     faulthandler.register(watchdog.EXIT_SIGNAL, record, all_threads=False, chain=True)
+    faulthandler.enable(record, all_threads=False)
     process = _start(record, arguments)
 
     async def keep() -> None:
@@ -99,6 +133,7 @@ def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]
         keeping.cancel()
         process.kill()
         process.communicate()
+        faulthandler.disable()
         faulthandler.unregister(watchdog.EXIT_SIGNAL)
 
 

@@ -224,3 +224,16 @@ def test_a_quarantine_of_level_5_is_wide_and_stays_so(keyspace):
     keyspace.machine.use_level(6)
     drop(keyspace, "SET k w", Verdict.WORKER_DIED)
     assert is_long(keyspace, "SET other v")
+
+
+def test_a_barred_write_keeps_its_first_try_and_a_refusal_does_not_renew_the_bar(keyspace):
+    def bars(line):
+        return keyspace.machine.bars(long_write(keyspace, line))
+
+    drop(keyspace, "AS app RAFT.ONCE c 1 SET k v", Verdict.ENDED_NODE)
+    keyspace.restart()
+    assert bars("SET k w") and not bars("SET other w") and not is_long(keyspace, "SET k w")
+    keyspace.now_ms += 9 * MINUTE_MS
+    drop(keyspace, "SET k w", Verdict.ENDED_NODE)
+    keyspace.now_ms += MINUTE_MS
+    assert not bars("SET k w")

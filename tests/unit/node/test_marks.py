@@ -5,10 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from respraft.node.marks import MarkFile, TraceFile
+from respraft.replica.deaths import Deaths
 from respraft.replica.ruling import Blame, Mark
 from respraft.server.runtime import supervision
 from respraft.storage.interface import StartRefused
 from respraft.watchdog.activity import RECORD_BYTES, Activity
+from tests.unit.commands.keyspace import Keyspace
 
 BLAME = Blame(is_upkeep=True, index=b"\xff" * 1024, key=b"\0")
 
@@ -44,7 +46,8 @@ def test_the_shown_index_survives_only_a_restart_of_the_process(tmp_path, monkey
     suspects = SimpleNamespace(
         resume=lambda _, step, shown, has_hung: found.append((step and step.entry, shown))
     )
-    with supervision.shared(activity, suspects, tmp_path):
+    others = Deaths(activity.underway), Keyspace().machine.read_quarantine
+    with supervision.shared(activity, suspects, *others, tmp_path):
         activity.show(7)
         activity.show(3)
         activity.begin(8, 1)
@@ -53,5 +56,11 @@ def test_the_shown_index_survives_only_a_restart_of_the_process(tmp_path, monkey
         monkeypatch.setattr(supervision, "BOOT_ID", tmp_path / "boot_id")
     if between == "0.4.0":
         (tmp_path / "activity").write_bytes((tmp_path / "activity").read_bytes()[:RECORD_BYTES])
-    with supervision.shared(Activity(), suspects, tmp_path):
+    with supervision.shared(Activity(), suspects, *others, tmp_path):
         assert found == [(None, None), (8, shown)]
+
+
+@pytest.mark.parametrize("content", [b"", b"[{", b'[{"unix_ms":1,"kind":"\xff"}]'])
+def test_a_damaged_count_of_deaths_begins_anew(tmp_path, content):
+    (tmp_path / "deaths.json").write_bytes(content)
+    assert MarkFile(tmp_path).load_deaths() == []

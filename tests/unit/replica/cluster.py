@@ -4,7 +4,7 @@ Time passes only in `advance`. Messages arrive in the order in which they were s
 `wire`. A log write completes at once unless `disk_held` is set."""
 
 import random
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -42,9 +42,11 @@ from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import Command, Effect
 from respraft.replica.status import Identity, ReplicaMessage
 from respraft.storage.state_memory import MemoryStateStore
+from respraft.watchdog.underway import Underway
 from respraft.worker.inline import InlineWorkers
 from respraft.worker.interface import TaskState
 from tests.simulation.log_disk import DiskLog, LogDisk, open_disk_log
+from tests.support.marks import MemoryMarks
 
 WALL_MS = 1_700_000_000_000
 
@@ -486,3 +488,16 @@ class Cluster:
             self.lost.append(sent)
         else:
             self.wire.append(sent)
+
+
+class Supervised(Cluster):
+    """Its nodes count their deaths."""
+
+    def __init__(self, **options):
+        self.stores = defaultdict(MemoryMarks)
+        super().__init__(**options)
+
+    def boot(self, node):
+        left = node.machine.activity.underway if node.lives else Underway()
+        super().boot(node)
+        node.replica.deaths.resume(self.stores[node.id], left, int(self.now_ms), is_crash=False)

@@ -19,7 +19,7 @@ from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
-from tests.unit.replica.cluster import WALL_MS, Cluster
+from tests.unit.replica.cluster import WALL_MS, Cluster, Supervised
 
 LONG = [b"EVAL", b"redis.call('INCR', 'n') for i = 1, 1200000 do end return redis.call('INCR', 'n')", b"0"]
 PATIENCE_MS = ClientConfig(listen="127.0.0.1:1").request_timeout_ms
@@ -313,3 +313,46 @@ def test_the_verdict_tells_whether_the_worker_could_use_its_time(level, busy_ms,
     cluster.advance(400)
     assert verdicts(cluster, index) == [verdict]
     assert "ran longer than long-command-timeout" in str(leader.replies("long"))
+
+
+def begin_supervised(level=FEATURE_LEVEL):
+    cluster = Supervised(level=level)
+    cluster.until(lambda: all(node.replica.status().level == level for node in cluster.live()))
+    begin(cluster, cluster.leader())
+    return cluster, cluster.leader().replica.status().long_write.index
+
+
+def kill_with_workers(cluster, times, *nodes):
+    for _ in range(times):
+        cluster.until(lambda: all(node.workers.tasks for node in nodes))
+        for step in (cluster.crash, cluster.restart):
+            for node in nodes:
+                step(node.id)
+    cluster.advance(3000)
+
+
+@pytest.mark.parametrize(("level", "verdict"), [(6, Verdict.ENDED_NODE), (5, Verdict.WORKER_DIED)])
+def test_a_write_whose_workers_take_their_nodes_along_is_dropped(level, verdict):
+    cluster, index = begin_supervised(level)
+    kill_with_workers(cluster, ATTEMPTS_MAX, *cluster.live())
+    assert (verdicts(cluster, index), values(cluster)) == ([verdict], [None] * 3)
+    if level == 6:
+        assert "killed repeatedly" in str(cluster.ask(2, LONG))
+    assert not any(node.workers.started for node in cluster.live())
+
+
+def test_fewer_kills_drop_nothing():
+    cluster, _ = begin_supervised()
+    kill_with_workers(cluster, ATTEMPTS_MAX - 1, *cluster.live())
+    become(cluster, TaskState.DONE)
+    assert values(cluster) == [b"2"] * 3
+
+
+def test_a_follower_that_dies_of_a_kept_write_copies_it():
+    cluster, _ = begin_supervised()
+    leader, (small, other) = cluster.leader(), cluster.followers()
+    become(cluster, TaskState.DONE, leader, other)
+    kill_with_workers(cluster, ATTEMPTS_MAX, small)
+    assert small.replica.status().state_is_wrong and not small.workers.started
+    cluster.install(small, cluster.take_snapshot(leader, small.id))
+    assert values(cluster) == [b"2"] * 3

@@ -1,10 +1,8 @@
 """Entries in which nodes have ended: marks, promises and rulings. The tests decide what workers do."""
 
-from collections import defaultdict
 from dataclasses import replace
 
 import pytest
-from msgspec import structs
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
@@ -13,21 +11,20 @@ from respraft.replica.conf_change import AddMember, RemoveMember
 from respraft.replica.judge import SILENT_MS
 from respraft.replica.message import SuspectReport
 from respraft.replica.payload import parse_ruling
-from respraft.replica.ruling import Ruling
+from respraft.replica.ruling import Death, Ruling
 from respraft.replica.supervisor import ATTEMPTS_MAX
 from respraft.watchdog.activity import RunningStep
 from respraft.worker.interface import TaskState
-from tests.support.marks import MemoryMarks
-from tests.unit.replica.cluster import Cluster
+from tests.unit.replica.cluster import Supervised
 
 TIMEOUT_MS = 1000
 
 
-class Struck(Cluster):
+class Struck(Supervised):
     """Its log has `INCR n`, the suspect, and then `SET later 1`. Restarted nodes have forgotten both."""
 
     def __init__(self, level=FEATURE_LEVEL, away=0):
-        self.stores, self.left, self.level = defaultdict(MemoryMarks), {}, level
+        self.left, self.level = {}, level
         super().__init__(level=level, raft=RaftConfig(append_bytes_max=1, inflight_appends_max=1))
         self.until(lambda: all(node.replica.status().level == level for node in self.live()))
         if away:
@@ -240,7 +237,7 @@ def test_a_leader_gives_up_its_state_only_after_a_worker_of_its_own_process(clus
         cluster.crash(node_id)
     for node_id in (1, 2):
         store = cluster.stores[node_id]
-        store.save([structs.replace(mark, deaths=ATTEMPTS_MAX) for mark in store.marks])
+        store.save_deaths([Death(0, cluster.index, cluster.step.term)] * ATTEMPTS_MAX)
         cluster.restart(node_id)
     cluster.advance(3000)
     assert cluster.suspect(cluster.leader_id()).ruling == "KEEP"
