@@ -91,6 +91,7 @@ class Weight(IntEnum):
     NO_SLOTS = auto()  # Raft works, but this group of a sharded cluster may not serve.
     NO_WRITES = auto()  # All nodes refuse writes, or those that add data.
     SOME_WRITES = auto()  # A node that looks ready refuses writes, or lets them wait.
+    OTHER_GROUP = auto()  # This group works, and another one of its sharded cluster does not.
     WARNING = auto()
     WAITING = auto()  # A note with a headline. Scripts await exit code 0 before they run `respraft shard`.
     NOTE = auto()  # No problem. It changes neither the headline nor the exit code.
@@ -102,6 +103,7 @@ _HEADLINES: Final = {
     Weight.NO_SLOTS: "This group serves no keys.",
     Weight.NO_WRITES: "The cluster refuses writes.",
     Weight.SOME_WRITES: "Not all nodes accept writes.",
+    Weight.OTHER_GROUP: "This group works, but another group is down.",
     Weight.WARNING: "The cluster works, but something is wrong.",
     Weight.WAITING: "This group runs, but serves no keys yet.",
     Weight.NOTE: "The cluster works.",
@@ -126,7 +128,7 @@ class Diagnosis:
     @property
     def works(self) -> bool:
         """Whether reads and writes are served."""
-        return self.weight >= Weight.WARNING
+        return self.weight > Weight.SOME_WRITES
 
     @property
     def headline(self) -> str:
@@ -247,6 +249,13 @@ def _no_slots(cluster: Cluster, *, is_planned: bool) -> Iterator[str]:
     planned = (Standing.WITHOUT_MAP, Standing.RESTORED)
     if cluster.standing is not Standing.SERVING and (cluster.standing in planned) == is_planned:
         yield cluster.standing.sentence
+
+
+def _silent_groups(cluster: Cluster) -> Iterator[str]:
+    """Only a ready node knows the present map."""
+    silent = dict(each for node in cluster.nodes if node.is_ready for each in node.silent_groups)
+    for group, slots in sorted(silent.items()):
+        yield f"Group {group}, with {slots} slots, does not answer. See `respraft shard status`."
 
 
 def _stuck_nodes(cluster: Cluster) -> Iterator[str]:
@@ -402,7 +411,7 @@ def _split_brain(cluster: Cluster) -> Iterator[str]:
 
 def _absences(cluster: Cluster) -> Iterator[str]:
     rest = f"and {cluster.spare} more may fail" if cluster.spare > 0 else "but no further node may fail"
-    refuses = any(any(check(cluster)) for weight, check in _CHECKS if weight < Weight.WARNING)
+    refuses = any(any(check(cluster)) for weight, check in _CHECKS if weight <= Weight.SOME_WRITES)
     without = f" The cluster {'has a quorum' if refuses else 'works'} without it, {rest}."
     for node in cluster.nodes:
         is_needed = node.takes_part and cluster.sound < cluster.majority
@@ -722,6 +731,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.NO_WRITES, _full_disks),
     (Weight.NO_WRITES, lambda cluster: _long_write(cluster, refuses=True)),
     (Weight.SOME_WRITES, _refusing_nodes),
+    (Weight.OTHER_GROUP, _silent_groups),
     (Weight.WARNING, lambda cluster: _hanging_disks(cluster, stops_writes=False)),
     (Weight.WARNING, _data),
     (Weight.WARNING, _hosts),

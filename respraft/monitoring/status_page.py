@@ -305,12 +305,7 @@ def _headline(known: ShardMap, own: Diagnosis, down: list[int]) -> str:
 
 
 def _group_findings(known: ShardMap, status: NodeStatus) -> list[str]:
-    if known.cards[known.group].origin != status.origin:
-        return [f"{REPLACED.capitalize()}."]
-    return [
-        f"Group {group}, with {known.count_slots(group)} slots, does not answer. See `respraft shard status`."
-        for group in known.silent
-    ]
+    return [f"{REPLACED.capitalize()}."] if known.cards[known.group].origin != status.origin else []
 
 
 def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[GroupRow]:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 
 from respraft.cli.output import plural, print_json, print_table, say, warn
 from respraft.cli.shard.groups import BlockingTool, describe, finish
@@ -118,7 +118,7 @@ def _state_of(tool: BlockingTool, seed: Group, group: int) -> tuple[GroupState, 
         if not works:
             text += " Start the nodes that are down. If their data is lost, see docs/lost-groups.md."
         return GroupState(*slots, None, len(card.nodes), None, None, works, [text]), None
-    verdict = judge(nodes)
+    verdict = judge([replace(node, silent_groups=()) for node in nodes])  # Each group has its own row.
     findings = [*([] if verdict.works else [verdict.headline]), *verdict.findings]
     if found.is_replaced:
         if not any(each.sentence in findings for each in Standing):  # 0.4.0 tells no standing.

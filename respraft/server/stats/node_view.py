@@ -147,6 +147,8 @@ class NodeView:
     """Its revisions have passed 2^53."""
     standing: str = "serving"
     """Whether its group may serve keys: the name of a `Standing`, in lower case."""
+    silent_groups: tuple[tuple[int, int], ...] = ()
+    """The other groups from which its leader gets no answer, each with the number of its slots."""
     held_level: int = 0
     """Its `cluster.feature_level_max`."""
     overridden: tuple[str, ...] = ()

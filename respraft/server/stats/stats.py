@@ -134,6 +134,7 @@ class Stats:
             quarantined=tuple(keyspace.quarantined(time_ms)[-LONG_COMMANDS_SHOWN:]) if keyspace else (),
             failed_indexes=len(keyspace.failed_indexes()) if keyspace else 0,
             large_revisions=revision > EXACT_MAX,
+            silent_groups=self._silent_groups(),
             held_level=self._node.config.cluster.feature_level_max,
             overridden=self._overridden(),
             rivals=self._node.rivals.present(),
@@ -144,6 +145,12 @@ class Stats:
             clients_full=self._clients_full(),
             expiring=self._node.certificates.expiring() if self._node.certificates else (),
         )
+
+    def _silent_groups(self) -> tuple[tuple[int, int], ...]:
+        slots = self._keyspace.slots if self._keyspace else None
+        if slots is None or not self._standing().has_slots:  # Otherwise its leader does not ask them.
+            return ()
+        return tuple((group, slots.map.count_slots(group)) for group in slots.map.silent)
 
     def reports(self) -> Sequence[NodeView]:
         """Return the report of this node, and those that it has of the other members."""

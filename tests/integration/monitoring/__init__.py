@@ -1,0 +1,1 @@
+"""What `respraft status`, its page and the alerts say."""

@@ -1,0 +1,27 @@
+"""The verdicts of `respraft status` and of the status page."""
+
+import json
+
+from tests.integration.commands import address, in_process
+from tests.integration.eventually import eventually
+
+
+def status(cluster, node_id):
+    ended = in_process("status", address(cluster, node_id), "--json")
+    document = json.loads(ended.stdout)
+    assert ended.returncode == (0 if document["healthy"] else 1)
+    return document
+
+
+def page(cluster, node_id):
+    return json.loads(cluster.http(node_id, "/status.json")[1])
+
+
+def wait_for_findings(cluster, text, count):
+    """Wait until both have so many findings with a text, on each node."""
+
+    def counts():
+        verdicts = [ask(cluster, node_id) for node_id in cluster.living() for ask in (status, page)]
+        return {sum(text in finding for finding in each["findings"]) for each in verdicts}
+
+    eventually(lambda: counts() == {count}, what=f"{count} findings with {text!r}")
