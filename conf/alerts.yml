@@ -78,6 +78,14 @@ groups:
             The node refuses its clients with CLUSTERDOWN. It cannot reach the other nodes, or it has not joined a
             cluster. Check its network, and look at RAFT.STATUS.
 
+      - alert: RespraftNodeNotReady
+        expr: (respraft_is_ready unless on (job, namespace, instance) respraft:removed) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs, but has served no clients for 2 minutes"
+          description: "`respraft status` and /servez of this node say why. Stop no other node meanwhile."
+
       - alert: RespraftMembershipChangeStuck
         expr: max by (job, namespace, group) (respraft_membership_changing unless on (job, namespace, instance) respraft:removed) == 1
         for: 10m

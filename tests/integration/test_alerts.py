@@ -55,6 +55,7 @@ def test_an_alert_names_a_node_whose_disk_hangs(make_cluster: ClusterFactory, tm
         client.set("key", "value")  # The log has no later write, in which the event loop could hang.
     with prometheus(cluster, tmp_path / "prometheus") as monitor, hanging(cluster.pid(1)):
         eventually(lambda: monitor.firing("RespraftDiskHangs") == {address(cluster, 1)})
+        eventually(lambda: monitor.firing("RespraftNodeNotReady") == {address(cluster, 1)})
 
 
 def test_alerts_fire_for_a_large_collection_and_a_slow_script(

@@ -155,3 +155,22 @@ tests:
             exp_annotations:
               summary: "kv: the newest point that can be restored is too old"
               description: No node has saved the later writes. `respraft status` says why. Check backup.directory.
+
+  - name: a node that stays unready is reported, but not one that catches up or was removed
+    interval: 1m
+    input_series:
+      - {series: 'respraft_is_ready{job="kv", instance="a"}', values: "1 0x4 1x4"}
+      - {series: 'respraft_has_leader{job="kv", instance="a"}', values: "1x10"}
+      - {series: 'respraft_is_ready{job="kv", instance="b"}', values: "1x3 0 1x5"}
+      - {series: 'respraft_is_ready{job="kv", instance="c"}', values: "0x10"}
+      - {series: 'respraft_is_removed{job="kv", instance="c"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RespraftNodeNotReady, exp_alerts: []}
+      - {eval_time: 7m, alertname: RespraftNodeNotReady, exp_alerts: []}
+      - eval_time: 4m30s
+        alertname: RespraftNodeNotReady
+        exp_alerts:
+          - exp_labels: {job: kv, instance: a, severity: warning}
+            exp_annotations:
+              summary: a runs, but has served no clients for 2 minutes
+              description: "`respraft status` and /servez of this node say why. Stop no other node meanwhile."
