@@ -32,12 +32,16 @@ from tests.costly.calls import Caller, commands, is_chosen
 from tests.costly.scripts import NOW_MS, pace
 from tests.support.long_commands import apply_entry
 
-SECONDS_MAX: Final = {"single": 2.0, "content": 2.0, "lengths": 2.0, "upkeep": 0.25}
-"""The README promises that reads wait for 2 s at most. Upkeep has the time of a first try."""
+SECONDS_MAX: Final = {"single": 2.0, "content": 2.0, "lengths": 0.5, "upkeep": 0.25}
+"""The README promises that reads wait for 2 s at most. Upkeep has the time of a first try. A script has
+less than half the work of a read."""
 
 ARGUMENT_BYTES: Final = 64 << 20
 REQUEST_BYTES: Final = 128 << 20
 """The default limits for clients."""
+
+WORDS_MAX: Final = 16
+"""So many words of a call are made long, one after the other."""
 
 REPEATS_MAX: Final = 100
 """Calls of a transaction. With many more, their arguments alone would send it to a worker."""
@@ -138,7 +142,9 @@ def single(node: Node, wanted: Callable[[str], bool]) -> Iterator[Timed]:
         plain, with_option = (
             caller.call(option, caller.keys[0], alone=True, repeats=1) for option in ((), options[-1])
         )
-        for args, at in [*[(plain, at) for at in range(2, len(plain))], (with_option, len(with_option) - 1)]:
+        places = {word: at for at, word in enumerate(plain) if at >= 2}  # Steps repeat their words.
+        chosen = range(2, len(plain)) if len(plain) <= WORDS_MAX else list(places.values())[:WORDS_MAX]
+        for args, at in [*[(plain, at) for at in chosen], (with_option, len(with_option) - 1)]:
             longer = [*args[:at], b"1" * ARGUMENT_BYTES, *args[at + 1 :]]
             found.append((node.attempt(WITHOUT_LONG + longer)[0], data.brief(longer)))
         yield max(found)

@@ -26,6 +26,7 @@ from respraft.replica.state_machine import TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
+from tests.costly.calls import is_chosen
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 CALLS: Final = Path(__file__).with_name("scripts.txt")
@@ -197,7 +198,7 @@ def calls() -> list[str]:
 def measure_all(only: str) -> bool:
     """Print the seconds of the lines with this text. Return whether none takes too long."""
     seconds: dict[tuple[str, str, str], float] = {}  # By kind, size and call.
-    lines = list(itertools.product([call for call in calls() if only in call], SIZES))
+    lines = list(itertools.product([call for call in calls() if is_chosen(only, call.lower())], SIZES))
     with tempfile.TemporaryDirectory() as directory:
         machine = Machine(Path(directory))
         for tries in range(TRIES):
