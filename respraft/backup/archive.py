@@ -62,6 +62,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Its place in the backup of a sharded cluster (`group_set.py`), if it is a part of one."""
     point: Point | None = None
     """Of a scheduled backup, from 0.5.0 on."""
+    peer: str = ""
+    """The peer address of the node that has scheduled it, from 0.6.0 on."""
 
     @property
     def size(self) -> int:

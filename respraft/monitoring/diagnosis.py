@@ -556,6 +556,17 @@ def restorable_age_ms(nodes: Sequence[NodeView]) -> int | None:
     return min([age_ms for age_ms in ages if age_ms is not None], default=None)
 
 
+def _empty_start(cluster: Cluster) -> Iterator[str]:
+    notes = {node.id: node.backups.empty_start for node in cluster.nodes if node.backups}
+    if nodes := [node_id for node_id, note in notes.items() if note]:
+        yield (
+            f"This cluster has started empty, but backup.directory of {named(nodes)} has an older history of "
+            "it, so its data may be lost. `respraft backups` lists that history. To get it back, stop all "
+            "nodes and run `respraft restore`: see docs/backup.md. If the empty start was intended, delete "
+            f"{notes[nodes[0]]} in that directory."
+        )
+
+
 def _late_backups(cluster: Cluster) -> Iterator[str]:
     for node in cluster.nodes:
         if (backups := node.backups) is None:
@@ -733,6 +744,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.SOME_WRITES, _refusing_nodes),
     (Weight.OTHER_GROUP, _silent_groups),
     (Weight.WARNING, lambda cluster: _hanging_disks(cluster, stops_writes=False)),
+    (Weight.WARNING, _empty_start),
     (Weight.WARNING, _data),
     (Weight.WARNING, _hosts),
     (Weight.WARNING, lambda cluster: cluster.links),

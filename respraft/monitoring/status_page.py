@@ -23,6 +23,7 @@ from typing import Final
 import msgspec
 
 from respraft import version as build
+from respraft.backup.empty_start import note_name
 from respraft.engine.catalog.definition import Definition
 from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
@@ -329,6 +330,8 @@ def _hidden(node: NodeView) -> NodeView:
     failures = tuple(replace(failure, detail="") for failure in node.link_failures)
     if node.backups is not None and node.backups.failure:
         node = replace(node, backups=replace(node.backups, failure="its log says why"))
+    if node.backups is not None and node.backups.empty_start:
+        node = replace(node, backups=replace(node.backups, empty_start=note_name("HISTORY")))
     return replace(node, address=_HIDDEN, link_failures=failures)
 
 

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from respraft import version
 from respraft.backup.archive import FORMAT, Manifest, pack
 from respraft.backup.catalog import Saved
+from respraft.backup.empty_start import EmptyStart, began_empty
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.places import Place, place_of
 from respraft.backup.points import Point, Share, history_of, point_of
@@ -45,6 +46,9 @@ TICK_S: Final = 0.5
 
 LOOK_S: Final = 60.0
 """How often it looks whether its backups are still there."""
+
+NOTE_S: Final = 3.0
+"""How often it looks while it reports an empty start, which the operator ends by deleting a file."""
 
 RETRY_S: Final = 5.0
 RETRY_S_MAX: Final = 60.0
@@ -78,6 +82,8 @@ class BackupSchedule:
         self._archiver = Archiver(node, self._confirmed) if config.archive else None
         self._backups: list[Saved] = []
         self._has_looked = asyncio.Event()
+        self._had_no_log = not node.log_store.last_index()
+        self._empty_start: EmptyStart | None = None
         self._failure = ""
         self._archived_ms = 0  # The end of the last span that had a backup.
         self._share: Share | None = None
@@ -94,6 +100,14 @@ class BackupSchedule:
         history = history_of(node.origin(), node.cluster_id)
         own = OwnBackups(
             self._directory, node.cluster_id, node.node_id, history, names_history=self._config.archive
+        )
+        state = node.replica.status()
+        self._empty_start = EmptyStart(
+            self._directory,
+            history,
+            self._is_own,
+            may_note=began_empty(state.raft.configuration, state.applied_index),
+            has_founded=self._had_no_log and node.origin() == node.log_store.identity().incarnation,
         )
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._back_up(own))
@@ -118,7 +132,17 @@ class BackupSchedule:
             archives=archiver is not None,
             has_gap=has_gap,
             failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],
+            empty_start=self._note_of_empty_start(),
         )
+
+    def _note_of_empty_start(self) -> str:
+        return self._empty_start.finding(self._node.machine.slots) if self._empty_start else ""
+
+    def _is_own(self, manifest: Manifest) -> bool:
+        """Without `cluster.id`, each empty start draws another name. Then the node's address counts."""
+        node = self._node
+        has_address = not node.config.cluster.id and manifest.peer == node.config.announced[0]
+        return has_address or manifest.cluster_id == node.cluster_id
 
     async def _back_up(self, own: OwnBackups) -> None:
         retry_s = RETRY_S
@@ -142,7 +166,7 @@ class BackupSchedule:
 
     async def _step(self, own: OwnBackups) -> None:
         began_s = time.monotonic()
-        if self._failure or began_s - self._looked_s >= LOOK_S:
+        if self._failure or began_s - self._looked_s >= (NOTE_S if self._note_of_empty_start() else LOOK_S):
             await self._look(own)
         now_ms = self._confirmed.now_ms()
         last_ms = self._newest_ms(now_ms, with_extra=False)
@@ -168,7 +192,14 @@ class BackupSchedule:
         )
 
     async def _look(self, own: OwnBackups) -> None:
-        self._backups = await self._outside.call(partial(own.look, self._outside.note_progress))
+        def look() -> list[Saved]:
+            backups = own.look(self._outside.note_progress)
+            assert self._empty_start is not None, "`run` has made it"
+            with suppress(OSError):  # The next look tries again. No backup may fail for a foreign file.
+                self._empty_start.look(self._outside.note_progress)
+            return backups
+
+        self._backups = await self._outside.call(look)
         self._looked_s = time.monotonic()
         if self._archiver is not None:
             self._archiver.newest = self._newest_point()
@@ -220,6 +251,7 @@ class BackupSchedule:
                 taken=taken.isoformat(timespec="seconds"),
                 files=offer.files,
                 point=replace(point, is_extra=is_extra),
+                peer=node.config.announced[0],
             )
 
             def write() -> Place:

@@ -77,6 +77,8 @@ class BackupStatus:
     has_gap: bool = False
     failure: str = ""
     """Why its last backup or segment has failed."""
+    empty_start: str = ""
+    """The name of the note about an older history (`backup/empty_start.py`)."""
 
 
 @dataclass(frozen=True, slots=True)
