@@ -208,6 +208,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
         "The command says which, and asks first.",
     )
     settings.add_to_tool(recover)
+    settings.add_even_if_running(recover)
     recover.add_argument("--yes", action="store_true", help="do not ask")
     skip = commands.add_parser(
         "skip",
@@ -278,9 +279,12 @@ def _repair(config: Config, arguments: argparse.Namespace) -> int:
 
 def _recover(config: Config, arguments: argparse.Namespace) -> int:
     from respraft.cli.node.recover import look, recover
+    from respraft.cli.node.running_cluster import refuse_if_running
 
     check_data_dir(config)
     survivor = look(config)
+    if not arguments.even_if_running:
+        refuse_if_running([config], survivor.members if survivor.is_at_home(config) else ())
     print(survivor.report())
     if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
         return EXIT_FAILED

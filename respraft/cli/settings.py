@@ -104,6 +104,15 @@ def add_to_server(parser: argparse.ArgumentParser) -> None:
     _add_first_file(parser)
 
 
+def add_even_if_running(parser: argparse.ArgumentParser) -> None:
+    """Add the flag of the tools that found a cluster (`node/running_cluster.py`)."""
+    parser.add_argument(
+        "--even-if-running",
+        action="store_true",
+        help="do not ask the other members whether their cluster runs. If it does, both accept writes",
+    )
+
+
 def add_to_tool(parser: argparse.ArgumentParser, *, first_file: bool = True) -> None:
     """Add the arguments to a command that works on the data directory of a node."""
     parser.description = f"{parser.description} {SAME_AS_SERVER}"

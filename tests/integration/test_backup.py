@@ -137,7 +137,9 @@ def test_both_sides_report_the_split_brain_of_a_restored_member(cluster: Cluster
     assert not status(1)[1]
     cluster.kill(2)
     cluster.wipe(2)
-    assert "Restore no other node" in done("restore", tmp_path / "backup", "--config", config(cluster, 2))
+    assert "Restore no other node" in done(
+        "restore", tmp_path / "backup", "--config", config(cluster, 2), "--even-if-running"
+    )
     cluster.start(2)
     eventually(lambda: status(1) == status(2) == (1, True))
     cluster.client(1).set("of the side that stays", 1)

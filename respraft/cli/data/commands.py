@@ -101,6 +101,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         metavar="N",
         help="restore a sharded cluster for `respraft cluster --nodes N`. Give its --dir and --port too",
     )
+    settings.add_even_if_running(restore)
     settings.add_to_tool(restore, first_file=False)
     restore.set_defaults(run=_restore)
     _add_points(commands)
@@ -331,6 +332,7 @@ def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.archive import opened
     from respraft.backup.group_set import is_set
     from respraft.backup.restore import check_empty, restore
+    from respraft.cli.node.running_cluster import refuse_if_running
     from respraft.cli.progress import shown
     from respraft.node.preflight import check_data_dir
 
@@ -354,6 +356,8 @@ def _restore(arguments: argparse.Namespace) -> None:
             f"--nodes is for the backup of a sharded cluster, and {arguments.file} is no directory"
         )
     check_data_dir(config)
+    if not arguments.even_if_running:  # First: nobody should empty a directory only to be refused.
+        refuse_if_running([config])
     check_empty(config.node.data_dir)
     with (
         _existing_file(arguments.file) as file,

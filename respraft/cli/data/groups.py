@@ -18,6 +18,7 @@ from respraft.backup.verify import verify
 from respraft.cli import settings
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.node import cluster
+from respraft.cli.node.running_cluster import refuse_if_running
 from respraft.cli.output import plural, print_json, say
 from respraft.cli.progress import shown
 from respraft.config import Config, ConfigError
@@ -99,12 +100,12 @@ def found_groups(
         raise ConfigError(f"node.group is {chosen}, but the backup has only the groups {_listed(numbers)}")
     if arguments.nodes is not None:
         plan = _launcher_plan(arguments, numbers)
-        _restore_each(found, dict(zip(numbers, cluster.founders(plan), strict=True)))
+        _restore_each(arguments, found, dict(zip(numbers, cluster.founders(plan), strict=True)))
         say(f"Restored {plural(len(numbers), 'group')} as of {as_of}.")
         say(f"Next: `{plan.command()}`.")
         return
     configs = {number: _config_of(arguments, number) for number in ([chosen] if chosen else numbers)}
-    nodes = _restore_each(found, configs)
+    nodes = _restore_each(arguments, found, configs)
     for number, config in configs.items():
         say(f"Restored group {number} as of {as_of} into {config.node.data_dir}.")
     say(f"Next: `respraft server --group N` with the same settings, for N = {_listed(list(configs))}.")
@@ -115,7 +116,11 @@ def found_groups(
     say(f"A restored group serves nothing until you run: respraft shard repair {' '.join(addresses)}")
 
 
-def _restore_each(found: Callable[[int, Config], Founder], configs: dict[int, Config]) -> dict[int, Founder]:
+def _restore_each(
+    arguments: argparse.Namespace, found: Callable[[int, Config], Founder], configs: dict[int, Config]
+) -> dict[int, Founder]:
+    if not arguments.even_if_running:
+        refuse_if_running(configs.values())
     for config in configs.values():
         check_data_dir(config)
         check_empty(config.node.data_dir)

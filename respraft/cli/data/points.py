@@ -22,6 +22,7 @@ from respraft.backup.restore import check_empty, restore_state, scratch_in
 from respraft.cli import progress
 from respraft.cli.data.groups import found_groups
 from respraft.cli.data.times import Moment, parse_time
+from respraft.cli.node.running_cluster import refuse_if_running
 from respraft.cli.output import plural, print_json, print_table, say, warn
 from respraft.config import Config, ConfigError
 from respraft.config.memory import fitted, host_bytes
@@ -55,6 +56,10 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
         target = target._replace(unix_ms=moment.unix_ms, zone=moment.zone)
     check_data_dir(config)
     founder(config)
+    if (
+        not arguments.even_if_running
+    ):  # Before the replay, which tells only at its end which groups there are.
+        refuse_if_running([config])
     catalog = _catalog(arguments.file)
     for file, reason in catalog.unusable:
         warn(f"{file} cannot be used: {reason}")

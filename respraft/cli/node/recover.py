@@ -19,7 +19,7 @@ from typing import Final
 
 from respraft.cli.node.entry_time import entries_up_to, written_at
 from respraft.cli.node.logged_moves import logged_moves
-from respraft.config import Config, ConfigError
+from respraft.config import NO_ADDRESS, Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.raft.ready import HardState
@@ -52,6 +52,12 @@ class Survivor:
     """The time of its last log entry."""
     members: tuple[Member, ...]
     written_at: str
+
+    def is_at_home(self, config: Config) -> bool:
+        """Tell whether the settings have an address of this member. If not, its data is a copy elsewhere."""
+        peer, client = config.announced
+        own = [member for member in self.members if member.id == self.node_id]
+        return any(member.peer == peer or member.client == client != NO_ADDRESS for member in own)
 
     def report(self) -> str:
         """Return what an operator must know to decide."""

@@ -44,6 +44,10 @@ class CannotConnect(NoAnswer):
     """The other node cannot be reached, or it refuses this node. The command was not executed."""
 
 
+class LoginRefused(CannotConnect):
+    """The other node runs, and does not accept the password."""
+
+
 async def ask(
     address: str,
     *args: str,
@@ -77,7 +81,7 @@ async def ask(
     except ReplyError as error:
         if error.code not in _NOT_SERVED:
             raise
-        raise CannotConnect(_NOT_SERVED[error.code].format(address=address)) from error
+        raise LoginRefused(_NOT_SERVED[error.code].format(address=address)) from error
     # TimeoutError is an OSError.
     except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
         reason = "" if isinstance(error, EOFError) else str(error)
@@ -116,7 +120,7 @@ async def _authenticate(
     except ReplyError as error:
         # A node without a password answers AUTH with ERR.
         code = error.code if error.code in _NOT_SERVED else "WRONGPASS"
-        raise CannotConnect(_NOT_SERVED[code].format(address=address)) from error
+        raise LoginRefused(_NOT_SERVED[code].format(address=address)) from error
 
 
 async def _end(writer: asyncio.StreamWriter) -> None:
@@ -134,7 +138,7 @@ async def _connect(address: str, tls: Outgoing) -> tuple[asyncio.StreamReader, a
         raise CannotConnect(str(error)) from error
     except LookupFailed as error:
         raise CannotConnect(f"cannot connect to {address}: {error}") from error
-    reason = ""
+    reason, cause = "", None
     for numeric, context in product(addresses, tls.ways()):
         name = None if context is None else ""
         try:
@@ -144,7 +148,8 @@ async def _connect(address: str, tls: Outgoing) -> tuple[asyncio.StreamReader, a
                 )
         except OSError as error:
             reason = "no answer" if isinstance(error, TimeoutError) else error.strerror or str(error)
-    raise CannotConnect(f"cannot connect to {address}: {reason}")
+            cause = error
+    raise CannotConnect(f"cannot connect to {address}: {reason}") from cause
 
 
 def _encode(args: tuple[str, ...]) -> bytes:

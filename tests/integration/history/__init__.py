@@ -1,0 +1,1 @@
+"""Histories that end or go on: restore, recover, skip, and the positions of RAFT.WATCH."""
