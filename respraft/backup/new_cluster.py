@@ -25,6 +25,7 @@ from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import SnapshotPoint
 from respraft.raft.ready import HardState
+from respraft.replica.abandonment import META_ABANDONS_UNTIL, OPEN_END
 from respraft.replica.applier import (
     META_APPLIED,
     META_CONFIGURATION,
@@ -83,7 +84,7 @@ def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> Non
     now_ms = max(time_ms, unix_time.to_log(int(time.time() * 1000)))
     revisions = RevisionClock(store.get(META_PREFIX + META_REVISIONS), unix_time)
     if revisions.last:
-        revisions.raise_above(revisions.ceiling(now_ms), now_ms)
+        revisions.abandon(now_ms)
         revisions.repair_gap = 0
     else:
         index += (now_ms - time_ms) * ENTRIES_PER_SECOND_MAX // 1000
@@ -95,6 +96,8 @@ def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> Non
             META_PREFIX + META_APPLIED: encode_applied(*msgspec.structs.astuple(point)),
             META_PREFIX + META_CONFIGURATION: Configuration((member,), origin=incarnation).encode(),
             META_PREFIX + META_REVISIONS: revisions.encode(),
+            # The lost cluster may have been upgraded since, and have had revisions that follow the time.
+            META_PREFIX + META_ABANDONS_UNTIL: None if revisions.last else b"%d" % OPEN_END,
             META_PREFIX + META_SESSIONS: None,
             META_PREFIX + META_LONG: None,  # The new log has no verdict, so no write would ever run.
         }

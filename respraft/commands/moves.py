@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from respraft.commands.shards import change_map, map_of, raise_revisions, shard_command
 from respraft.engine.catalog.definition import DENY_OOM, Args, Kind
 from respraft.engine.context import Context
-from respraft.engine.effects import DATABASE_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
+from respraft.engine.effects import DATABASE_CHANGED, HISTORY_ABANDONED, SLOTS_GIVEN, SLOTS_TAKEN
 from respraft.keyspace import pieces
 from respraft.keyspace.revision_clock import LAST_PLACE
 from respraft.keyspace.shard_map import SLOTS, Move, Phase, Plan, ShardMap, SlotRange
@@ -342,6 +342,8 @@ def settle(ctx: Context, args: Args) -> int:
     ctx.keyspace.pieces.clear()
     ctx.data.removals.note_all(ctx.data.number, ctx.revision)
     ctx.notify(DATABASE_CHANGED, SLOTS_GIVEN, b"0-%d" % (SLOTS - 1), database=0)
+    if settled.cards[present.group].origin != present.cards[present.group].origin:
+        ctx.notify(HISTORY_ABANDONED, "", b"", database=0)  # This group was replaced or set back.
     heard = {
         g: last for g, last in present.heard.items() if settled.cards[g].origin == present.cards[g].origin
     }

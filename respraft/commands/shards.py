@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Function, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.effects import MAP_CHANGED, MESSAGE, SETTINGS_CHANGED, USERS_CHANGED
+from respraft.engine.effects import HISTORY_ABANDONED, MAP_CHANGED, MESSAGE, SETTINGS_CHANGED, USERS_CHANGED
 from respraft.keyspace.revision_clock import PLACE_BITS, REVISION_MAX
 from respraft.keyspace.settings import DEFAULTS, has_setting
 from respraft.keyspace.shard_map import (
@@ -115,6 +115,8 @@ def create(ctx: Context, args: Args) -> int:
     own = ShardMap(new.name, new.ranges, new.cards, new.group, shared_version=int(is_founder))
     own = raise_revisions(ctx, own, new.least_revision())
     keyspace.revisions.repair_gap = 0
+    if isinstance(new.revision_bound, int):  # This group replaces a lost one.
+        ctx.notify(HISTORY_ABANDONED, "", b"", database=0)
     if sizes:
         own = replace(own, unindexed=b"", move=None if is_alone else Move(Phase.PURGING, 0, SLOTS - 1))
     change_map(ctx, replace(own, has_history=is_alone or bool(sizes)))

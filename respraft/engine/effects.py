@@ -61,6 +61,9 @@ FOR_ALL_GROUPS: Final = 1 << 18
 MAP_CHANGED: Final = 1 << 19
 """A group has another map (`keyspace/shard_map.py`)."""
 
+HISTORY_ABANDONED: Final = 1 << 20
+"""Acknowledged writes were given up (`replica/abandonment.py`)."""
+
 SLOTS_GIVEN: Final = "slots-given"
 SLOTS_TAKEN: Final = "slots-taken"
 """Events of DATABASE_CHANGED. Their key is a range of slots, such as 0-99."""

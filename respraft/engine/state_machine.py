@@ -21,7 +21,8 @@ from respraft.engine.calls import by_columns, with_first_subcommand
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
 from respraft.engine.disk_full import full_node
-from respraft.engine.effects import Effects, no_receivers
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_receivers
 from respraft.engine.executor import Executor
 from respraft.engine.long.commands import WRITE, Stopwatch, blame_of_long, count_dropped, error_of, innermost
 from respraft.engine.long.reads import LongReadStarter
@@ -200,6 +201,14 @@ class KeyspaceMachine:
         """Use this offset from the next entry on."""
         self._keyspace.flusher.begin()
         self._keyspace.unix_time.set_offset(offset_ms)
+
+    def abandon_history(self, time_ms: int, raises_revisions: bool) -> None:
+        """End all positions of RAFT.WATCH, and perhaps raise the revisions (`Machine.abandon_history`)."""
+        if raises_revisions:
+            self._keyspace.flusher.begin()
+            self.revisions.abandon(time_ms)
+        if self._wanted_effects & HISTORY_ABANDONED:
+            self._executor.context.effects.add(KeyEffect(HISTORY_ABANDONED, "", b"", 0, self.revisions.last))
 
     def apply(
         self,

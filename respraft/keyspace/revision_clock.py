@@ -6,7 +6,7 @@ given out.
 
 That time is the log's steady time plus an offset that only rises. It is Unix time, unless the wall clocks
 were set back, or an upgrade or a move has brought higher revisions. No revision exceeds it by more than
-`LEAD_US_MAX`: the offset rises instead. A restore and a repair continue at that `ceiling`.
+`LEAD_US_MAX`: the offset rises instead. What abandons a history continues at that `ceiling`.
 
 Up to feature level 4, a revision is the log index followed by `PLACE_BITS` for the position in the entry.
 """
@@ -99,6 +99,11 @@ class RevisionClock:
         """Let the next entries have higher revisions than this one. This cannot be undone."""
         self.last = max(self.last, revision)
         self._offset_us = max(self._offset_us, self.last - LEAD_US_MAX - time_ms * 1000)
+
+    def abandon(self, time_ms: int) -> None:
+        """Continue above all that another history of this state can have given out by a time of the log."""
+        if self.last:
+            self.raise_above(self.ceiling(time_ms), time_ms)
 
     def ceiling(self, time_ms: int) -> int:
         """Return the highest revision that a cluster with this offset can have at a time of the log."""

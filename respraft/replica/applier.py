@@ -13,11 +13,13 @@ from typing import Final, TypeAlias
 from respraft.compat import FEATURE_LEVEL, FIRST_RELEASE, at_level, is_first_release_configuration
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
+from respraft.replica.abandonment import OPEN_END, Abandonment
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.feature_level import UnsupportedLevel, check_level, decode_level
 from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
+    ABANDON_PAYLOAD,
     COMPARE_PAYLOAD,
     KIND_LEVEL,
     KIND_OFFSET,
@@ -26,6 +28,7 @@ from respraft.replica.payload import (
     KIND_VERDICT,
     UnknownPayload,
     has_commands,
+    is_skipped,
     newest_offset,
     parse_commands,
     parse_header,
@@ -133,6 +136,7 @@ class Applier:
         self.sessions = SessionTable.decode(sessions) if sessions else SessionTable()
         self.level = decode_level(machine.meta(META_LEVEL), self._level_max)
         machine.use_level(self.level)
+        self.abandonment = Abandonment(machine, self.level)
         self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
         self.unexecuted_index: Index = int(machine.meta(META_UNEXECUTED) or 0)
         """The last batch whose first write has not run, because of a long write; 0: none."""
@@ -194,6 +198,8 @@ class Applier:
                     self._configure(entry.payload)
                 elif entry.payload:
                     answers += self._apply_payload(entry, now_ms, samples)
+                if self.abandonment.until:
+                    meta.update(self.abandonment.step(entry))
                 if entry.index != self._dropping:
                     self.machine.expire(entry.index, entry.time_ms)
                 self.fingerprints.entry_applied()
@@ -249,6 +255,10 @@ class Applier:
             self.dropped = [index for index in self.dropped if index != first]
             if (blame := parse_ruling(entry)[2]) is not None:
                 self.machine.avoid(blame, first, entry.time_ms)
+            if second == Ruling.SKIP:
+                self.abandonment.extend(entry, entry.index)
+        if entry.payload == ABANDON_PAYLOAD:
+            self.abandonment.end(entry)
         if kind == KIND_OFFSET:
             offset_ms = newest_offset([entry], 0)
             self.clock_step = offset_ms - (self.machine.wall_offset_ms or 0), entry.time_ms
@@ -259,6 +269,7 @@ class Applier:
                 self.fingerprints.begin(entry.index)
             self.level = max(self.level, first)
             self.machine.use_level(self.level)
+            self.abandonment.use_level(self.level)
         if entry.payload == COMPARE_PAYLOAD and at_level(self.level).fingerprints:
             self.fingerprints.begin(entry.index)
         opened = kind == KIND_OPEN and self.sessions.open(first, second, entry.index)
@@ -289,6 +300,8 @@ class Applier:
         else:  # It was not decoded, or another leader has replaced the entry.
             commands, databases = parse_commands(entry.payload)
         counters.commands_applied += len(commands)
+        if not commands and is_skipped(entry.payload):
+            self.abandonment.extend(entry, OPEN_END)
         if self._old_configuration and not has_start_counter(self.sessions.nonce(session)):
             self.machine.use_level(FIRST_RELEASE.level)
             self.machine.apply(entry.index, entry.time_ms, commands, databases, ())
@@ -358,6 +371,8 @@ class Applier:
         # Commands in front of a SKIP may have been acknowledged, so a quarantine must not stop them.
         if blame is not None and (ruling is Ruling.DROP or blame.is_upkeep):
             self.machine.avoid(blame, entry.index, ruled.time_ms)
+        if ruling is Ruling.SKIP:
+            self.abandonment.extend(entry, ruled.index)
         self._dropping, self.dropped = entry.index, [*self.dropped, entry.index]
         return self.apply([entry], now_ms, samples)[1]
 
@@ -381,6 +396,8 @@ class Applier:
             META_SESSIONS: sessions.encode(),
             META_LONG: b"%d" % entry.index,
         }
+        if is_skipped(entry.payload):
+            meta.update(self.abandonment.stored(OPEN_END))
         return LongWrite(
             entry.index,
             entry.time_ms,
@@ -408,6 +425,7 @@ class Applier:
         _, session, sequence = parse_header(entry.payload)
         self.sessions.advance(session, sequence)
         self.long_index = entry.index
+        self.abandonment = Abandonment(self.machine, self.level)  # `long_write` may have stored one.
         self.fingerprints.entry_applied()
         self.index, self.term, self.log_time_ms = entry.index, entry.term, entry.time_ms
         self._counters.commands_applied += 1

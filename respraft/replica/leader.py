@@ -14,7 +14,7 @@ from respraft.raft.ready import Role
 from respraft.replica.admission import Admission
 from respraft.replica.applier import Applier
 from respraft.replica.leader_transfer import LeaderTransfer
-from respraft.replica.payload import KIND_OPEN, TIME_PAYLOAD, UnknownPayload, parse_foreign
+from respraft.replica.payload import ABANDON_PAYLOAD, KIND_OPEN, TIME_PAYLOAD, UnknownPayload, parse_foreign
 from respraft.replica.state_machine import Machine
 
 TIME_ENTRY_MS: Final = 100.0
@@ -49,6 +49,7 @@ class Leader:
         self._reported: set[NodeId] = set()  # Nodes that sent unreadable payloads in this term.
         self._time_entry_ms = 0.0
         self._time_index: Index = 0
+        self._abandoned_term: Term = 0
 
     @property
     def active(self) -> bool:
@@ -118,6 +119,7 @@ class Leader:
         Every entry advances the log's time. So nothing is done while entries wait to be applied.
         """
         core = self._core
+        self._end_abandonment()
         if not core.takes_proposals or core.last_index > self._applier.index:
             return
         upkeep_ms = self._machine.next_upkeep()
@@ -128,6 +130,14 @@ class Leader:
         if upkeep_ms <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
             self._time_entry_ms = now_ms
             self._time_index = core.propose(TIME_PAYLOAD)
+
+    def _end_abandonment(self) -> None:
+        """Append the entry that `Abandonment` waits for, once no earlier leader can have done so."""
+        core, applier = self._core, self._applier
+        is_due = applier.abandonment.needs_entry and applier.term == core.term != self._abandoned_term
+        if is_due and core.takes_proposals:
+            self._abandoned_term = core.term
+            core.propose(ABANDON_PAYLOAD)
 
     def continue_expiry(self, now_ms: float) -> bool:
         """Call `append_time` without waiting for a tick, if no client has written since its last entry.

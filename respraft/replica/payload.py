@@ -2,7 +2,7 @@
 
     BATCH   kind u8 = 1 | session u64 | sequence u64 | form u8 | body
     OPEN    kind u8 = 2 | node id u64 | nonce u64
-    TIME    kind u8 = 3 | 0 u64, or 1 to compare states | 0 u64
+    TIME    kind u8 = 3 | 0 u64, 1 to compare states, or 2 to abandon a history | 0 u64
     LEVEL   kind u8 = 4 | feature level u64 | 0 u64
     LONG    kind u8 = 5 | as BATCH, with one command (`gate.py`)
     VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
@@ -79,6 +79,9 @@ TIME_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 0, 0)
 COMPARE_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 1, 0)
 """For an entry after which all nodes compare their states. For older releases, it only advances the time."""
 
+ABANDON_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 2, 0)
+"""For an entry that ends an abandoned history (`abandonment.py`). Older releases only advance the time."""
+
 
 class UnknownPayload(Exception):
     """This version cannot read a payload. If the payload is committed, the node must stop."""
@@ -117,6 +120,23 @@ class Body:
 
 EMPTY: Final = Body((), (), PACKED_BYTES_MAX)
 """The body of a batch without commands. It takes the place of a batch whose clients have been refused."""
+
+
+def marked_as_skipped(payload: bytes) -> bytes:
+    """Compress a batch that `respraft skip` has emptied. It grows, so `Body` would not have done that.
+
+    All releases read the same commands from the result.
+    """
+    kind, session, sequence, form = _BATCH_HEADER.unpack_from(payload)
+    body = payload[_BATCH_HEADER.size :]
+    packed: bytes = lz4.block.compress(body, store_size=False)
+    assert len(packed) > len(body), "an emptied batch is too short to shrink"
+    return _PACKED_HEADER.pack(kind, session, sequence, form + FORM_PACKED, len(body)) + packed
+
+
+def is_skipped(payload: bytes) -> bool:
+    """Tell whether a batch is a result of `marked_as_skipped`."""
+    return size_of(payload) < len(payload) - _PACKED_HEADER.size
 
 
 def open_payload(node_id: int, nonce: int) -> bytes:

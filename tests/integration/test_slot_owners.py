@@ -10,6 +10,7 @@ from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
+from tests.integration.history import feed
 from tests.integration.ports import LOOPBACK
 
 STRICT = {"cluster": {"group_wait_ms": 0}}
@@ -56,11 +57,13 @@ def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
         first, second = groups.start().create().addresses()
         old = groups[1]
         ask(old, "SET c kept")
+        ask(old, "RAFT.WATCH *")
         old.stop(1)
         shutil.copytree(old.nodes[1].data, tmp_path / "copy")
         old.start()
         shard("move", first, "--slots", "3300", "--to", 2)  # The slot of b.
         ask(groups[2], "SET b first")
+        abandoned, valid = (feed.ask(group, 1, "RAFT.WATCH *")[2] for group in (old, groups[2]))
         old.kill(1), old.wipe(1), groups[2].pause(1)
         shutil.copytree(tmp_path / "copy", old.nodes[1].data, dirs_exist_ok=True)
         with Connection(server(old.start())) as early:
@@ -75,6 +78,7 @@ def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
         shard("repair", first, second)
         with groups.client() as client:
             assert (client.get("b"), client.get("c")) == (b"first", b"kept")
+        assert feed.is_compacted(old, 1, abandoned) and not feed.is_compacted(groups[2], 1, valid)
 
 
 def test_only_a_group_whose_nodes_have_all_restarted_waits_for_a_silent_one(tmp_path):

@@ -24,8 +24,13 @@ def entries_up_to(log: LogStore, last: int) -> Iterator[Entry]:
         position = entries[-1].index + 1
 
 
+def wall_offset_ms(config: Config, log: LogStore, index: int) -> int:
+    """Return Unix time less the log's time, as of an entry."""
+    stored = UnixTime(read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_WALL_OFFSET))
+    return newest_offset(entries_up_to(log, index), stored.offset_ms)
+
+
 def written_at(config: Config, log: LogStore, index: int, time_ms: int) -> str:
     """Return the log time of an entry as a date in UTC."""
-    stored = UnixTime(read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_WALL_OFFSET))
-    unix_ms = time_ms + newest_offset(entries_up_to(log, index), stored.offset_ms)
+    unix_ms = time_ms + wall_offset_ms(config, log, index)
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(unix_ms / 1000))

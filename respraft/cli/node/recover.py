@@ -3,27 +3,31 @@
 A survivor has a log, but no majority that could elect it. This command appends a configuration to its log in
 which it is the only member. So the node can elect itself, and everything in its log counts as committed.
 
-    survivor's log   [ ... entry 812 | entry 813: members = {1} ]
+    survivor's log   [ ... entry 812 | entry 813: members = {1} | feature level | ABANDON ]
 
 Writes may be lost: the lost nodes may have acknowledged some that had not reached this node. Nobody can tell
-how many. So the operator compares the survivors, and takes the one with the latest entry.
+how many. So the operator compares the survivors, and takes the one with the latest entry. ABANDON tells
+clients of the loss (`replica/abandonment.py`).
 
 The new cluster has another origin (`Configuration.origin`). Old nodes, and other survivors that were
 recovered as well, are refused. They come back through `respraft repair --rejoin`, or with an empty directory.
 """
 
 import secrets
+import time
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.cli.node.entry_time import entries_up_to, written_at
+from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_at
 from respraft.cli.node.logged_moves import logged_moves
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import NO_ADDRESS, Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import KIND_CONFIGURATION, Entry
+from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry
 from respraft.raft.ready import HardState
 from respraft.replica.applier import META_CONFIGURATION
+from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
@@ -113,7 +117,9 @@ def recover(config: Config) -> str:
         )
         term = max(log.hard_state().term, survivor.term) + 1
         entry = Entry(survivor.index + 1, term, survivor.time_ms, KIND_CONFIGURATION, after.encode())
-        log.append(HardState(term=term, commit=log.hard_state().commit), [entry])
+        log.append(
+            HardState(term=term, commit=log.hard_state().commit), [entry, *_abandoning(config, log, entry)]
+        )
         forget_rollback(config.node.data_dir)  # No leader is left from which it could regain anything.
     return (
         f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
@@ -122,6 +128,19 @@ def recover(config: Config) -> str:
         f"{alone.client}. The old nodes are refused as they are; `respraft repair --rejoin --even-if-whole` "
         "prepares them."
     ) + (_SHARDED if is_sharded else "")
+
+
+def _abandoning(config: Config, log: LogStore, before: Entry) -> list[Entry]:
+    """Return the entries that follow the new configuration.
+
+    The node would raise the feature level by itself, but might give out a low revision before that.
+    """
+    level = min(config.cluster.feature_level_max or FEATURE_LEVEL, FEATURE_LEVEL)
+    now_ms = max(before.time_ms, int(time.time() * 1000) - wall_offset_ms(config, log, log.last_index()))
+    return [
+        Entry(index, before.term, now_ms, KIND_NORMAL, payload)
+        for index, payload in enumerate([level_payload(level), ABANDON_PAYLOAD], before.index + 1)
+    ]
 
 
 def _look(config: Config, log: LogStore) -> Survivor:

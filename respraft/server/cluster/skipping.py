@@ -19,6 +19,7 @@ from respraft.replica.payload import (
     KIND_LONG,
     PACKED_BYTES_MAX,
     Body,
+    marked_as_skipped,
     read_header,
 )
 from respraft.replica.ruling import Ruling
@@ -155,9 +156,10 @@ def skipped_indexes(data_dir: Path) -> list[Index]:
     return sorted(int(number) for number in numbers if number.isdecimal())
 
 
-def emptied(payload: bytes) -> bytes:
-    """Return what `respraft skip` makes of a batch."""
+def emptied(payload: bytes, *, is_marked: bool = True) -> bytes:
+    """Return what `respraft skip` makes of a batch. Releases before 0.6.0 did not mark it."""
     kind, session, sequence = read_header(payload)
     # A long entry stays one, because that decides whether the batches up to its verdict run.
     body = Body([[b"DBSIZE"]], (), PACKED_BYTES_MAX) if kind == KIND_LONG else EMPTY
-    return body.payload(session, sequence, kind)
+    plain = body.payload(session, sequence, kind)
+    return marked_as_skipped(plain) if is_marked else plain

@@ -33,10 +33,14 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     def begin_if_set(replies: Sequence[Reply]) -> Reply:
         return begin() if replies[0] == OK else replies[0]
 
+    def begin_after_effects(_replies: Sequence[Reply]) -> LocalReply:
+        return Ask(lambda _replies: begin(), awaited=server.effects.when_delivered())
+
     if server.settings()[SETTING]:
-        # A client may come from a node that is ahead of this one. It must not get again what it knows.
-        ahead = after is not None and after > server.change_feed.newest
-        return Ask(lambda _replies: begin()) if ahead else begin()
+        if after is None or (after <= server.change_feed.newest and server.check_serving()[0]):
+            return begin()
+        # This node may be behind the client, or in front of the entry that abandons the client's history.
+        return Ask(begin_after_effects)
     # Nobody has watched before. All nodes begin to remember changes.
     writes = [[b"CONFIG", b"SET", SETTING.encode(), b"%d" % REVISIONS]]
     if server.slots is None:

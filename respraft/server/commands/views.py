@@ -260,6 +260,10 @@ class ServerView(Protocol):
         """A monotonic clock."""
         ...
 
+    def check_serving(self) -> tuple[bool, str]:
+        """Return whether this node is ready and serves keys, and the reason."""
+        ...
+
     def settings(self) -> Mapping[str, int]:
         """Return the replicated settings, as this node knows them. Empty without a keyspace."""
         ...

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 from respraft.costs import GLOB_STEPS_PER_ELEMENT
 from respraft.engine.acl.rules import User
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, SETTINGS_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
+from respraft.engine.effects import ALL_EFFECTS, HISTORY_ABANDONED, SETTINGS_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
 from respraft.engine.long.packed_effects import PackedEffects
 from respraft.engine.parsing.glob import PatternMatcher
 from respraft.node.interface import EffectReceiver
@@ -203,11 +203,17 @@ class ChangeFeed(EffectReceiver):
             The revision up to which the client knows everything now, before it gets the first change.
 
         Raises:
-            ReplyError: Changes that the client does not know are forgotten.
+            ReplyError: Changes that the client does not know are forgotten, or it knows another history.
         """
         self._follow_setting()  # The first RAFT.WATCH has just changed it.
         newest = self.newest
-        if after is not None and after < newest:
+        if after is not None and after > newest:
+            raise ReplyError(
+                "COMPACTED",
+                f"this node knows all changes after revision {self._known_from - 1}, but this cluster has "
+                f"not reached {after}: it is of another history. Read the keys, then watch from there",
+            )
+        if after is not None:
             if after + 1 < self._known_from:
                 raise ReplyError(
                     "COMPACTED",
@@ -237,9 +243,11 @@ class ChangeFeed(EffectReceiver):
         """Remember the changes of a run. They come whole, so that no revision is split."""
         if not self._remembers:
             return
+        if HISTORY_ABANDONED in map(attrgetter("kind"), effects):
+            self._begin_anew()
         for revision, group in groupby(effects, attrgetter("revision")):
             events = [each for each in group if each.kind & ALL_EFFECTS]
-            if events:
+            if events and revision >= self._known_from:
                 if type(events[0]) is PackedEffects:
                     change = Change(revision, [], sum([len(each.data) for each in events]), events)
                 else:
@@ -272,7 +280,7 @@ class ChangeFeed(EffectReceiver):
         self._listen()
 
     def _listen(self) -> None:
-        kinds = SETTINGS_CHANGED | (ALL_EFFECTS if self._remembers else 0)
+        kinds = SETTINGS_CHANGED | (ALL_EFFECTS | HISTORY_ABANDONED if self._remembers else 0)
         self._effects.listen(self, kinds, for_clients=bool(self._watches))
 
     def _begin_anew(self) -> None:

@@ -407,6 +407,9 @@ class FakeServer:
     def call_soon(self, callback: Callable[[], None]) -> None:
         self.soon.append(callback)
 
+    def check_serving(self) -> tuple[bool, str]:
+        return True, "ready"
+
     def settings(self) -> Mapping[str, int]:
         return self.keyspace.machine.settings()
 
