@@ -66,6 +66,7 @@ from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.overrides import Overrides
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
+from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications, present_setting
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Bus, Topic
@@ -177,6 +178,7 @@ class Server:
             call_soon=self._loop.call_soon,
             first_new_revision=lambda: self._first_revision(self.replica.inherited_index + 1),
             record=self._record_changes,
+            record_gap=self._record_gap,
             on_awaited=self._hint_commits,
         )
         self._commit_hints = CommitHints(
@@ -209,6 +211,13 @@ class Server:
             revisions_max=lambda: self.settings().get(SETTING, 0),
             call_later=self._loop.call_later,
         )
+        self.history_fetch = HistoryFetch(
+            self.change_feed,
+            send=self.bus.sender(Topic.WATCH_HISTORY),
+            is_ready=lambda: self.replica.readiness.is_ready,
+            message_bytes_max=min(self.config.peer.message_bytes_max, self.config.peer.queue_bytes_max),
+        )
+        self.bus.receive(Topic.WATCH_HISTORY, self.history_fetch)
 
     def _create_client_state(self) -> None:
         self.accounts = Accounts(
@@ -368,6 +377,7 @@ class Server:
         self.pause.end()  # First, because the commands that it held may block.
         self.replica_waits.close()
         self.backups.close()
+        self.change_feed.tell_positions()
         await self.clients.drain(seconds)
         self.accounts.audit.tick(is_last=True)
 
@@ -542,6 +552,7 @@ class Server:
         self.clients.close_idle()
         self._commit_hints.tick()
         self._cache_guard.tick()
+        self.history_fetch.tick()
         self.sentinel_ports.tick()
         if self.waiting.must_leave:
             self.clients.close_waiting()
@@ -549,12 +560,15 @@ class Server:
     def _record_changes(self, effects: Sequence[Any]) -> None:
         self.change_feed.record(effects)
 
+    def _record_gap(self) -> None:
+        self.change_feed.record_gap()
+
     def _hint_commits(self, kinds: int) -> None:
         self._commit_hints.tell_leader(kinds)
 
     def _unready(self) -> str:
         standing = self.standing()
-        return standing.value if standing.has_left else self._joining()
+        return standing.value if standing.has_left else self._joining() or self.history_fetch.unready
 
     def _is_asking(self) -> bool:
         return self.standing() is Standing.ASKING

@@ -54,6 +54,12 @@ def waiting(send: Send, cluster: Cluster, node_id: int) -> list[wire.Connection]
     return subscribers + blocked
 
 
+def last_word(connection: wire.Connection) -> object:
+    """Read past the position that a stopping node tells a client of RAFT.WATCH."""
+    reply = connection.read()
+    return connection.read() if isinstance(reply, list) and reply[::2] == [b"change", []] else reply
+
+
 @pytest.mark.quick
 def test_a_stopping_node_answers_a_whole_pipeline_and_closes_waiting_clients(
     make_cluster: ClusterFactory, send: Send
@@ -63,7 +69,7 @@ def test_a_stopping_node_answers_a_whole_pipeline_and_closes_waiting_clients(
     # A local command ends a group, so most of the pipeline is not in flight when the node stops.
     pipeline = send(cluster, 1, "SHUTDOWN" + " | INCR count | SELECT 0" * 10 + " | BLPOP jobs 0 | INCR count")
     assert [pipeline.read() for _ in range(20)][::2] == list(range(1, 11))
-    assert {each.read() for each in (pipeline, *clients)} == {CLOSED}
+    assert {last_word(each) for each in (pipeline, *clients)} == {CLOSED}
     assert cluster.wait(1) == 0
 
 
@@ -86,7 +92,7 @@ def test_a_node_ends_by_itself_after_its_drain_time(make_cluster: ClusterFactory
     cluster = make_cluster(nodes=1, settings={"node": {"drain_ms": 200}}).start()
     clients = waiting(send, cluster, 1)
     assert cluster.stop(1) == 0
-    assert {each.read() for each in clients} == {CLOSED}
+    assert {last_word(each) for each in clients} == {CLOSED}
 
 
 def test_a_node_that_is_cut_off_closes_waiting_clients_and_takes_none_until_it_is_back(

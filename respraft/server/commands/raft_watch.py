@@ -1,6 +1,6 @@
 """RAFT.WATCH and RAFT.UNWATCH: follow the changes of keys (`server/pubsub/change_feed.py`)."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from respraft.engine.catalog.definition import LOADING, NO_MULTI, NO_SCRIPT, PUBSUB, STALE, Args
 from respraft.engine.catalog.documentation import argument, own_command
@@ -26,22 +26,30 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise syntax_error()
     after = parse_from(args[3], 0, "revision must be a number from 0 on") if len(args) == 4 else None
 
+    feed = server.change_feed
+
     def begin() -> Reply:
-        known = server.change_feed.watch(client, args[1], after)
-        return Push([b"raft.watch", args[1], known])
+        return Push([b"raft.watch", args[1], feed.watch(client, args[1], after)])
+
+    def begin_with_history(_replies: Sequence[Reply] = ()) -> LocalReply:
+        if not server.settings()[SETTING]:
+            return _turn_on(server, begin)
+        if after is not None and not feed.reaches(after) and server.history_fetch.is_running:
+            return Ask(begin_with_history, awaited=server.history_fetch.when_done())
+        return begin()
+
+    if after is None or (after <= feed.newest and server.check_serving()[0]):
+        return begin_with_history()
+    # This node may be behind the client, or in front of the entry that abandons the client's history.
+    return Ask(lambda _replies: Ask(begin_with_history, awaited=server.effects.when_delivered()))
+
+
+def _turn_on(server: ServerView, begin: Callable[[], Reply]) -> Ask:
+    """Let all nodes remember changes, because nobody has watched before."""
 
     def begin_if_set(replies: Sequence[Reply]) -> Reply:
         return begin() if replies[0] == OK else replies[0]
 
-    def begin_after_effects(_replies: Sequence[Reply]) -> LocalReply:
-        return Ask(lambda _replies: begin(), awaited=server.effects.when_delivered())
-
-    if server.settings()[SETTING]:
-        if after is None or (after <= server.change_feed.newest and server.check_serving()[0]):
-            return begin()
-        # This node may be behind the client, or in front of the entry that abandons the client's history.
-        return Ask(begin_after_effects)
-    # Nobody has watched before. All nodes begin to remember changes.
     writes = [[b"CONFIG", b"SET", SETTING.encode(), b"%d" % REVISIONS]]
     if server.slots is None:
         return Ask(begin_if_set, writes=writes)

@@ -33,6 +33,7 @@ from respraft.server.cluster.skipping import Skipping
 from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
+from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -211,6 +212,7 @@ class ServerView(Protocol):
     monitors: Monitors
     subscriptions: Subscriptions
     change_feed: ChangeFeed
+    history_fetch: HistoryFetch
     accounts: Accounts
     blocked: BlockedClients
     pause: Pause

@@ -2,7 +2,7 @@
 
 Every node remembers the last changes. A client that watches has a position among them, and gets what is
 behind it. So a slow client holds up nobody else. A client that comes back names the last revision that it has
-got.
+got. A node that restarts gets the changes back from its peers (`history_fetch.py`).
 
 All changes of one command or transaction have one revision, and come in one message. A client gets only the
 changes of keys that its user may read. After many changes that do not concern a client, it gets a message
@@ -43,7 +43,11 @@ EVENT_BYTES: Final = 150
 """Memory for an event, besides its key."""
 
 SKIPPED_MAX: Final = REVISIONS // 10
-"""After so many changes that do not concern a client, it gets a message without events."""
+"""After so many changes that do not concern a client, it gets a message without events. If a node keeps
+fewer than `REVISIONS`, this shrinks in proportion."""
+
+PIECE_BYTES: Final = 512 << 10
+"""Memory of the changes that another node gets at a time. They take about 3 ms to decode."""
 
 PORTION: Final = 500
 """Steps for one client in one pass. A change is never split, so a portion may take more steps."""
@@ -87,12 +91,22 @@ class Change(NamedTuple):
         return self.key_bytes + EVENT_BYTES * len(self.events)
 
 
+class Piece(NamedTuple):
+    """All changes in a range of revisions, for another node."""
+
+    known_from: int
+    before: int
+    changes: list[Change]
+
+
 class _Portion(NamedTuple):
     """What a client gets for some changes."""
 
     data: bytes
     changes: int
     steps: int
+    told: int = 1
+    """If there is data: the changes up to that of its last message."""
 
 
 _Demand: TypeAlias = tuple[bytes, int, int, User | None]
@@ -188,8 +202,14 @@ class ChangeFeed(EffectReceiver):
         self._watches: dict[Client, _Watch] = {}  # The first one has its turn next.
         self._large: _LargeMessage | None = None  # One at a time, because it takes much memory.
         self._scheduled = False
+        self._skipped_max = SKIPPED_MAX
         self._remembers = False
+        self._when_emptied: Callable[[], None] = lambda: None
         self._follow_setting()
+
+    def attach(self, when_emptied: Callable[[], None]) -> None:
+        """Take what to call after all changes were forgotten."""
+        self._when_emptied = when_emptied
 
     def watch(self, client: Client, pattern: bytes, after: int | None) -> int:
         """Send a client the changes of keys that match a pattern.
@@ -214,7 +234,7 @@ class ChangeFeed(EffectReceiver):
                 f"not reached {after}: it is of another history. Read the keys, then watch from there",
             )
         if after is not None:
-            if after + 1 < self._known_from:
+            if not self.reaches(after):
                 raise ReplyError(
                     "COMPACTED",
                     f"this node knows all changes after revision {self._known_from - 1}, and none before. "
@@ -230,6 +250,44 @@ class ChangeFeed(EffectReceiver):
     def newest(self) -> int:
         """The revision up to which this node has all changes."""
         return self._newest_revision()
+
+    def reaches(self, after: int) -> bool:
+        """Tell whether this node has all changes after a revision."""
+        return after + 1 >= self._known_from
+
+    @property
+    def wanted_before(self) -> int | None:
+        """The revision in front of which this node lacks changes. None: it has no use for them."""
+        return self._known_from if self._remembers and len(self._changes) < self._capacity() else None
+
+    def piece(self, before: int, bytes_max: int) -> Piece | None:
+        """Return the last changes in front of a revision. None: some of them are not applied yet."""
+        if self.newest + 1 < before:
+            return None
+        if not self._remembers or before <= self._known_from:
+            return Piece(before, before, [])
+        changes, size = self._changes, 0
+        start = end = self._position_after(before - 1) - self._base
+        while start and size < PIECE_BYTES and (size := size + changes[start - 1].memory_bytes) <= bytes_max:
+            start -= 1
+        return Piece(
+            changes[start - 1].revision + 1 if start else self._known_from, before, changes[start:end]
+        )
+
+    def prepend(self, piece: Piece) -> None:
+        """Take earlier changes from another node."""
+        assert piece.known_from < piece.before == self._known_from, "the history has no gap"
+        self._changes[:0] = piece.changes
+        self._base -= len(piece.changes)
+        self._memory_bytes += sum([each.memory_bytes for each in piece.changes])
+        self._known_from = piece.known_from
+
+    def tell_positions(self) -> None:
+        """Send the newest revision to each client that has all changes, because this node stops."""
+        self._deliver()
+        for client, watch in list(self._watches.items()):
+            if watch.position == self._base + len(self._changes):
+                client.push(_message(self.newest, [], client.protocol))
 
     def __contains__(self, client: Client) -> bool:
         return client in self._watches
@@ -264,6 +322,10 @@ class ChangeFeed(EffectReceiver):
             self._follow_setting()
 
     def on_effects_missed(self) -> None:
+        """Follow the setting. What the queue has dropped, `record` has got."""
+        self._follow_setting()
+
+    def record_gap(self) -> None:
         """Forget all changes, and disconnect the clients, as they have missed some. The setting may be
         another one, too."""
         self._follow_setting()
@@ -289,12 +351,22 @@ class ChangeFeed(EffectReceiver):
         self._memory_bytes = 0
         self._known_from = self.newest + 1
         for client in list(self._watches):
+            self.forget(client)
             client.abort()
+        self._when_emptied()
+
+    def _bytes_max(self) -> int:
+        return max(self._revisions_max(), REVISIONS) * REVISION_BYTES
+
+    def _capacity(self) -> int:
+        """Return how many changes of the present size a node keeps at least."""
+        most, used = self._revisions_max(), self._memory_bytes
+        return min(most, len(self._changes) * (self._bytes_max() // 2) // used) if used else most
 
     def _forget_oldest(self) -> None:
         """Forget many changes at a time, because it is slow to shorten a list. Keep the newest change."""
         changes, most = self._changes, self._revisions_max()
-        bytes_max = max(most, REVISIONS) * REVISION_BYTES
+        bytes_max = self._bytes_max()
         if len(changes) <= 2 * most and self._memory_bytes <= bytes_max:
             return
         dropped = 0
@@ -314,6 +386,7 @@ class ChangeFeed(EffectReceiver):
         """Send each client a portion of what it has not got yet. Those who wait for the same get the same
         bytes."""
         self._scheduled = False
+        self._skipped_max = min(self._capacity(), REVISIONS) * SKIPPED_MAX // REVISIONS
         end = self._base + len(self._changes)
         portions: dict[_Demand, _Portion] = {}
         waits = behind = False
@@ -364,7 +437,7 @@ class ChangeFeed(EffectReceiver):
         matcher = watch.matcher
         start = watch.position - self._base
         messages: list[bytes] = []
-        count = steps = 0
+        count = steps = told = 0
         for revision, events, key_bytes, packs in self._changes[start : start + PORTION]:
             compare_steps = _compare_steps(matcher, key_bytes)
             if packs or steps >= PORTION or compare_steps > CHANGE_STEPS_MAX:
@@ -374,7 +447,8 @@ class ChangeFeed(EffectReceiver):
             matching = _matching(events, matcher, user)
             if matching:
                 messages.append(_message(revision, matching, protocol))
-        return _Portion(b"".join(messages), count, steps)
+                told = count
+        return _Portion(b"".join(messages), count, steps, told)
 
     def _send(self, client: Client, watch: _Watch, portion: _Portion) -> int:
         """Give a client a portion, and put it behind the other clients. Return the steps."""
@@ -385,12 +459,14 @@ class ChangeFeed(EffectReceiver):
             return STEPS_TO_SEND
         self._watches[client] = self._watches.pop(client)
         watch.position += portion.changes
-        watch.skipped += portion.changes
-        if not portion.data and watch.skipped < SKIPPED_MAX:
+        data = portion.data
+        watch.skipped = portion.changes - portion.told if data else watch.skipped + portion.changes
+        if watch.skipped >= max(self._skipped_max, 1):
+            watch.skipped = 0
+            data += _message(self._changes[watch.position - self._base - 1].revision, [], client.protocol)
+        if not data:
             return 0
-        watch.skipped = 0
-        last = self._changes[watch.position - self._base - 1]
-        client.push(portion.data or _message(last.revision, [], client.protocol))
+        client.push(data)
         return STEPS_TO_SEND
 
 

@@ -33,6 +33,7 @@ class Topic(bytes, Enum):
     ADDRESSES = b"a"
     BAD_READS = b"b"
     UPGRADE = b"u"
+    WATCH_HISTORY = b"w"
 
 
 class Bus(BusReceiver):

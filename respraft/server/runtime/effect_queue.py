@@ -45,6 +45,7 @@ class EffectQueue:
         call_soon: Callable[[Callable[[], None]], object],
         first_new_revision: Callable[[], int] = lambda: 0,
         record: Callable[[Sequence[Any]], None] = lambda _effects: None,
+        record_gap: Callable[[], None] = lambda: None,
         on_awaited: Callable[[int], None] = lambda _kinds: None,
     ) -> None:
         """Begin without listeners.
@@ -54,12 +55,14 @@ class EffectQueue:
             call_soon: Runs a function at the end of this pass of the event loop.
             first_new_revision: Returns the property of this name.
             record: Gets all effects of a turn at once, before they are queued.
+            record_gap: Called at once if `record` has missed effects.
             on_awaited: Gets `awaited` when it may have changed.
         """
         self._want = want
         self._call_soon = call_soon
         self._first_new_revision = first_new_revision
         self._record = record
+        self._record_gap = record_gap
         self._on_awaited = on_awaited
         self.awaited = 0
         """The kinds of effects that clients of this node wait for."""
@@ -106,7 +109,7 @@ class EffectQueue:
                 "subscribers are disconnected, and client-side caches are cleared",
                 len(self._queue),
             )
-            self.on_effects_missed()
+            self._drop()
         if effects and type(effects[0]) is PackedEffects:  # Then all are.
             self._packs += len(effects)
         self._queue.extend(effects)
@@ -114,6 +117,11 @@ class EffectQueue:
         self._schedule()
 
     def on_effects_missed(self) -> None:
+        """Note that a snapshot has replaced the state."""
+        self._record_gap()
+        self._drop()
+
+    def _drop(self) -> None:
         """Drop the effects that wait, and tell all listeners."""
         self._queue.clear()
         self._packs = 0

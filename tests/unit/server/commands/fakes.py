@@ -40,6 +40,7 @@ from respraft.server.commands.dispatch import execute
 from respraft.server.commands.table import COMMANDS
 from respraft.server.commands.views import Ask, LocalReply, NoReply
 from respraft.server.pubsub.change_feed import ChangeFeed
+from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
@@ -386,6 +387,7 @@ class FakeServer:
         self.change_feed = ChangeFeed(
             make_effects(), newest_revision=lambda: (2 << 20) - 1, revisions_max=lambda: 10, call_later=ignore
         )
+        self.history_fetch = HistoryFetch(self.change_feed, send=ignore, is_ready=bool, message_bytes_max=0)
         self.accounts = make_accounts(config.client.requirepass, table)
         self.draining = Draining(lambda: None, lambda: 0, COMMANDS.check)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)

@@ -41,7 +41,12 @@ def new_history(
     def record(changes):
         history.record(changes)
 
-    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None, record=record)
+    def record_gap():
+        history.record_gap()
+
+    effects = EffectQueue(
+        want=lambda _kinds: None, call_soon=lambda _call: None, record=record, record_gap=record_gap
+    )
     history = ChangeFeed(
         effects,
         newest_revision=lambda: (applied_index() + 1 << PLACE_BITS) - 1,
