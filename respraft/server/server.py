@@ -56,6 +56,7 @@ from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
+from respraft.server.cluster.older_history import OlderHistory
 from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.skipping import Skipping
 from respraft.server.cluster.upgrade import Upgrade
@@ -300,6 +301,7 @@ class Server:
         )
         self._has_stored_map = self.slots is not None
         self.kills = Kills(self._loop, self.fanout, OfNode(node))
+        self._older_history = OlderHistory(node, self.change_feed, self.history_fetch)
         self.skipping = Skipping(node)
         self.upgrade = Upgrade(node, bus.sender(Topic.UPGRADE))
         bus.receive(Topic.UPGRADE, self.upgrade)
@@ -553,6 +555,7 @@ class Server:
         self._commit_hints.tick()
         self._cache_guard.tick()
         self.history_fetch.tick()
+        self._older_history.tick()
         self.sentinel_ports.tick()
         if self.waiting.must_leave:
             self.clients.close_waiting()

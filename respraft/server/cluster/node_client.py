@@ -7,6 +7,7 @@ limited.
 
 import asyncio
 import contextlib
+from collections.abc import AsyncIterator
 from itertools import product
 from typing import Any, Final
 
@@ -71,13 +72,24 @@ async def ask(
         NoAnswer: There was no usable reply within `timeout_s`. The command may have been executed.
         ReplyError: The reply is an error.
     """
+    async with sent(
+        address, *args, timeout_s=timeout_s, password=password, raw_password=raw_password, tls=tls
+    ) as (reader, _):
+        return await _read(reader, DEPTH_MAX)
+
+
+@contextlib.asynccontextmanager
+async def sent(
+    address: str, *args: str, timeout_s: float | None, password: str, raw_password: str, tls: Outgoing | None
+) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    """Send a command, and yield its connection. Arguments and errors are those of `ask`."""
     reader, writer = await _connect(address, tls or Outgoing())
     try:
         async with asyncio.timeout(timeout_s):
             if password:
                 await _authenticate(address, reader, writer, password, raw_password)
             writer.write(_encode(args))
-            return await _read(reader, DEPTH_MAX)
+            yield reader, writer
     except ReplyError as error:
         if error.code not in _NOT_SERVED:
             raise
@@ -85,7 +97,7 @@ async def ask(
     # TimeoutError is an OSError.
     except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
         reason = "" if isinstance(error, EOFError) else str(error)
-        if isinstance(error, TimeoutError):
+        if isinstance(error, TimeoutError) and timeout_s is not None:
             reason = f"no answer within {timeout_s:g} s"
         raise NoAnswer(f"{address}: {reason or 'it closed the connection'}") from error
     finally:

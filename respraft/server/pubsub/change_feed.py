@@ -91,6 +91,13 @@ class Change(NamedTuple):
         return self.key_bytes + EVENT_BYTES * len(self.events)
 
 
+def change_of(revision: int, events: list[Any]) -> Change:
+    """Return the change for the effects of a command, or for their packs."""
+    if type(events[0]) is PackedEffects:
+        return Change(revision, [], sum([len(each.data) for each in events]), events)
+    return Change(revision, events, sum([len(each.key) for each in events]))
+
+
 class Piece(NamedTuple):
     """All changes in a range of revisions, for another node."""
 
@@ -306,10 +313,7 @@ class ChangeFeed(EffectReceiver):
         for revision, group in groupby(effects, attrgetter("revision")):
             events = [each for each in group if each.kind & ALL_EFFECTS]
             if events and revision >= self._known_from:
-                if type(events[0]) is PackedEffects:
-                    change = Change(revision, [], sum([len(each.data) for each in events]), events)
-                else:
-                    change = Change(revision, events, sum([len(each.key) for each in events]))
+                change = change_of(revision, events)
                 self._changes.append(change)
                 self._memory_bytes += change.memory_bytes
         self._forget_oldest()
