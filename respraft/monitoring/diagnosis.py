@@ -124,6 +124,8 @@ class Diagnosis:
     """How many more voters may fail now. None: there is no quorum."""
     margin: str = ""
     """The same as a sentence."""
+    quarantined: Sequence[str] = ()
+    """The kinds of commands that are in quarantine."""
 
     @property
     def works(self) -> bool:
@@ -133,7 +135,16 @@ class Diagnosis:
     @property
     def headline(self) -> str:
         """Return the most important fact as a sentence."""
-        return _HEADLINES[self.weight]
+        return self.with_quarantine(_HEADLINES[self.weight])
+
+    def with_quarantine(self, headline: str) -> str:
+        """Add the quarantine to a headline: its commands are slow or refused, whatever else works."""
+        if not self.quarantined or not self.works:
+            return headline
+        first, *others = self.quarantined
+        subject = f"{first} and {len(others)} more are" if others else f"{first} is"
+        link = "and" if ", but" in headline else "but"
+        return f"{headline.removesuffix('.')}, {link} {subject} in quarantine."
 
 
 class Cluster:
@@ -178,6 +189,7 @@ def judge(nodes: Sequence[NodeView]) -> Diagnosis:
         [text for weight, text in said if weight >= Weight.WAITING],
         cluster.spare if cluster.has_quorum else None,
         _margin(cluster) if cluster.has_quorum else "",
+        _quarantined(cluster),
     )
 
 
@@ -305,15 +317,19 @@ def _bad_entry(cluster: Cluster) -> Iterator[str]:
         yield f"{begin} It fails there, too. The leader drops it when all members have tried it."
 
 
+def _quarantined(cluster: Cluster) -> list[str]:
+    return sorted({kind for node in cluster.nodes if node.takes_part for kind in node.quarantined})
+
+
 def _after_bad_entry(cluster: Cluster) -> Iterator[str]:
     ruled = [node.bad_entry for node in cluster.nodes if node.bad_entry and not node.bad_entry.is_waiting]
     if ruled:
         entry = max(ruled, key=attrgetter("index", "work"))
         yield f"Within the last ten minutes, {entry} {entry.outcome}. Report this defect of respraft."
-    if kinds := sorted({kind for node in cluster.nodes if node.takes_part for kind in node.quarantined}):
+    if kinds := _quarantined(cluster):
         yield (
-            f"In quarantine: {', '.join(kinds)}. These run in a worker, which is slow, until "
-            "`quarantine-time` has passed without a failure."
+            f"In quarantine: {', '.join(kinds)}. Calls like those that have ended nodes are slow or refused, "
+            "until `quarantine-time` has passed without a failure. See docs/bad-entries.md."
         )
 
 

@@ -125,6 +125,7 @@ class Figures(msgspec.Struct):
     feature_level: int
     works: bool
     """Whether reads and writes are served."""
+    has_quarantine: bool
     headline: str
     findings: list[str]
     notes: list[str]
@@ -246,7 +247,10 @@ class StatusPage:
             node=status.node_id,
             feature_level=level_of(nodes),
             works=verdict.works and not down,
-            headline=verdict.headline if known is None else _headline(known, verdict, down),
+            has_quarantine=bool(verdict.quarantined),
+            headline=verdict.headline
+            if known is None
+            else verdict.with_quarantine(_headline(known, verdict, down)),
             findings=[printable(each) for each in (*verdict.findings, *of_groups)],
             notes=[printable(each) for each in (*verdict.notes, verdict.margin) if each],
             nodes=[

@@ -236,6 +236,7 @@ def test_a_read_does_not_end_node_after_node(start, defect, nodes, in_entry, dea
     assert deaths_by(cluster, *writes, ("STRLEN", defect), *writes)[0] == deaths
     with pytest.raises(redis.ResponseError, match="is refused for a while"):
         ask(cluster, 1, "STRLEN", defect)
+    assert "STRLEN" in json.loads(status("--json", "-p", cluster.nodes[1].client_port).stdout)["headline"]
     assert ask(cluster, 1, "STRLEN", "probe") == 1
     assert ask(cluster, 1, "INFO", "raft")["raft_long_reads"]["completed"] == 0
 

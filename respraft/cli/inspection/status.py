@@ -50,8 +50,8 @@ def table_of(nodes: Sequence[NodeView]) -> Table:
 
 def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:
     """Return what the operator sees: first what is wrong and what to do, then the details."""
-    colour = "red" if not verdict.works else "yellow" if verdict.findings else "green"
-    parts: list[RenderableType] = [f"[{colour}]{verdict.headline}[/]"]
+    colour = "red" if not verdict.works else "yellow" if verdict.findings or verdict.quarantined else "green"
+    parts: list[RenderableType] = [Text(printable(verdict.headline), style=colour)]
     if said := [*verdict.findings, *verdict.notes]:
         parts += ["", _list_of(said)]
     parts += ["", table_of(nodes)]

@@ -304,3 +304,11 @@ def test_a_wait_for_a_bad_entry_comes_first_with_what_ends_it(level, third, advi
     ]
     first = judge([*waiting[:2], replace(NODES[2], **third)]).findings[0]
     assert "log entry 812 (APPEND, user app)" in first and advice in first
+
+
+def test_the_headline_names_a_quarantine():
+    first, second, third = NODES
+    first = replace(first, quarantined=("ZADD",))
+    assert judge([first, second, third]).headline == "The cluster works, but ZADD is in quarantine."
+    verdict = judge([first, replace(second, quarantined=("GET", "ZADD")), replace(third, state=STOPPED)])
+    assert verdict.headline.endswith("something is wrong, and GET and 1 more are in quarantine.")
