@@ -10,6 +10,9 @@ heartbeat and add the time that their own monotonic clock has counted since. A l
 heard nobody, so voters send what they know with their votes. The new leader must not take the voters' wall
 clocks instead, because the time could jump, and keys would expire early.
 
+**A message may be late**, so the time in it is only a lower bound. Within a term, a node keeps the higher
+estimate, less what the leader's clock may have been slower than its own.
+
 **After a restart of a majority**, perhaps no node that votes for the new leader has heard the old one. Then
 the time begins at the latest time that the wall clocks of a majority have reached, and never before the last
 entry's stamp. If the first voters disagree, the candidate waits a little for the others.
@@ -41,6 +44,10 @@ SPEED_MAX: Final = 1.1
 """Where no offset corrects large errors, the speed changes by the error divided by `CORRECTION_MS`, within
 these limits. An error of 2 s changes it by 0.1 %."""
 
+SLOWER_MAX: Final = 0.25
+"""A steady leader's time may fall behind a follower's count by this share. It is far above any drift, so that
+no follower runs ahead. A stall of any length costs this share of one heartbeat interval."""
+
 ECHO_MS_MAX: Final = 500.0
 """An echo of an older heartbeat says nothing about its sender's wall clock: it may have waited."""
 ROUND_NOTED_MS: Final = 100.0
@@ -67,7 +74,8 @@ class LogClock:
         self._time_at = 0.0  # On the monotonic clock.
         self._term: Term = 0  # The node's term.
         self._followed_ms = 0  # The log's time that was last heard from a leader.
-        self._followed_at: float | None = None  # When it was heard, on the monotonic clock. None: never.
+        self._followed_at: float | None = None  # When it was so, on the monotonic clock. None: never.
+        self._arrived_at = 0.0  # When it was heard, which may be much later.
         self._followed_term: Term = 0  # Term of the leader that sent it.
         self._input_waited = False  # Until the next tick, messages may be old: the process was paused.
         # The other voters' wall clocks: each one less this node's monotonic clock, and when it was heard.
@@ -119,10 +127,10 @@ class LogClock:
         """
         if self._input_waited:
             return
-        if self._followed_term != self._term or time_ms >= self._followed_ms:
-            self._followed_term = self._term
-            self._followed_ms = time_ms
-            self._followed_at = self.monotonic_ms
+        if self._followed_term != self._term or self._followed_at is None:
+            self._continue(self._term, time_ms, self.monotonic_ms)
+        else:
+            self.follow_entry(time_ms)
 
     def follow_entry(self, time_ms: int) -> None:
         """Take the log's time from an entry that was appended here.
@@ -130,9 +138,12 @@ class LogClock:
         The entry may be old, so its stamp counts only if it is later than the last heartbeat. If this node
         has heard no heartbeat yet, entries do not tell it the present time.
         """
-        if self._followed_at is not None and time_ms >= self._followed_ms and not self._input_waited:
-            self._followed_ms = time_ms
-            self._followed_at = self.monotonic_ms
+        if self._followed_at is None or time_ms <= self._followed_ms or self._input_waited:
+            return
+        # After a stall, the first message is hardly newer, and the others arrive hardly later.
+        passed_ms = min(float(time_ms - self._followed_ms), self.monotonic_ms - self._arrived_at)
+        latest_at = self._followed_at + (time_ms - self._followed_ms) + self._slower_ms(passed_ms)
+        self._continue(self._followed_term, time_ms, min(self.monotonic_ms, latest_at))
 
     def resume(self) -> None:
         """Note that this process was paused. Messages that arrive before the next tick may be old.
@@ -184,9 +195,16 @@ class LogClock:
         """
         if self._input_waited and known.term == self._followed_term:
             return
-        if (known.term, known.said_ms) > (self._followed_term, self._followed_ms):
-            self._followed_term, self._followed_ms = known.term, known.said_ms
-            self._followed_at = self.monotonic_ms - known.ago_ms
+        known_at = self.monotonic_ms - known.ago_ms
+        if known.term > self._followed_term:
+            self._continue(known.term, known.said_ms, known_at)
+        elif known.term == self._followed_term and self._followed_at is not None:
+            both = sorted([(known.said_ms, known_at), (self._followed_ms, self._followed_at)])
+            older_ms, older_at = both[0]
+            newer_ms, newer_at = both[1]
+            passed_ms = float(newer_ms - older_ms)
+            latest_at = older_at + passed_ms + self._slower_ms(passed_ms)
+            self._continue(known.term, newer_ms, min(newer_at, latest_at))
 
     def forget_voters(self) -> None:
         """Forget all wall clocks, because an election begins. Only the clocks of its voters count."""
@@ -217,9 +235,17 @@ class LogClock:
 
     def step_down(self) -> None:
         """Stop leading. This node's own time is the latest that it knows of the log's time."""
-        self._followed_ms = int(self._led_now_ms())
-        self._followed_at = self.monotonic_ms
+        self._continue(self._followed_term, int(self._led_now_ms()), self.monotonic_ms)
         self.leading = False
+
+    def _continue(self, term: Term, time_ms: int, at: float) -> None:
+        """Count from here on: the time of `term` was `time_ms` when the monotonic clock showed `at`."""
+        self._followed_term, self._followed_ms, self._followed_at = term, time_ms, at
+        self._arrived_at = self.monotonic_ms
+
+    def _slower_ms(self, passed_ms: float) -> float:
+        """Return how far the leader's time may fall behind this node's count while `passed_ms` pass."""
+        return passed_ms * (SLOWER_MAX if self.is_steady else 1 / SPEED_MIN)
 
     def _led_now_ms(self) -> float:
         """While leading: advance the log's time to the present and return it."""

@@ -1,6 +1,8 @@
 """The log's time over two changes of leadership. The simulator found these cases."""
 
-from respraft.raft.clock import LogClock
+import pytest
+
+from respraft.raft.clock import SPEED_MIN, LogClock
 from respraft.raft.message import NO_TIME, HeardTime, VoteRequest
 from tests.unit.raft.cluster import Cluster
 
@@ -55,7 +57,7 @@ def test_a_time_from_a_newer_term_is_better_than_a_higher_estimate() -> None:
     clock.enter_term(7)
     clock.learn(HeardTime(term=5, said_ms=WALL - 4_000, ago_ms=100))
     clock.learn(HeardTime(term=4, said_ms=WALL + 9_000, ago_ms=900))
-    clock.learn(HeardTime(term=5, said_ms=WALL - 4_200, ago_ms=900))  # Heard earlier, so less exact.
+    clock.learn(HeardTime(term=5, said_ms=WALL - 4_200, ago_ms=320))  # Heard earlier, so less exact.
     clock.learn(NO_TIME)
     clock.lead(last_time_ms=0)
     assert clock.now_ms() == WALL - 3_900
@@ -108,3 +110,40 @@ def test_a_voter_that_has_heard_no_leader_sends_no_time() -> None:
     assert voter.write is not None
     ((_, response),) = voter.write.messages
     assert response.granted and response.log_time == NO_TIME  # type: ignore[union-attr]
+
+
+def following(*, is_steady: bool = True) -> LogClock:
+    clock = LogClock()
+    clock.is_steady = is_steady
+    clock.enter_term(1)
+    clock.follow(WALL)
+    return clock
+
+
+@pytest.mark.parametrize("stall_ms", [3_000, 3_600_000])
+@pytest.mark.parametrize("take", [LogClock.follow, LogClock.follow_entry])
+def test_messages_that_a_link_has_held_hardly_set_the_time_back(take, stall_ms: int) -> None:
+    clock = following()
+    clock.observe(float(stall_ms), WALL + stall_ms)
+    for sent_ms in range(50, 1_000, 50):
+        take(clock, WALL + sent_ms)
+    assert clock.now_ms() == pytest.approx(WALL + stall_ms, abs=15)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_voter_whose_only_heartbeat_was_late_hardly_sets_the_time_back(order: int) -> None:
+    clock = LogClock()
+    clock.is_steady = True
+    for known in [HeardTime(1, WALL, 3_000), HeardTime(1, WALL + 50, 100)][::order]:
+        clock.learn(known)
+    assert clock.now_ms() == pytest.approx(WALL + 3_000, abs=15)
+
+
+@pytest.mark.parametrize("every_ms", [0.2, 50.0])
+@pytest.mark.parametrize(("speed", "is_steady"), [(0.9, True), (SPEED_MIN, False)])
+def test_a_follower_does_not_run_ahead_of_a_slower_leader(speed, is_steady, every_ms) -> None:
+    clock = following(is_steady=is_steady)
+    for beat in range(5_000):
+        clock.observe(beat * every_ms, WALL)
+        clock.follow(said_ms := WALL + int(beat * every_ms * speed))
+    assert clock.now_ms() == pytest.approx(said_ms, abs=2)
