@@ -11,7 +11,14 @@ heard nobody, so voters send what they know with their votes. The new leader mus
 clocks instead, because the time could jump, and keys would expire early.
 
 **A message may be late**, so the time in it is only a lower bound. Within a term, a node keeps the higher
-estimate, less what the leader's clock may have been slower than its own.
+estimate, less what the leader's clock may have been slower than its own. Nothing tells the age of the first
+heartbeat of a term or of a process, so a new leader can still lag. That only prolongs TTLs, unless a later
+leader catches up. Two rules prevent that, and neither lets a wall clock advance the log's time:
+
+* A leader that begins behind the wall clocks of a majority adds its lag to the offset, with its first entry.
+  So each log with a stamp of this term has that offset, too.
+* A leader that knows the time of another term than that of its last entry does not begin ahead of the wall
+  clocks of a majority, less the offset.
 
 **After a restart of a majority**, perhaps no node that votes for the new leader has heard the old one. Then
 the time begins at the latest time that the wall clocks of a majority have reached, and never before the last
@@ -32,6 +39,9 @@ from respraft.raft.message import NO_TIME, HeardTime, NodeId, Term
 
 TOLERANCE_MS: Final = 1000
 """Clocks that differ by no more than this agree."""
+
+LAG_MS_MAX: Final = 100
+"""A new leader leaves so much lag out of the offset. So a TTL can end this much early (docs/hosts.md)."""
 
 SMALL_CORRECTION_MS: Final = 20_000.0
 SMALL_CORRECTION_MAX: Final = 0.0005
@@ -68,6 +78,7 @@ class LogClock:
         self.offset_ms = 0
         """Unix time less the log's time. On a leader, it is the newest offset in the log."""
         self._offset_in_log: Callable[[], int] = int
+        self._record_lag: Callable[[int], bytes] | None = None
         self.is_steady = False
         """The offset follows the wall clocks, so the speed corrects only small errors."""
         self._time_ms = 0.0  # While leading: the log's time at `_time_at`.
@@ -82,11 +93,18 @@ class LogClock:
         self._readings: dict[NodeId, tuple[float, float]] = {}
         self._voters = 0  # How many there are, heard or not.
         self._rounds: deque[tuple[int, float]] = deque()  # Some recent rounds, and when they were sent.
+        self._asked_at = 0.0  # When this node's last election began.
         self._waits_since: float | None = None  # When this node first waited for more voters.
 
-    def attach(self, offset_in_log: Callable[[], int]) -> None:
-        """Take what returns the newest offset in this node's log and state. The core reads no payloads."""
+    def attach(self, offset_in_log: Callable[[], int], record_lag: Callable[[int], bytes]) -> None:
+        """Take the functions that deal with payloads, which the core neither reads nor writes.
+
+        Args:
+            offset_in_log: Returns the newest offset in this node's log and state.
+            record_lag: Adds to `offset_ms`, and returns the payload that says so. Empty: there is no offset.
+        """
         self._offset_in_log = offset_in_log
+        self._record_lag = record_lag
 
     def observe(self, monotonic_ms: float, wall_ms: int) -> None:
         """Note the present time: monotonic, and wall clock in Unix time. Call this at the start of a turn."""
@@ -173,6 +191,16 @@ class LogClock:
         """Note the wall clock of another voter."""
         self._readings[voter] = wall_ms - self.monotonic_ms, self.monotonic_ms
 
+    def hear_vote(self, voter: NodeId, wall_ms: int) -> None:
+        """Note the wall clock of another voter from its vote, which may have waited since the election began.
+
+        If that explains why it is behind this node's wall clock, the two agree.
+        """
+        behind_ms, waited_ms = self.wall_ms - wall_ms, int(self.monotonic_ms - self._asked_at)
+        if 0 < behind_ms <= waited_ms + LAG_MS_MAX:
+            wall_ms += min(behind_ms, waited_ms)
+        self.hear(voter, wall_ms)
+
     def round_sent(self, number: int) -> None:
         """Note that a round of heartbeats is being sent."""
         if not self._rounds or self.monotonic_ms - self._rounds[-1][1] >= ROUND_NOTED_MS:
@@ -209,6 +237,7 @@ class LogClock:
     def forget_voters(self) -> None:
         """Forget all wall clocks, because an election begins. Only the clocks of its voters count."""
         self._readings.clear()
+        self._asked_at = self.monotonic_ms
 
     def keep_voters(self, voters: Collection[NodeId]) -> None:
         """Note who the voters are, and forget the wall clocks of other nodes."""
@@ -225,13 +254,19 @@ class LogClock:
             self._waits_since = self.monotonic_ms
         return self.monotonic_ms - self._waits_since < PATIENCE_MS
 
-    def lead(self, last_time_ms: int) -> None:
-        """Start to lead. `last_time_ms` is the stamp of the last entry in the log."""
+    def lead(self, last_time_ms: int, last_term: Term = 0) -> bytes:
+        """Start to lead behind an entry with this stamp and term. Return the payload of the first entry."""
         self.offset_ms = self._offset_in_log()
-        self._time_ms = max(float(last_time_ms), self._followed_now_ms())
+        earliest_ms, latest_ms = self._of_majority(self._walls_ms())
+        time_ms = self._followed_now_ms()
+        if last_term and last_term != self._followed_term:
+            time_ms = min(time_ms, latest_ms - self.offset_ms)
+        self._time_ms = max(float(last_time_ms), time_ms)
         self._time_at = self.monotonic_ms
         self._followed_term = self._term
         self.leading = True
+        lag_ms = int(earliest_ms - self.offset_ms - self._time_ms)
+        return self._record_lag(lag_ms) if lag_ms > LAG_MS_MAX and self._record_lag is not None else b""
 
     def step_down(self) -> None:
         """Stop leading. This node's own time is the latest that it knows of the log's time."""

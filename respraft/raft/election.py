@@ -148,7 +148,7 @@ def on_vote_response(state: RaftState, response: VoteResponse) -> None:
     """Count the answer if the election is still in progress."""
     if state.role is not Role.CANDIDATE:
         return
-    state.clock.hear(response.sender, response.wall_ms)
+    state.clock.hear_vote(response.sender, response.wall_ms)
     if response.granted:
         state.clock.learn(response.log_time)
     _count(state, response.sender, granted=response.granted)

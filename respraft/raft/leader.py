@@ -59,14 +59,15 @@ def become_leader(state: RaftState) -> None:
     state.role = Role.LEADER
     state.leader = state.node_id
     state.votes_received.clear()
-    state.clock.lead(state.log.last_time_ms)
+    first_payload = state.clock.lead(state.log.last_time_ms, state.log.last_term)
     next_index = state.log.last_index + 1
     for peer_id in configuration.peers_of(state.node_id):
         state.peers[peer_id] = Progress(next_index, state.ticks)
     state.heartbeat_tick = state.ticks  # At once: this announces the leader and asks for the peers' clocks.
     # The no-op of the new term. Entries of older terms cannot be committed by counting them. Without the
     # no-op they would wait for the next proposal, and all reads, too (Raft paper, sections 5.4.2 and 8).
-    append(state, b"")
+    # If the time of this term lags, a new offset takes its place.
+    append(state, first_payload)
 
 
 def append(state: RaftState, payload: bytes) -> Index:

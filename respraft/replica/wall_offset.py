@@ -2,17 +2,27 @@
 
 The log's time is steady (`raft/clock.py`), so a TTL lasts its real duration whatever the wall clocks do. If
 the wall clocks of a majority differ from the cluster's Unix time by more than `TOLERANCE_MS`, the leader
-appends an entry with a new offset. Commands convert an absolute time once, when they are applied.
+appends an entry with a new offset. So does a new leader whose time lags by more than `LAG_MS_MAX`. Commands
+convert an absolute time once, when they are applied.
 """
 
 import logging
+from collections.abc import Iterable
 from typing import Final
 
-from respraft.compat import at_level
+from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.raft.clock import TOLERANCE_MS
+from respraft.raft.message import Entry
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
-from respraft.replica.payload import TIME_PAYLOAD, newest_offset, offset_payload
+from respraft.replica.payload import (
+    KIND_LEVEL,
+    TIME_PAYLOAD,
+    kind_of,
+    newest_offset,
+    offset_payload,
+    parse_header,
+)
 
 CONFIRMING_TICKS: Final = 20
 """An error counts if it lasts so long. A clock may look wrong for a moment after a pause of this process."""
@@ -34,7 +44,7 @@ class WallOffset:
         self._applier = applier
         self._wrong_ticks = 0
         self._told_ms = 0  # The latest log time that `unix_ms` has used.
-        core.clock.attach(self._in_log)
+        core.clock.attach(self._in_log, self._record_lag)
 
     @property
     def is_in_doubt(self) -> bool:
@@ -80,13 +90,30 @@ class WallOffset:
         return self._told_ms + (applier.machine.wall_offset_ms or 0)
 
     def recent_step_ms(self) -> int:
-        """Return how far the offset has moved the cluster's Unix time at its last change, if it is recent."""
+        """Return how far the offset has moved the cluster's Unix time, if that was recent and not small."""
         step_ms, at_ms = self._applier.clock_step
-        return step_ms if self._core.clock.now_ms() - at_ms <= STEP_SHOWN_MS else 0
+        is_recent = self._core.clock.now_ms() - at_ms <= STEP_SHOWN_MS
+        return step_ms if is_recent and abs(step_ms) > TOLERANCE_MS else 0
+
+    def _record_lag(self, lag_ms: int) -> bytes:
+        applier, clock = self._applier, self._core.clock
+        # After a start, the entry that has raised the level may not be applied yet.
+        levels = [parse_header(each.payload)[1] for each in self._unapplied() if kind_of(each) == KIND_LEVEL]
+        level = min(max([applier.level, *levels]), FEATURE_LEVEL)
+        if applier.machine.wall_offset_ms is None or not at_level(level).wall_offset:
+            return b""
+        clock.offset_ms += lag_ms
+        _log.info(
+            "the time of the cluster is %.1f s behind the clocks of most nodes, and now follows them. "
+            "Messages were late before this election, or the clocks were set",
+            lag_ms / 1000,
+        )
+        return offset_payload(clock.offset_ms)
 
     def _in_log(self) -> int:
-        applier = self._applier
-        applied_ms, log = applier.machine.wall_offset_ms, self._core.log
-        if applied_ms is None:
-            return 0
-        return newest_offset(log.iterate(max(applier.index + 1, log.first_index)), applied_ms)
+        applied_ms = self._applier.machine.wall_offset_ms
+        return 0 if applied_ms is None else newest_offset(self._unapplied(), applied_ms)
+
+    def _unapplied(self) -> Iterable[Entry]:
+        log = self._core.log
+        return log.iterate(max(self._applier.index + 1, log.first_index))

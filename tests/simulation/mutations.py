@@ -318,9 +318,10 @@ def _lost_append_is_lost() -> Sequence[Replacement]:
 
 
 def _time_jumps() -> Sequence[Replacement]:
-    def lead(self: LogClock, last_time_ms: int) -> None:
+    def lead(self: LogClock, last_time_ms: int, last_term: int) -> bytes:
         self._time_ms = max(float(last_time_ms), float(self.wall_ms))
         self.leading = True
+        return b""
 
     return [(LogClock, "lead", lead)]
 
