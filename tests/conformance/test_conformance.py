@@ -54,5 +54,5 @@ def test_the_model_refuses_a_deliberate_error_before_other_checks_fail(mutation:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1371, 1594], ids=["a worker at the end", "a refusal at index 0"])
 def test_a_rare_but_right_run_passes(seed: int) -> None:
-    result = run_seed(seed, ticks=200, kind=RecordedSimulation)
+    result = run_seed(seed, ticks=200, overrides={"holds": 0.0}, kind=RecordedSimulation)
     assert result.passed, result.failure

@@ -18,6 +18,7 @@ from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.move_faults import CRASHES
 from tests.simulation.mutations import MUTATIONS, SEEDS_FILE
+from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
@@ -45,6 +46,7 @@ ALL_MUTATIONS: Final = (
     *LONG_MUTATIONS,
     *SUSPECT_MUTATIONS,
     *DISTANCE_MUTATIONS,
+    *CLOCK_MUTATIONS,
     *SHARDED_MUTATIONS,
     *MOVE_MUTATIONS,
     *PROCEDURE_MUTATIONS,

@@ -24,6 +24,8 @@ WANTED_US: Final = 100_000
 """How often a node that has given up its state asks for another one."""
 RESTART_US: Final = 150_000
 """The longest time between two restarts of a rolling upgrade."""
+HELD_VOTES: Final = 0.1
+"""In runs with links that stall: the share of votes that wait for a paused candidate."""
 REJOINS_MAX: Final = 4
 """How many nodes may join after a lost disk, in addition to the nodes that operators add."""
 
@@ -79,6 +81,7 @@ class Chaos:
         for rate, fault in (
             (faults.cuts, self._cut),
             (faults.slows, self._slow),
+            (faults.holds, self._hold),
             (faults.partitions, self._partition),
             (faults.resets, self._reset),
             (faults.fences, self._fence),
@@ -186,6 +189,54 @@ class Chaos:
 
         self._lasts(heal)
 
+    def _hold(self) -> None:
+        """Stall all links, those of a node, or some. Then they deliver what they held.
+
+        Late messages do harm if their sender is not heard again, and if those who believed them restart.
+        So both often follow.
+        """
+        rng, links = self._rng, list(self._network.links.values())
+        if not links or not (live := self._live()) or any(link.is_held for link in links):
+            return
+        leaders = [node for node in live if node.core.role is Role.LEADER]
+        victim = rng.choice(leaders or live)
+        own = [link for link in links if victim.id in (link.sender, link.receiver)]
+        held = rng.choice((links, links, own, rng.sample(links, rng.randint(1, len(links)))))
+        self._world.say(f"held: {' '.join(f'{link.sender}>{link.receiver}' for link in held)}")
+        for link in held:
+            link.is_held = True
+
+        def release() -> None:
+            if self._over:
+                return
+            self._world.say("the held links deliver")
+            for link in held:
+                self._network.release(link)
+            if rng.random() < 0.7:
+                self._cut_links(own)
+            if rng.random() < 0.7:
+                self._lasts(partial(self._restart_all, rng.choice((victim, None))))
+
+        if rng.random() < 0.4:
+            self._restart_all(victim)  # The first heartbeats of their next lives are late.
+        self._lasts(release)
+
+    def _restart_all(self, spared: SimulatedNode | None = None) -> None:
+        """Restart nodes at once, on a sound network. They forget the log's time."""
+        if self._over:
+            return
+        for node in self._live():
+            if node is not spared:
+                node.die("together with others", killed=True)
+                self._world.schedule.after(1000, partial(self.boot, node))
+        for link in self._network.links.values():
+            self._network.heal(link)
+
+    def hold_vote(self, candidate: SimulatedNode) -> None:
+        """Sometimes pause a candidate while a vote is on its way. A random pause seldom hits that moment."""
+        if not self._over and candidate.up and not candidate.paused and self._rng.random() < HELD_VOTES:
+            self._pause(candidate)
+
     def _partition(self) -> None:
         rng = self._rng
         size = rng.randint(1, max(1, len(self._nodes) - 1))
@@ -276,11 +327,11 @@ class Chaos:
         else:
             restart()
 
-    def _pause(self) -> None:
+    def _pause(self, victim: SimulatedNode | None = None) -> None:
         awake = [node for node in self._live() if not node.paused]
         if not awake:
             return
-        node = self._victim(awake)
+        node = victim or self._victim(awake)
         life = node.lives
         node.pause()
         self._lasts(lambda: node.resume() if node.up and node.lives == life and node.paused else None)

@@ -525,7 +525,8 @@ class LogTime:
             # Each election may have set the time back. The new leader may know the time of before.
             elections = range(min(before.term, known) + 1, entry.term + 1)
             most_ms += sum(self._vote_ms.get(term, 0.0) for term in elections)
-            # So may a slow heartbeat. A leader that never heard the later term continues the earlier time.
+            # So may a slow heartbeat. A leader that never heard the later term continues the earlier time,
+            # as far as the wall clocks allow. If they are right, `ttls.py` forbids these jumps.
             if known < before.term and known in self._last_stamps:
                 stamp_ms, stamped_us = self._last_stamps[known]
                 continued_ms = stamp_ms + (born_us - stamped_us) / 1000 * self._speed_max

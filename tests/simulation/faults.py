@@ -52,8 +52,11 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "distance_ms_min": inf,
     "uneven": 0.0,
     "followed": 0.0,
+    "holds": 0.0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
+
+RIGHT_CLOCKS: Final[Mapping[str, Any]] = {"drift": 0.0001, "wall_spread_ms": 0, "jumps": 0.0}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +90,7 @@ class Faults:
     delay_tail: float  # Share of messages that take up to fifty times as long.
     cuts: float  # One link, or all links to or from a node, lose all messages.
     slows: float  # Links of a node become slower by up to an election timeout.
+    holds: float  # Links stall, and then deliver what they held, in order.
     partitions: float
     resets: float  # A link ends for no reason.
     fences: float  # A firewall ends all links of a node and refuses new ones.
@@ -232,6 +236,13 @@ def draw(rng: random.Random) -> Faults:
     )
 
 
+def of_run(seed: int, rng: random.Random, overrides: Mapping[str, Any]) -> Faults:
+    """Draw settings, and override some. Most runs with links that stall get right clocks, for `ttls.py`."""
+    drawn = draw(rng)
+    clocks = RIGHT_CLOCKS if overrides.get("holds", drawn.holds) and seed % 4 else {}
+    return replace(drawn, **{**clocks, **overrides})
+
+
 def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
     """Draw the fields of `WITHOUT_NEWER`, and those that only matter with them. New ones come last."""
     return {
@@ -268,6 +279,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "distance_ms_min": later.choice((0.0, DISTANCE_MS_MIN)),
         "uneven": later.choice((0.0, 0.0, 2.0)),
         "followed": later.choice((0.0, 0.5)),
+        "holds": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
     }
 
 

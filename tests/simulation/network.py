@@ -4,7 +4,7 @@ As in `respraft/peer/`, each ordered pair of nodes has its own link, and the sen
 contract that safety needs always hold: a message comes from the incarnation that the handshake named, and
 goes to the one that answered it. Both nodes check each other. The sender is told when its link comes up or
 ends. Apart from that, a seed may lose, repeat, reorder and delay messages while their link is up, and deliver
-them after it has ended.
+them after it has ended. A link may also stall, and then deliver what it held in order, as TCP does.
 
 It also matters which side ended a link. If a process ends but its host still runs, that side ends both
 links and refuses new ones (`peer_gone`). If the power fails, the links end only when the other nodes run into
@@ -15,7 +15,7 @@ connect to nodes of this cluster. It does nothing else. It has removed its own n
 """
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec.structs import replace
@@ -54,6 +54,8 @@ class Link:
     cuts: int = 0  # Number of faults that lose everything sent on this link.
     lost: bool = False  # A message was lost since the link came up.
     slow_us: int = 0  # Additional delay.
+    is_held: bool = False  # It stalls.
+    held: list[tuple[int, int, ReplicaMessage]] = field(default_factory=list)  # Arguments of `_deliver`.
     ended_by_peer: bool = False  # For the sender: the receiver's side ended the link.
     accepted: bool = False  # For the receiver: the link is up.
     accepted_ended_by_peer: bool = False  # For the receiver: the sender's side ended the link.
@@ -137,6 +139,9 @@ class Network:
         self._world.schedule.after(delay_us, lambda: self._deliver(link, link.number, incarnation, message))
 
     def _deliver(self, link: Link, number: int, incarnation: int, message: ReplicaMessage) -> None:
+        if link.is_held:
+            link.held.append((number, incarnation, message))
+            return
         receiver = self._nodes[link.receiver]
         stray = number != link.number
         if not receiver.up or (stray and not self._world.faults.strays):
@@ -244,11 +249,19 @@ class Network:
         if link.lost and not self._world.faults.loss:
             self.end(link)
 
+    def release(self, link: Link) -> None:
+        """End the stall of a link. All that it has held arrives at once."""
+        link.is_held = False
+        held, link.held = link.held, []
+        for each in held:
+            self._deliver(link, *each)
+
     def heal_all(self) -> None:
-        """Remove all cuts, firewalls and delays."""
+        """Remove all cuts, firewalls, stalls and delays."""
         self._fences.clear()
         for link in self.links.values():
             link.cuts = link.slow_us = 0
+            self.release(link)
             if link.lost:
                 self.end(link)
 

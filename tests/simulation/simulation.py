@@ -57,7 +57,7 @@ from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.wait_queues import CHECK_S
-from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls
+from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls, ttls
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.checkers import Unserved
 from tests.simulation.client import (
@@ -214,7 +214,7 @@ class Simulation:
         """
         self.seed = seed
         self.rng = random.Random(seed)
-        self.faults = replace(faults.draw(self.rng), **(overrides or {}))
+        self.faults = faults.of_run(seed, self.rng, overrides or {})
         self.schedule = schedule or Schedule()
         self.trace = Trace(keep=keep_trace)
         self._ticks = ticks
@@ -251,6 +251,8 @@ class Simulation:
         self.own_term = checkers.CommitByOwnTerm()
         self.promises_kept = checkers.PromisesKept()
         self.log_time = checkers.LogTime(self.faults.drift)
+        self.ttls_last = ttls.TtlsLast(self.faults, self.schedule)
+        self.lock_holder = ttls.LockHolder(self)
         self.exactly_once = checkers.ExactlyOnce()
         self.nothing_lost = checkers.NothingLost(self.exactly_once.applied)
         self.linearizability = checkers.Linearizability()
@@ -308,6 +310,8 @@ class Simulation:
         if self.rng.random() < 0.7:
             self._pass_ms(300)
         self.start_faults()
+        if self.faults.holds:
+            self.lock_holder.run_until(self.schedule.now_us + self._ticks * TICK_MS * 1000)
         self._pass_ms(self._ticks * TICK_MS)
         self.settle(self.stop_faults())
         self.wait(UPKEEP_MS, self._is_idle)
@@ -561,6 +565,8 @@ class Simulation:
             self.linearizability.ended(bundle)
         elif bundle.database == ELEMENTS_DATABASE:
             self._elements_ended(bundle)
+        elif bundle.database == ttls.DATABASE:
+            self.lock_holder.ended(bundle)
         self._commands += sum(each.returned is not None for each in bundle.operations)
 
     def _elements_ended(self, bundle: SentBundle) -> None:
@@ -596,6 +602,8 @@ class Simulation:
         if isinstance(message, ForwardRequest) and self._has_replies(node):
             self.long_commands.continues(node)
         self.network.send(node, to, message)
+        if self.faults.holds and isinstance(message, VoteResponse):
+            self.chaos.hold_vote(self.nodes[to])
         cuts = self.faults.cut_handovers
         if cuts and isinstance(message, TimeoutNow) and self.rng.random() < cuts:
             self.chaos.cut_handover(node.id, to)
@@ -700,6 +708,7 @@ class Simulation:
             news = self.state_machine_safety.applied(node.id, ready.committed)
             self.leader_completeness.committed(news, core.term)
             for entry in news:
+                self.ttls_last.committed(entry)
                 self.log_time.committed(before, entry)
                 self.exactly_once.committed(entry)
                 if entry.kind == KIND_CONFIGURATION:
@@ -719,6 +728,7 @@ class Simulation:
             known = [self._time_known.get((voter, node.id, entry.term), 0) for voter in voters]
             self.log_time.leads(entry.term, max(known), self.schedule.now_us)
         self.log_time.appended(entry, node.observed_us, is_steady=core.clock.is_steady)
+        self.ttls_last.appended(node, entry)
         self.configurations.appended(entry)
         self.long_commands.appended(node, entry)
         if entry.kind == KIND_CONFIGURATION:
@@ -772,6 +782,8 @@ class Simulation:
 
     def turned(self, node: SimulatedNode, applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended. Compare the state only sometimes, because this writes all gathered changes."""
+        if self.faults.holds:
+            self.ttls_last.turned(node)
         if applied:
             index = node.replica.status().applied_index
             self.state_never_goes_back.applied((node.id, node.incarnation), index)

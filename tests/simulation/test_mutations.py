@@ -13,6 +13,7 @@ from typing import Final
 import pytest
 
 from tests.simulation.mutations import MUTATIONS, Mutation
+from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS, WORKERS, with_dry_runs
@@ -38,6 +39,7 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
         *LONG_MUTATIONS,
         *SUSPECT_MUTATIONS,
         *DISTANCE_MUTATIONS,
+        *CLOCK_MUTATIONS,
     ],
     ids=lambda mutation: mutation.breaks,
 )

@@ -62,7 +62,7 @@ def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
 @pytest.mark.slow
 def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog) -> None:
     """This run also has a second ruling on a skipped entry, after the first one was compacted."""
-    result = run_seed(484, kind=BadEntrySimulation)
+    result = run_seed(484, overrides={"holds": 0.0}, kind=BadEntrySimulation)
     assert result.passed, result.failure
     assert "entry 9 (expiry) was dropped" in caplog.text
     assert "entry 9 (expiry) has stopped some nodes" not in caplog.text
@@ -76,7 +76,7 @@ def test_a_leader_continues_the_time_from_before_a_term_that_slow_heartbeats_hav
 
 @pytest.mark.slow
 def test_a_leader_learns_no_time_from_a_rival_that_refuses_its_vote() -> None:
-    result = run_seed(700354, ticks=500)
+    result = run_seed(700354, ticks=500, overrides={"holds": 0.0})
     assert result.passed, result.failure
 
 
