@@ -9,8 +9,12 @@ of the state. Each node builds its own, from its deaths and those of its peers, 
     been killed in the read                  are *on trial*: the next one runs in a worker. If that fails,
                                              they are in quarantine
     been killed again, and so has a worker   are barred from workers
+
+Kills of a busy node often meet the same sound command. So only those on one key add up quickly, and a kill
+does not count if a worker of that process has finished the command on that key.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
@@ -20,10 +24,15 @@ from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.quarantine import UNKNOWN, Quarantine, barred, blame_of, name_of
 from respraft.keyspace.settings import Settings
 from respraft.replica.ruling import Blame, Death
+from respraft.replica.supervisor import ATTEMPTS_MAX
 from respraft.watchdog.underway import LONG_READS, Underway
 
 TRIALS_FACTOR: Final = 10
-"""Sound reads may use up the trials. So each further kill in a row brings this many times more of them."""
+TRIALS_MAX: Final = 1000
+"""Sound reads may use up the trials. So each further kill on the same key brings more of them."""
+
+PASSED_MAX: Final = 1024
+"""Kinds with keys of which a process remembers that a worker has finished them."""
 
 IN_SERIES: Final = b" in a pipeline"
 """Ends the kind of a series. In quarantine, its calls run one by one, so that the next death names a key."""
@@ -48,6 +57,8 @@ class ReadQuarantine:
         self._clock_s = clock_s
         self._proven, self._on_trial = Quarantine(settings), Quarantine(settings)
         self._trials: dict[str, int] = {}  # How many are left, by kind.
+        self._repeated: set[tuple[str, int]] = set()  # On trial after `ATTEMPTS_MAX` kills.
+        self._passed: deque[tuple[str, int]] = deque(maxlen=PASSED_MAX)
         self._learned: dict[int, Sequence[Death]] = {}  # By node.
         self._stopped: Stopped | None = None
         self._long_reads: dict[object, tuple[str, int]] = {}  # The first ones have a worker.
@@ -63,15 +74,28 @@ class ReadQuarantine:
         for place, death in enumerate(recent):
             if death in known:
                 continue
-            count = len({each.unix_ms for each in recent[: place + 1] if each.kind == death.kind})
             time_ms, self.is_active = now_ms - abs(unix_ms - death.unix_ms), True
             if death.is_crash:
                 self._proven.add(death.kind, UNKNOWN, time_ms, [death.key])
-            elif not death.in_worker:
-                self._on_trial.add(death.kind, UNKNOWN, time_ms, [death.key])
-                self._trials[death.kind] = max(self._trials.get(death.kind, 0), TRIALS_FACTOR ** (count - 1))
-            elif count > 1:
-                self._proven.add(barred(death.kind), UNKNOWN, time_ms, [death.key])
+            else:
+                self._count_kill([each for each in recent[: place + 1] if each.kind == death.kind], time_ms)
+
+    def _count_kill(self, row: list[Death], time_ms: int) -> None:
+        """Take the last one of a node's deaths in one kind."""
+        kind, key = row[-1].kind, row[-1].key
+        on_key = len({each.unix_ms for each in row if each.key == key})
+        in_workers = [each.key for each in row if each.in_worker]
+        if not row[-1].in_worker:
+            trials = TRIALS_FACTOR ** max(on_key - 1, int(len(row) > 1))
+            self._on_trial.add(kind, UNKNOWN, time_ms, [key])
+            self._trials[kind] = max(self._trials.get(kind, 0), min(trials, TRIALS_MAX))
+            if on_key >= ATTEMPTS_MAX:
+                self._repeated.add((kind, key))
+        elif len(in_workers) >= ATTEMPTS_MAX:
+            for each in in_workers:
+                self._proven.add(barred(kind), UNKNOWN, time_ms, [each])
+        elif on_key > 1:
+            self._proven.add(barred(kind), UNKNOWN, time_ms, [key])
 
     def kinds(self) -> list[str]:
         """Return the kinds that are in quarantine. A trial is no news."""
@@ -83,16 +107,18 @@ class ReadQuarantine:
         """Forget what has ended."""
         now_ms, self._stopped = self._now_ms(), None
         self._trials = {kind: left for kind, left in self._trials.items() if self._on_trial.has(kind, now_ms)}
+        self._repeated = {each for each in self._repeated if each[0] in self._trials}
         self.is_active = bool(self._trials or self.kinds())
 
     def has_command(self, definition: Definition, args: Args, *, may_be_long: bool) -> bool:
-        """Tell whether a read must stay off the event loop. No read is refused because of one kill."""
+        """Tell whether a read must stay off the event loop. Without a worker, that is a refusal."""
         now_ms = self._now_ms()
         if self._proven.has_command(definition, args, now_ms):
             return True
         if not self._on_trial.has_command(definition, args, now_ms):
             return False
-        return self._trials.get(blame_of(definition, args).kind, 0) > (0 if may_be_long else 1)
+        blame = blame_of(definition, args)
+        return blame.kind in self._trials and (may_be_long or (blame.kind, blame.keys[0]) in self._repeated)
 
     def allows_series(self, definition: Definition) -> bool:
         name, now_ms = name_of(definition), self._now_ms()
@@ -125,6 +151,11 @@ class ReadQuarantine:
             self._use_trial(stopped.blame.kind)
         return stopped
 
+    def finish_long(self, run: object) -> None:
+        """Note that a worker has finished its read."""
+        if run in self._long_reads:
+            self._passed.append(self._long_reads[run])
+
     def end_long(self, run: object) -> None:
         self._long_reads.pop(run, None)
         self._show_long_reads()
@@ -134,8 +165,17 @@ class ReadQuarantine:
         self._proven.add(blame.kind, blame.digest, self._now_ms(), blame.keys)
         self.is_active = True
 
+    def interrupt(self, stopped: Stopped) -> None:
+        """Note that the worker of a stopped read was ended before it could show anything."""
+        kind, self.is_active = stopped.blame.kind, True
+        if stopped.is_trial:
+            self._trials[kind] = self._trials.get(kind, 0) + 1
+        else:
+            self._proven.add(kind, UNKNOWN, self._now_ms(), stopped.blame.keys)
+
     def _show_long_reads(self) -> None:
-        self._underway.set_long_reads(list(islice(self._long_reads.values(), LONG_READS)))
+        running = islice(self._long_reads.values(), LONG_READS)
+        self._underway.set_long_reads([each for each in running if each not in self._passed])
 
     def _use_trial(self, kind: str) -> bool:
         left = self._trials.pop(kind, 0)

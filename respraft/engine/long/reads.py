@@ -171,6 +171,7 @@ class LongReadRun:
         result = self._task.result()
         if result is None:
             return None
+        self._executor.read_quarantine.finish_long(self)
         for outcome in result.outcomes:
             if isinstance(outcome, NeedsLog):
                 self._executor.scripting.needs_log(outcome.command)
@@ -184,6 +185,8 @@ class LongReadRun:
             reason = Verdict.ENDED_NODE
         if self._stopped is not None and (reason is Verdict.TIMED_OUT or self._task.state in FAILURES):
             self._executor.read_quarantine.fail(self._stopped.blame)
+        elif self._stopped is not None:
+            self._executor.read_quarantine.interrupt(self._stopped)
         count_dropped(self._meter, READ, self.commands[0], self._stopwatch.took_us, reason)
         return [error_of(self.commands[0], reason, self.timeout_ms, self._is_hurried)] * len(self.commands)
 

@@ -6,7 +6,7 @@ from respraft.commands.registry import KEYSPACE, lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.deaths import Deaths
-from respraft.replica.state_machine import InWorker, Verdict
+from respraft.replica.state_machine import FAILURES, InWorker, Verdict
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.watchdog.underway import LONG_READS, Underway
 from respraft.worker.processes import READS_MAX
@@ -99,6 +99,7 @@ def test_a_kill_costs_one_worker_and_only_kills_in_a_row_cost_more(node):
 def test_only_a_failed_trial_is_a_proof(node, reason):
     node.die_in("GET k", is_crash=False)
     node.read("GET k").run.drop(reason)
+    assert node.in_worker("GET k") == (reason is not Verdict.TIMED_OUT)
     assert ("is refused" in str(node.read("GET k"))) == (reason is Verdict.TIMED_OUT)
 
 
@@ -121,3 +122,28 @@ def test_the_record_fits_each_read():
     for definition in KEYSPACE.by_name.values():
         for each in (definition, *definition.subcommands.values()):
             assert each.keys.first != 1 or (each.args_min > 1 and b"|" not in each.name), each.name
+
+
+LONG = "EVAL_RO 'for i = 1, 1200000 do end' 1 {}"
+
+
+@pytest.mark.parametrize(
+    ("keys", "has_passed", "barred"),
+    [("a", False, ""), ("aa", False, "a"), ("ab", False, ""), ("abc", False, "az"), ("aaa", True, "")],
+)
+def test_which_kills_of_a_node_with_its_worker_bar_a_read(node, keys, has_passed, barred):
+    for key in keys:
+        if has_passed:
+            node.read(LONG.format(key)).run.finish()
+        node.read(LONG.format(key))
+        node.start(node.machine.activity.underway)
+    assert "".join(key for key in "az" if node.read(LONG.format(key)).run.state in FAILURES) == barred
+
+
+@pytest.mark.parametrize(("keys", "refused"), [("abcde", ""), ("aa", ""), ("baaa", "a")])
+def test_without_long_commands_only_a_key_with_three_kills_is_refused(node, keys, refused):
+    for key in keys:
+        node.write("CONFIG SET long-command-timeout 0")
+        node.die_in(f"GET {key}", is_crash=False)
+    node.write("CONFIG SET long-command-timeout 0")
+    assert "".join(key for key in "abcde" if node.read(f"GET {key}") is not None) == refused
