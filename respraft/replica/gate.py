@@ -147,7 +147,9 @@ class Gate:
         if wait is None or wait.verdict is not Verdict.KEEP:
             return False
         has_failed = wait.workers.failures >= ATTEMPTS_MAX or wait.workers.is_overdue
-        return has_failed and wait.workers.give_up(is_follower=self._is_follower)
+        return has_failed and wait.workers.give_up(
+            has_peers=self._is_follower or len(self._core.quorum.voters) > 1
+        )
 
     def status(self, now_ms: float) -> LongWriteStatus | None:
         """Return the long write in front of which this node waits."""

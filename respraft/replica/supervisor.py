@@ -116,15 +116,14 @@ class Supervisor(Generic[_Run]):
         """The worker, if it has a result."""
         return self.run if self.state is TaskState.DONE else None
 
-    def give_up(self, *, is_follower: bool) -> bool:
+    def give_up(self, *, has_peers: bool) -> bool:
         """Return True, once, if the node should ask for a snapshot in place of the workers' result.
 
-        A node without another leader first tries a worker. Otherwise the only voter would stop at each
-        start, even if the fault is mended.
+        The only voter first tries a worker. Otherwise it would stop at each start, even without the fault.
         """
         if self._has_given_up or self.finished is not None:
             return False
-        self._has_given_up = is_follower or self._has_seen_failure or self.is_overdue
+        self._has_given_up = has_peers or self._has_seen_failure or self.is_overdue
         return self._has_given_up
 
     def close(self) -> None:

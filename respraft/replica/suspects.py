@@ -310,7 +310,9 @@ class Suspects:
         else:  # An earlier release would have stopped in the entry.
             is_past = leader is not None and not at_level(leader.level).drops_bad_entries
             counts = is_past or self._judge.is_finished(self._failed)
-        return counts and wait.workers.give_up(is_follower=leader is not None)
+        return counts and wait.workers.give_up(
+            has_peers=leader is not None or len(self._core.quorum.voters) > 1
+        )
 
     def take_answers(self) -> list[Answer]:
         """Return the answers to `ask` since the last call."""

@@ -13,8 +13,9 @@ from respraft.replica import gate
 from respraft.replica.answer import Refusal
 from respraft.replica.gate import FOLLOWERS_MS_MIN
 from respraft.replica.message import ForwardRequest, WorkerReport
+from respraft.replica.payload import verdict_payload
 from respraft.replica.state_machine import Verdict
-from respraft.replica.supervisor import ATTEMPTS_MAX, RETRY_MS
+from respraft.replica.supervisor import ATTEMPTS_MAX, RETRY_MS, RETRY_MS_MAX
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
@@ -315,8 +316,8 @@ def test_the_verdict_tells_whether_the_worker_could_use_its_time(level, busy_ms,
     assert "ran longer than long-command-timeout" in str(leader.replies("long"))
 
 
-def begin_supervised(level=FEATURE_LEVEL):
-    cluster = Supervised(level=level)
+def begin_supervised(level=FEATURE_LEVEL, size=3):
+    cluster = Supervised(size=size, level=level)
     cluster.until(lambda: all(node.replica.status().level == level for node in cluster.live()))
     begin(cluster, cluster.leader())
     return cluster, cluster.leader().replica.status().long_write.index
@@ -356,3 +357,15 @@ def test_a_follower_that_dies_of_a_kept_write_copies_it():
     assert small.replica.status().state_is_wrong and not small.workers.started
     cluster.install(small, cluster.take_snapshot(leader, small.id))
     assert values(cluster) == [b"2"] * 3
+
+
+def test_the_only_voter_gives_up_its_state_only_after_a_worker_of_its_own_process():
+    cluster, index = begin_supervised(size=1)
+    node = cluster.leader()
+    node.core.propose(verdict_payload(index, Verdict.KEEP))
+    cluster.advance(50)
+    kill_with_workers(cluster, ATTEMPTS_MAX, node)
+    assert not node.replica.status().state_is_wrong and not node.workers.started
+    cluster.advance(int(RETRY_MS_MAX))
+    become(cluster, TaskState.DONE)
+    assert values(cluster) == [b"2"]

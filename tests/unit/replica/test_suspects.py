@@ -229,7 +229,7 @@ def test_a_node_that_ends_together_with_its_workers_promises_too(cluster):
     assert not cluster.nodes[2].workers.started
 
 
-def test_a_leader_gives_up_its_state_only_after_a_worker_of_its_own_process(cluster):
+def test_a_leader_that_dies_of_a_kept_entry_gives_up_its_state_without_another_death(cluster):
     cluster.end_in_entry(1, 2, 3)
     cluster.hang(1, 2)
     cluster.become(TaskState.DONE, 3)
@@ -241,7 +241,7 @@ def test_a_leader_gives_up_its_state_only_after_a_worker_of_its_own_process(clus
         cluster.restart(node_id)
     cluster.advance(3000)
     assert cluster.suspect(cluster.leader_id()).ruling == "KEEP"
-    assert not cluster.leader().replica.status().state_is_wrong
+    assert cluster.leader().replica.status().state_is_wrong and not cluster.leader().workers.started
 
 
 @pytest.mark.parametrize("has_hung", [False, True])
