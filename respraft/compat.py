@@ -211,7 +211,7 @@ class Compat:
         self.quarantines_by_key: Final = level >= 6
         """The quarantine of a command begins with its keys."""
         self.bars_fatal_writes: Final = level >= 6
-        """The log has `Verdict.ENDED_NODE`."""
+        """The log has `Verdict.ENDED_NODE`, and the quarantine bars such writes from workers."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -312,8 +312,8 @@ class KeyspaceMachine:
         """Tell whether a long write gets no worker (`Machine.bars`)."""
         if not self._quarantine.kinds(write.time_ms):
             return False
-        blame = blame_of_long(self._executor, write.command)
-        return self._quarantine.has_call(barred(blame.kind), blame.keys, write.time_ms)
+        blames = [blame_of_long(self._executor, write.command), *self._in_quarantine(write)]
+        return any(self._quarantine.has_call(barred(each.kind), each.keys, write.time_ms) for each in blames)
 
     def _in_quarantine(self, write: LongWrite) -> list[Blame]:
         """Return the first two commands of a client's write that are in quarantine."""
@@ -341,6 +341,8 @@ class KeyspaceMachine:
                 self._note_failure(DOCUMENT, digest_of_key(blame.key), time_ms)
         elif blame.kind:
             self._note_failure(blame.kind, blame.digest, time_ms, blame.keys)
+            if blame.is_fatal and self._compat.bars_fatal_writes:
+                self._note_failure(barred(blame.kind), UNKNOWN, time_ms, blame.keys)
 
     def quarantined(self, log_time_ms: int) -> list[str]:
         """Return the kinds of commands that are in quarantine."""

@@ -45,6 +45,8 @@ class Blame(msgspec.Struct, array_like=True, frozen=True):
     key: Annotated[bytes, Meta(max_length=NAME_LENGTH_MAX)] = b""
     keys: Annotated[tuple[Count, ...], Meta(max_length=KEYS_MAX)] = ()
     """Digests of the keys of the command. Empty: they are unknown. Releases before 0.6.0 ignore them."""
+    is_fatal: bool = False
+    """The workers have taken their node along."""
 
     @property
     def work(self) -> str:

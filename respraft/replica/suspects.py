@@ -250,8 +250,8 @@ class Suspects:
         blame = None if mark is None else mark.promise or self._trace.read()
         if blame is not None:  # Without it, the node could not promise.
             wait.workers.hold_back(now_ms)
-        if wait.workers.failures:
-            wait.blame, wait.deaths = blame, wait.workers.failures
+            if wait.workers.failures:
+                wait.blame, wait.deaths = replace(blame, is_fatal=True), wait.workers.failures
 
     def abandon(self) -> None:
         """End the worker and the wait. The mark stays."""

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -15,9 +16,9 @@ from respraft.engine.command_stats import Meter, Usage
 from respraft.engine.executor import Executor
 from respraft.engine.key_stats import Extent
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import decode_transaction
+from respraft.engine.multi import decode_transaction, is_slow_to_decode
 from respraft.engine.quarantine import digests_of, keys_in, kind_of
-from respraft.replica.ruling import Blame
+from respraft.replica.ruling import KEYS_MAX, Blame
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
 from respraft.worker.interface import TaskState
@@ -95,7 +96,9 @@ def innermost(command: Args) -> Iterator[Args]:
 def blame_of_long(executor: Executor, command: Args) -> Blame:
     """Return kind and keys of a whole long command. A transaction may be too large to decode."""
     if command[0] == TRANSACTION:
-        return Blame(kind="EXEC", keys=digests_of(command[-1:]))
+        inside = () if is_slow_to_decode(command) else islice(innermost(command), KEYS_MAX)
+        keys = (key for args in inside for key in keys_in(executor.resolver.for_keys(args), args))
+        return Blame(kind="EXEC", keys=tuple(islice(keys, KEYS_MAX)) or digests_of(command[-1:]))
     args = next(innermost(command), command)
     definition = executor.resolver.for_keys(args)
     return Blame(kind=kind_of(definition, args), keys=keys_in(definition, args))

@@ -4,7 +4,7 @@ import shlex
 from hashlib import sha1
 
 import pytest
-from msgspec import msgpack
+from msgspec import msgpack, structs
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.multi import encode_transaction
@@ -237,3 +237,17 @@ def test_a_barred_write_keeps_its_first_try_and_a_refusal_does_not_renew_the_bar
     drop(keyspace, "SET k w", Verdict.ENDED_NODE)
     keyspace.now_ms += MINUTE_MS
     assert not bars("SET k w")
+
+
+def test_a_transaction_is_barred_by_its_keys(keyspace):
+    drop(keyspace, "INCR n; SET k 1", Verdict.ENDED_NODE)
+    assert keyspace.machine.bars(long_write(keyspace, "INCR n; SET k 2"))
+    assert not keyspace.machine.bars(long_write(keyspace, "INCR m; SET other 1"))
+
+
+@pytest.mark.parametrize("line", ["SET k w", "INCR n; SET k w"])
+def test_a_suspect_whose_workers_have_ended_nodes_is_barred_at_once(keyspace, line):
+    blame = fail_in(keyspace, "SET k v")
+    assert not keyspace.machine.bars(long_write(keyspace, line))
+    keyspace.machine.avoid(structs.replace(blame, is_fatal=True), 100, keyspace.now_ms)
+    assert keyspace.machine.bars(long_write(keyspace, line))
