@@ -145,6 +145,10 @@ class Quarantine:
     def has(self, kind: str, now_ms: int) -> bool:
         return _is_recent(self._kinds.get(kind), now_ms, self.settings.quarantine_time)
 
+    def has_failed(self, blame: Blame) -> bool:
+        """Tell whether a command with the very same arguments is among the failures."""
+        return (blame.kind, blame.digest) in self._failures
+
     def has_document(self, key: bytes, now_ms: int) -> bool:
         return _is_recent(
             self._failures.get((DOCUMENT, digest_of_key(key))), now_ms, self.settings.quarantine_time

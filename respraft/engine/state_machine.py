@@ -296,7 +296,11 @@ class KeyspaceMachine:
             if not self.bars(write):  # A refusal is no new failure.
                 blame = blame_of_long(self._executor, write.command)
                 self._note_failure(barred(blame.kind), UNKNOWN, write.time_ms, blame.keys)
-        elif verdict is not Verdict.STARVED:
+        elif verdict is Verdict.STARVED:  # The quarantine goes on, but no new call counts as a failure.
+            for each in found:
+                digest = each.digest if self._quarantine.has_failed(each) else UNKNOWN
+                self._note_failure(each.kind, digest, write.time_ms, each.keys)
+        else:
             drop_upkeep(self._keyspace, write, verdict)
             for each in found:
                 digest = each.digest if len(found) == 1 else UNKNOWN

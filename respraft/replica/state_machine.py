@@ -61,7 +61,7 @@ class Verdict(enum.IntEnum):
     OUT_OF_MEMORY = 4
     WORKER_DIED = 5
     STARVED = 6
-    """It has timed out on a host that hardly let its worker run. That says nothing about the write."""
+    """It has timed out on a host that has not let its worker use the time. That shows no defect."""
     ENDED_NODE = 7
     """The leader has died too often together with its worker, or `Machine.bars` it."""
 

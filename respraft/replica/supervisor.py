@@ -26,8 +26,10 @@ DOUBLINGS_MAX: Final = 6
 PAUSE_MS: Final = 1000.0
 """If two turns are further apart, the host was paused. The rest of that time does not count for a worker."""
 
-STARVED_SHARE: Final = 1 / 3
-"""A worker that was busy for less of its time has starved."""
+STARVED_SHARE: Final = 2 / 3
+STARVED_MS_MAX: Final = 10_000.0
+"""A worker has starved if it was busy for less than this share of its time, and less than this. Without the
+second limit, upkeep that hangs would come again for ever on a crowded host."""
 
 _Run = TypeVar("_Run", bound=Run)
 
@@ -54,7 +56,8 @@ class WorkerClock:
         """Return why a running worker must stop, if its time is over."""
         if self._looked_ms is None or self.elapsed_ms < timeout_ms:
             return None
-        return Verdict.STARVED if self.busy_ms < STARVED_SHARE * timeout_ms else Verdict.TIMED_OUT
+        has_starved = self.busy_ms < min(STARVED_SHARE * timeout_ms, STARVED_MS_MAX)
+        return Verdict.STARVED if has_starved else Verdict.TIMED_OUT
 
 
 class Supervisor(Generic[_Run]):

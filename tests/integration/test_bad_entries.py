@@ -234,7 +234,7 @@ def deaths_by(cluster, *commands):
 def test_a_read_does_not_end_node_after_node(start, defect, nodes, in_entry, deaths):
     cluster, writes = start(nodes), [("INCR", "n")] if in_entry else []
     assert deaths_by(cluster, *writes, ("STRLEN", defect), *writes)[0] == deaths
-    with pytest.raises(redis.ResponseError, match="is refused for a while"):
+    with pytest.raises(redis.ResponseError, match="quarantine" if defect == "deadlock" else "is refused"):
         ask(cluster, 1, "STRLEN", defect)
     assert "STRLEN" in json.loads(status("--json", "-p", cluster.nodes[1].client_port).stdout)["headline"]
     assert ask(cluster, 1, "STRLEN", "probe") == 1

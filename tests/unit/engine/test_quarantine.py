@@ -178,12 +178,13 @@ def test_a_read_in_a_worker_does_not_see_a_write_of_its_pipeline_that_was_refuse
     assert last.run.finish()[last.number] == [None]
 
 
-def test_a_starved_worker_does_not_renew_a_quarantine(keyspace):
+def test_a_starved_worker_renews_the_refusal_only_of_a_call_that_has_failed(keyspace):
     fail_in(keyspace, "SET k v")
     keyspace.now_ms += 9 * MINUTE_MS
     drop(keyspace, "SET k w", Verdict.STARVED)
+    drop(keyspace, "SET k v", Verdict.STARVED)
     keyspace.now_ms += 2 * MINUTE_MS
-    assert not is_long(keyspace, "SET k w") and keyspace("GET k") == b"w"
+    assert is_long(keyspace, "SET k w") and "is refused" in keyspace.refusal("SET k v")
 
 
 @pytest.mark.parametrize(

@@ -302,7 +302,7 @@ def verdicts(cluster, index):
 
 @pytest.mark.parametrize(
     ("level", "busy_ms", "verdict"),
-    [(6, 10, Verdict.STARVED), (6, 200, Verdict.TIMED_OUT), (5, 10, Verdict.TIMED_OUT)],
+    [(6, 10, Verdict.STARVED), (6, 250, Verdict.TIMED_OUT), (5, 10, Verdict.TIMED_OUT)],
 )
 def test_the_verdict_tells_whether_the_worker_could_use_its_time(level, busy_ms, verdict):
     cluster = Cluster(level=level)
