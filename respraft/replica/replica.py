@@ -705,6 +705,8 @@ class Replica:
             return "its data differs from that of the majority; waits for the data of the leader"
         if self._loading:
             return f"replaying the log: {self._applier.index} of {core.commit_index} entries applied"
+        if self._applier.abandonment.needs_entry:
+            return "waits for the log entry that ends an abandoned history"
         if membership.removed:
             return "was removed from the cluster"
         if membership.waiting:

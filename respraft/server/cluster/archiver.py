@@ -107,7 +107,10 @@ class Archiver:
         self._one_step = asyncio.Lock()
         skipped = filter(None, map(log.entry, skipped_indexes(node.config.node.data_dir)))
         self._emptied = [
-            entry for entry in skipped if kind_of(entry) and entry.payload == emptied(entry.payload)
+            entry
+            for entry in skipped
+            if kind_of(entry)
+            and entry.payload in (emptied(entry.payload), emptied(entry.payload, is_marked=False))
         ]
         self._ruled: Index = 0  # The last ruling that was archived ahead of its segment.
         node.replica.snapshots.attach_archive(self._needed)
