@@ -3,7 +3,8 @@
 They may hold revisions of the abandoned history, as fencing tokens or as positions of RAFT.WATCH. So
 revisions rise above all that it can have had at the time of an entry, and each node forgets its change feed
 (`Machine.abandon_history`). A node that has executed a skipped entry may have executed later ones, too. So
-this is repeated at each entry, up to one that the abandoned history cannot have:
+the feed is forgotten at each entry, up to one that the abandoned history cannot have. Revisions rise only
+there: the entries in between may have been acknowledged, and their WATCH and RAFT.IF name revisions.
 
     command            from                  up to
     recover            its ABANDON entry     the same
@@ -59,7 +60,7 @@ class Abandonment:
     def step(self, entry: Entry) -> dict[bytes, bytes]:
         """Follow the commands of an entry, while `until` is set. Return what the state has to store."""
         if self._changes_state:
-            self._machine.abandon_history(entry.time_ms, True)
+            self._machine.abandon_history(entry.time_ms, entry.index >= self.until)
             if entry.index >= self.until:
                 self.until = 0
         return self.stored(self.until)

@@ -1,9 +1,12 @@
 """What gives up acknowledged writes raises the revisions, and ends all positions of RAFT.WATCH."""
 
+import time
+
 import pytest
 
 from respraft.keyspace.revision_clock import LEAD_US_MAX
 from tests.integration.commands import address, done
+from tests.integration.eventually import eventually
 from tests.integration.history.feed import ask, is_compacted, written
 from tests.integration.history.test_running_cluster import config
 from tests.integration.releases import COMMITS, code_of
@@ -45,7 +48,12 @@ def test_skip_ends_the_positions_of_its_entry_and_of_later_ones(make_cluster):
     cluster.stop(1)
     positions.append(written(cluster.start(), 1, "skipped"))
     status = cluster.status(1)
-    positions.append(written(cluster, 1, "later") + LEAD_US_MAX)
+    eventually(
+        lambda: time.time() * 1e6 > positions[-1] + 10_000
+    )  # Or the skip would shift the next revision.
+    token = written(cluster, 1, "lock")
+    ask(cluster, 1, f"RAFT.IF lock {token} SET later x")
+    positions.append(token + LEAD_US_MAX)
     cluster.kill(1)
     done("skip", "--yes", "--index", status["last_index"], "--term", status["term"], *config(cluster, 1))
     assert ask(cluster.start(), 1, "MGET skipped later") == [None, b"x"]

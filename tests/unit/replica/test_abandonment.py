@@ -10,8 +10,18 @@ from respraft.engine.effects import ALL_EFFECTS, HISTORY_ABANDONED
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.revision_clock import LEAD_US_MAX
 from respraft.replica.abandonment import Abandonment
-from respraft.replica.payload import EMPTY, KIND_BATCH, KIND_LONG, Body, is_skipped, kind_of, parse_commands
+from respraft.replica.payload import (
+    ABANDON_PAYLOAD,
+    EMPTY,
+    KIND_BATCH,
+    KIND_LONG,
+    Body,
+    is_skipped,
+    kind_of,
+    parse_commands,
+)
 from respraft.replica.ruling import Ruling
+from respraft.replica.suspects import apply_alone
 from respraft.server.cluster.skipping import emptied
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
@@ -62,4 +72,6 @@ def test_a_skipped_long_entry_abandons_the_history():
     while replay.step(lambda _entry: True):
         pass
     assert Abandonment(machine, FEATURE_LEVEL).needs_entry
+    last = replace(entries[-1], index=entries[-1].index + 1, payload=ABANDON_PAYLOAD)
+    apply_alone(last, machine)
     assert machine.revisions.last > abandoned + LEAD_US_MAX / 2
