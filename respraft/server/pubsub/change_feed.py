@@ -265,7 +265,8 @@ class ChangeFeed(EffectReceiver):
     @property
     def wanted_before(self) -> int | None:
         """The revision in front of which this node lacks changes. None: it has no use for them."""
-        return self._known_from if self._remembers and len(self._changes) < self._capacity() else None
+        has_room = len(self._changes) < self._revisions_max() and self._memory_bytes < self._bytes_max()
+        return self._known_from if self._remembers and has_room else None
 
     def piece(self, before: int, bytes_max: int) -> Piece | None:
         """Return the last changes in front of a revision. None: some of them are not applied yet."""

@@ -124,3 +124,13 @@ def test_a_quiet_client_keeps_up_with_a_small_history():
         node.apply()
     node.push()
     assert client.pushed.endswith(encode(Push([b"change", node.index << PLACE_BITS, []]), 2))
+
+
+def test_a_history_near_the_limit_for_bytes_is_fetched_whole():
+    wire, key = [], bytes(1_000_000)
+    nodes = old, new = Node(0, wire, message_bytes_max=16 << 20), Node(1, wire, 70)
+    for index in range(1, 71):
+        old.apply(sets(index, key))
+    new.fetch.link_up(0)
+    deliver(nodes, wire)
+    assert new.feed.reaches(position(0))
