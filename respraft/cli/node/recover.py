@@ -148,6 +148,10 @@ def _look(config: Config, log: LogStore) -> Survivor:
     configuration = _newest(config, log)
     if not configuration.members:
         raise RecoverRefused(f"the node in {config.node.data_dir} belongs to no cluster yet")
+    if identity.node_id in configuration.removed_ids:
+        raise RecoverRefused(
+            f"node {identity.node_id} was removed from its cluster. Recover a member, or restore a backup"
+        )
     # `skip` needs a recovery if the log has a move, also in a group of one node.
     if configuration.ids() == {identity.node_id} and not logged_moves(config, log).last_index:
         raise RecoverRefused(

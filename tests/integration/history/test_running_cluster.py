@@ -90,3 +90,11 @@ def test_a_group_is_not_restored_beside_itself(tmp_path):
         own = "--dir", tmp_path / "new", "--port", *free_ports(1)
         assert_refused("restore", tmp_path / "saved", *own, "--join", running)
         done("restore", tmp_path / "saved", *own)
+
+
+def test_a_removed_node_is_not_recovered(cluster):
+    removed = cluster.others(cluster.leader())[0]
+    with cluster.client(removed) as client:
+        client.execute_command("RAFT.NODE", "REMOVE", removed)
+    cluster.kill(*cluster.living())
+    assert "was removed from its cluster" in refused("recover", "--yes", *config(cluster, removed))
