@@ -29,7 +29,7 @@ from respraft.cli import settings
 from respraft.cli.data import commands as data
 from respraft.cli.inspection import commands as inspection
 from respraft.cli.member import options as member_options
-from respraft.cli.output import printing
+from respraft.cli.output import printing, warn
 from respraft.cli.parser import Parser, file_name
 from respraft.cli.shard import options as shard_options
 from respraft.config import Config, ConfigError, parse_address
@@ -285,6 +285,8 @@ def _recover(config: Config, arguments: argparse.Namespace) -> int:
     survivor = look(config)
     if not arguments.even_if_running:
         refuse_if_running([config], survivor.members if survivor.is_at_home(config) else ())
+        if not survivor.is_at_home(config):
+            warn("warning: the node had other addresses, so the members in its log were not asked")
     print(survivor.report())
     if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
         return EXIT_FAILED

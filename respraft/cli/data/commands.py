@@ -386,6 +386,8 @@ def _say_how_to_start(arguments: argparse.Namespace, node_id: int) -> None:
         names = " and ".join(f"node {other}" for other in others)
         print(f"Then start {names} with an empty data directory. This node adds them to the cluster.")
         print("Restore no other node, and stop the old cluster first. Otherwise two clusters accept writes.")
+    else:
+        print("If its old cluster has other nodes, stop them first. Otherwise two clusters accept writes.")
 
 
 def _list_points(arguments: argparse.Namespace) -> int:

@@ -56,9 +56,8 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
         target = target._replace(unix_ms=moment.unix_ms, zone=moment.zone)
     check_data_dir(config)
     founder(config)
-    if (
-        not arguments.even_if_running
-    ):  # Before the replay, which tells only at its end which groups there are.
+    # Before the replay, which tells only at its end which groups there are.
+    if not arguments.even_if_running:
         refuse_if_running([config])
     catalog = _catalog(arguments.file)
     for file, reason in catalog.unusable:
