@@ -316,7 +316,7 @@ class Executor:
             raise quarantine.stop(definition, args, self.budget)
         if caller is _SCRIPT:
             return
-        if definition.keys.first == 1:  # The same as below, but faster.
+        if definition.keys.first == 1 and len(args) > 1:  # The same as below, but faster.
             self._underway.begin_read(definition.name, crc32(args[1]))
         else:
             self._underway.begin_read(

@@ -121,7 +121,7 @@ def test_the_record_fits_each_read():
     assert LONG_READS == READS_MAX
     for definition in KEYSPACE.by_name.values():
         for each in (definition, *definition.subcommands.values()):
-            assert each.keys.first != 1 or (each.args_min > 1 and b"|" not in each.name), each.name
+            assert each.keys.first != 1 or b"|" not in each.name, each.name
 
 
 LONG = "EVAL_RO 'for i = 1, 1200000 do end' 1 {}"
