@@ -402,6 +402,7 @@ def test_seeded_points_have_the_rows_that_the_cluster_had_there(tmp_path, store)
             before = lasting(client)
             client.flushall()
         wait_until_archived(cluster, place)
+        eventually(lambda: len(spans(place)) == 1)  # A backup may have overtaken the last segment.
         cluster.kill(*cluster.nodes)
         assert len(spans(place)) == 1, "neither a failover nor a short outage leaves a gap"
         for node_id in cluster.nodes:
