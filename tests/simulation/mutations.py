@@ -76,7 +76,7 @@ class Mutation:
     seeds: int
     replacements: Callable[[], Sequence[Replacement]]
     overrides: Mapping[str, Any] = field(default_factory=dict)
-    rare: bool = False
+    rare: bool = field(default=False, kw_only=True)
     shows: str = ""
     kind: type[Run] = Simulation
 

@@ -77,36 +77,32 @@ def _reads_do_not_wait_their_turn():
 
 
 DISTANCE_MUTATIONS = tuple(
-    Mutation(breaks, 150, replacements, APART | overrides, first, shows=shows)
-    for breaks, replacements, overrides, first, shows in (
-        ("a barrier is at the leader's commit index", _barrier_at_commit_index, CALM, 4, STALE),
-        ("a follower commits before the leader's sync", _before_the_leaders_sync, SLOW_DISKS, 1, NO_QUORUM),
+    Mutation(breaks, 150, replacements, APART | overrides, shows=shows)
+    for breaks, replacements, overrides, shows in (
+        ("a barrier is at the leader's commit index", _barrier_at_commit_index, CALM, STALE),
+        ("a follower commits before the leader's sync", _before_the_leaders_sync, SLOW_DISKS, NO_QUORUM),
         (
             "a follower commits an entry of an earlier term",
             _of_an_earlier_term,
             SMALL_APPENDS | {"crashes": 2.0, "down_ms": 20},
-            1,
             "commits entry .* of term",
         ),
         (
             "a follower commits in a joint configuration",
             _in_a_joint_configuration,
             CALM | {"nodes": 4, "changes": 3.0},
-            1,
             NO_QUORUM,
         ),
         (
             "a read reserves a barrier that has left",
             _reserves_the_last_request,
             CALM | {"followed": 1.0},
-            3,
             STALE,
         ),
         (
             "a read overtakes a write of its connection",
             _reads_do_not_wait_their_turn,
             CALM | SLOW_DISKS | {"followed": 1.0},
-            0,
             STALE,
         ),
     )

@@ -25,20 +25,15 @@ def _shown_is(wrong):
     return lambda: [(Suspects, "resume", resume)]
 
 
-def _mutation(breaks, replacements, overrides, first):
+def _mutation(breaks, replacements, overrides):
     shows = "has executed the dropped"
     return Mutation(
-        breaks, 300, replacements, SHORT_OUTAGES | overrides, first, shows=shows, kind=BadEntrySimulation
+        breaks, 300, replacements, SHORT_OUTAGES | overrides, shows=shows, kind=BadEntrySimulation
     )
 
 
 SUSPECT_MUTATIONS = (
-    _mutation("a majority may drop", _majority_drops, {"nodes": 3, "partitions": 2.0}, 22),
-    _mutation("the shown index ends with its process", _shown_is(lambda _: 0), REPLAYS | {"kills": 1.0}, 3),
-    _mutation(
-        "a new boot has shown nothing",
-        _shown_is(lambda shown: shown or 0),
-        REPLAYS | {"kills": 0.0},
-        22,
-    ),
+    _mutation("a majority may drop", _majority_drops, {"nodes": 3, "partitions": 2.0}),
+    _mutation("the shown index ends with its process", _shown_is(lambda _: 0), REPLAYS | {"kills": 1.0}),
+    _mutation("a new boot has shown nothing", _shown_is(lambda shown: shown or 0), REPLAYS | {"kills": 0.0}),
 )
