@@ -77,12 +77,19 @@ def blob_files(database: Rdict) -> list[BlobFile]:
 
 def find_damaged(database: Rdict, directory: Path) -> str | None:
     """Return what is wrong with the first blob file that is missing or has another size. Raises OSError."""
-    for file in blob_files(database):
+    files = blob_files(database)
+    while files:
+        file = files.pop(0)
         path, expected = directory / f"{file.number:06}.blob", file.size + _FRAME_BYTES
         try:
             size = path.stat().st_size
         except FileNotFoundError:
-            return f"{path} is missing"
+            # Compactions begin when the database opens. RocksDB drops a file from its list, then deletes it.
+            listed = {each.number for each in blob_files(database)}
+            if file.number in listed:
+                return f"{path} is missing"
+            files = [each for each in files if each.number in listed]
+            continue
         if size != expected:
             return f"{path} has {size} bytes instead of {expected}"
     return None

@@ -12,11 +12,12 @@ import pytest
 from respraft.storage import reclaimer
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.reclaim_plan import MOVED_BYTES_MAX, BlobFile, TableFile, plan_for_blobs
-from respraft.storage.rocksdb import is_damaged
+from respraft.storage.rocksdb import compact, is_damaged, open_database
 from respraft.storage.state import RocksStateStore, state_options
-from respraft.storage.state_blobs import BLOB_BYTES_MIN, BLOB_FILE_BYTES
+from respraft.storage.state_blobs import BLOB_BYTES_MIN, BLOB_FILE_BYTES, find_damaged
 from respraft.storage.state_copy import CopyStateStore
 from respraft.storage.state_interface import END
+from tests.integration.eventually import eventually
 from tests.unit.storage.test_damage import flip, truncate
 from tests.unit.storage.test_reclaimer import MIB, change, open_store, reclaim, rows
 
@@ -172,6 +173,26 @@ def test_a_missing_or_truncated_file_is_refused(
     damage(file)
     with pytest.raises(StartRefused, match=f"{file} {problem}.*respraft repair --rejoin"):
         open_store(path)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_file_that_a_compaction_deletes_during_the_check_is_not_missing(path: Path, is_lost) -> None:
+    class Compacting(type(path)):
+        def stat(self):
+            compact(database, b"", END)
+            eventually(lambda: not any(file.exists() for file in dead))
+            return super().stat()
+
+    with open_store(path) as store:
+        store.allow_blob_files()
+        for seed in range(3):
+            change(store, rows(b"a", 1, SIZE, seed=seed))
+    *dead, live = blobs_in(path)
+    assert len(dead) == 2
+    if is_lost:
+        live.unlink()
+    with closing(open_database(path, state_options(MIB, MIB))) as database:
+        assert find_damaged(database, Compacting(path)) == (f"{live} is missing" if is_lost else None)
 
 
 def test_a_damaged_value_is_never_returned_and_repair_finds_it(path: Path) -> None:
