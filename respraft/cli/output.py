@@ -77,7 +77,8 @@ def run_tool(tool: Callable[[argparse.Namespace], int], arguments: argparse.Name
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        code = tool(arguments)
+        with interruptible():
+            code = tool(arguments)
         print(end="", flush=True)
         return code
     except Failed as error:
@@ -100,6 +101,21 @@ def run_tool(tool: Callable[[argparse.Namespace], int], arguments: argparse.Name
             print_failure(text, code)
     _drop_unwritable_output()
     return code
+
+
+@contextlib.contextmanager
+def interruptible() -> Iterator[None]:
+    """Let Ctrl-C arrive as KeyboardInterrupt, also from a wait for another thread.
+
+    `threading.Condition` may be interrupted while it has released its lock. It then releases the lock again,
+    and that error replaces the interrupt. Events and futures wait in the same way.
+    """
+    try:
+        yield
+    except RuntimeError as error:
+        if isinstance(error.__context__, KeyboardInterrupt):
+            raise KeyboardInterrupt from error
+        raise
 
 
 @contextlib.contextmanager

@@ -21,7 +21,7 @@ from respraft.cli.connect import is_sharded, reach_for_all_databases, servers_of
 from respraft.cli.connection_options import names_server
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.verify import Export, Snapshots, verify
-from respraft.cli.output import Failed, plural, say, warn
+from respraft.cli.output import Failed, interruptible, plural, say, warn
 from respraft.cli.progress import shown, status
 from respraft.cli.shard.groups import BlockingTool, finish
 from respraft.config.buckets import is_in_bucket
@@ -72,13 +72,14 @@ def run_import(arguments: argparse.Namespace, export_of: Callable[[list[Server],
         scratch = tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch)
         run = _Import(arguments, servers, Path(stack.enter_context(scratch)), stack)
         try:
-            run.check_permissions()
-            if _imports(arguments):
-                return run.import_and_verify(source, export)
-            if source is None:
-                return run.verify(run.checked_files(), export)
-            with _naming(source.name):
-                return run.verify(run.snapshots_of(source), export, rechecks=True)
+            with interruptible():
+                run.check_permissions()
+                if _imports(arguments):
+                    return run.import_and_verify(source, export)
+                if source is None:
+                    return run.verify(run.checked_files(), export)
+                with _naming(source.name):
+                    return run.verify(run.snapshots_of(source), export, rechecks=True)
         except (
             KeyboardInterrupt,
             Failed,
