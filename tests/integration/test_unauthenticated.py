@@ -12,7 +12,7 @@ from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.raft.message import HeartbeatRequest, VoteRequest
-from tests.integration.cluster import SECRET, Cluster, ClusterFactory
+from tests.integration.cluster import SECRET, STEADY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 
 NOBODY_KNOWS_IT = "a secret that nobody has"
@@ -53,29 +53,32 @@ def test_an_unknown_peer_gets_no_link_and_learns_nothing(make_cluster: ClusterFa
 
 
 def test_what_no_honest_peer_sends_ends_its_link_and_no_node(make_cluster: ClusterFactory) -> None:
-    cluster = make_cluster(nodes=3).start()
-    client = cluster.client(1)
+    cluster = make_cluster(nodes=3, settings=STEADY).start()
+    leader, (sender, follower) = cluster.leader(), cluster.followers()
+    client = cluster.client(follower)
     assert client.set("k", "v")
-    incarnations = incarnations_of(cluster)
+    own = msgspec.structs.replace(introduction(cluster, sender), incarnation=incarnations_of(cluster)[sender])
+    cluster.kill(sender)  # It would dial again, and its new link would replace the test's.
     hostile = [
-        HeartbeatRequest(2, 1 << 40, 1 << 50, 1, 0),
-        HeartbeatRequest(2, 1, 1 << 50, 1, 0),
-        VoteRequest(2, (1 << 62), 1 << 50, 1, True),
+        HeartbeatRequest(sender, 1 << 40, 1 << 50, 1, 0),
+        HeartbeatRequest(sender, cluster.status(leader)["term"], 1 << 50, 1, 0),
+        VoteRequest(sender, (1 << 62), 1 << 50, 1, True),
     ]
     bodies = [msgspec.msgpack.encode(message) for message in hostile]
-    bodies.append(msgspec.msgpack.encode([3, 2, (1 << 64) - 1, 1 << 50, 1, True]))
+    bodies.append(msgspec.msgpack.encode([3, sender, (1 << 64) - 1, 1 << 50, 1, True]))
     for body in bodies:
-        for to in (1, 3):
-            own = msgspec.structs.replace(introduction(cluster, 2), incarnation=incarnations[2])
+        for to in (leader, follower):
             with dialled(cluster, to, own, SECRET) as (connection, handshake, _):
                 assert handshake.peer is not None, handshake.refusal
                 connection.sendall(encode_frame(MESSAGE, body))
                 assert connection.recv(1) == b"", "the link stays"
-    assert all(node.alive for node in cluster.nodes.values())
+    assert set(cluster.living()) == {leader, follower}
     assert client.get("k") == b"v"
-    cluster.kill(1, 2, 3)
+    cluster.kill(leader, follower)
+    for node_id in cluster.nodes:
+        cluster.configure(node_id, raft={"election_timeout_ms": 1000})
     cluster.start()
-    assert cluster.client(3).get("k") == b"v"
+    assert cluster.client(follower).get("k") == b"v"
 
 
 def incarnations_of(cluster: Cluster) -> dict[int, int]:
