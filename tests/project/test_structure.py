@@ -30,6 +30,7 @@ LAYERS: Final = (
     "rdb",
     "lua",
     "net",
+    "proxy",
     "raft",
     "storage",
     "worker",

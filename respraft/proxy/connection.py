@@ -1,0 +1,413 @@
+"""One client of a proxy, and its links to one node after the other. The package docstring has the rules."""
+
+import asyncio
+from typing import Any, Final, Protocol, cast
+
+from respraft.proxy import wire
+from respraft.proxy.host import Host, Limits
+from respraft.proxy.kept import KeptBytes
+from respraft.proxy.nodes import Nodes
+from respraft.proxy.probe import Health, Node
+from respraft.proxy.stream import Stream
+from respraft.proxy.wire import Cause
+
+UNSENT_BYTES_MAX: Final = 1 << 20
+"""A client is not read while more of its bytes wait for a node's grant."""
+
+UNREAD_BYTES_MAX: Final = 4 << 20
+"""A link is not read while its client has more unread replies. So the node's limits for output apply."""
+
+SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
+"""A link that owes a frame for so long is replaced, even if its node answers the probe."""
+
+FRAGILE_S: Final = 5.0
+"""A connection that cannot be resumed stays so long with a silent node, which may only be busy."""
+
+GIVEN_UP_S: Final = 0.5
+"""A client that closes its side after it has waited so long for a node has gone. Its commands are dropped."""
+
+DEATHS_MAX: Final = 2
+"""After so many nodes have failed over the same command, it goes to no further node. It gets a last try when
+one of them returns."""
+
+_CAUSES: Final = {cause.value: cause for cause in Cause}
+
+
+class Owner(Protocol):
+    """The proxy."""
+
+    id: bytes
+    host: Host
+    limits: Limits
+    nodes: Nodes
+    unlinked: dict["Connection", None]
+    """They call `link` at the next tick."""
+
+    def admit(self, connection: "Connection") -> bool: ...
+
+    def resumed(self) -> None: ...
+
+    def weigh(self, change: int) -> None: ...
+
+    def closed(self, cause: Cause) -> None: ...
+
+    def forget(self, connection: "Connection") -> None: ...
+
+
+class Connection(asyncio.Protocol):
+    def __init__(self, proxy: Owner) -> None:
+        self.id: Final = proxy.host.random_id()
+        self.cause: Cause | None = None
+        """Why it is closed. The client may still be reading its last replies."""
+        self.held_bytes = 0
+        self._proxy = proxy
+        self._now_s = proxy.host.now_s
+        self._client: asyncio.Transport | None = None
+        self._kept = KeptBytes()
+        self._ever_sent = 0  # Some node may have the bytes up to this offset.
+        self._reads_client = True
+        self._has_ended = False  # No more bytes come.
+        self._unread = 0  # Bytes of replies, as of the last look.
+
+        # The last checkpoint.
+        self._history = 0
+        self._is_open = False
+        self._answered = 0
+        self._answered_s = 0.0
+        self._kept_position = 0
+        self._seen = 0
+        self._state = b""
+        self._names: dict[wire.Name, None] = {}
+        self._cursor: wire.Cursor | None = None
+        self._is_fragile = False
+
+        # Since the last progress.
+        self._stalled_s: float | None = None
+        self._avoided: set[Node] = set()
+        self._lacking: set[Node] = set()  # They lack messages for this subscriber.
+        self._carried: set[tuple[Node, int]] = set()  # They have got unanswered bytes, with their `failures`.
+
+        # The present link.
+        self.node: Node | None = None
+        self._stream: Stream | None = None
+        self._epoch = 0
+        self._node_failures = 0
+        self._resumes = False
+        self._frames = 0
+        self._granted = -1  # -1: it takes nothing yet.
+        self._heard_s = 0.0
+        self._reads_link = True
+        self._has_sent_end = False
+
+    @property
+    def _waits(self) -> bool:
+        """Whether the client expects something."""
+        return self._kept.start < self._kept.end or bool(self._names) or self._is_fragile
+
+    # -- The client ----------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._client = client = cast(asyncio.Transport, transport)
+        if self._proxy.admit(self):
+            self.link()
+        else:
+            self.cause = Cause.REFUSED
+            client.write(b"-ERR max number of clients reached\r\n")
+            client.close()
+
+    def data_received(self, data: bytes) -> None:
+        if self._has_ended or self.cause is not None:
+            return
+        now_s, kept = self._now_s(), self._kept
+        if kept.start == kept.end:
+            self._heard_s = now_s
+            self._refresh_seen()
+        kept.add(data, now_s)
+        self._send(now_s)
+        self._regulate()
+
+    def eof_received(self) -> bool:
+        stalled_s = self._stalled_s
+        if not self._frames and stalled_s is not None and self._now_s() - stalled_s >= GIVEN_UP_S:
+            self.close(Cause.CLIENT)
+        self.finish()
+        return True
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._client = None
+        self.close(Cause.CLIENT)
+        self._regulate()
+        self._proxy.forget(self)
+
+    def resume_writing(self) -> None:
+        self._unread = 0 if self._client is None else self._client.get_write_buffer_size()
+        self._regulate()
+
+    def finish(self) -> None:
+        """Take no more commands, and close when those that have arrived are answered, or block."""
+        self._has_ended = True
+        if self._kept.start == self._kept.end:
+            self.close(Cause.CLIENT)
+        else:
+            self._send(self._now_s())
+
+    def close(self, cause: Cause, error: str = "") -> None:
+        """End the connection after the replies so far. `error` is the reply if no command can have run."""
+        if self.cause is not None:
+            return
+        self.cause = cause
+        self._unlink()
+        self._proxy.unlinked.pop(self, None)
+        self._proxy.closed(cause)
+        if self._client is not None:
+            if error and not self._ever_sent:
+                self._client.write(f"-{' '.join(error.split())}\r\n".encode())
+            self._client.close()
+        self._kept, self._names = KeptBytes(), {}
+
+    def abort(self, cause: Cause) -> None:
+        """End the connection, and drop its unread replies."""
+        self.close(cause)
+        client, self._client = self._client, None
+        if client is not None:
+            client.abort()
+        self._regulate()
+
+    def _regulate(self) -> None:
+        """Decide which of both sockets are read, and count the memory."""
+        client, kept, stream = self._client, self._kept, self._stream
+        held = 0 if client is None else kept.memory_bytes + self._unread
+        if client is not None and self.cause is None:
+            reads_client = kept.end - kept.sent <= UNSENT_BYTES_MAX
+            if reads_client != self._reads_client:
+                self._reads_client = reads_client
+                _set_reading(client, reads_client)
+            if stream is not None and stream.transport is not None:
+                held += stream.reader.held
+                # Some drivers read no reply until they have sent their whole pipeline.
+                reads_link = self._unread <= UNREAD_BYTES_MAX or not reads_client
+                if reads_link != self._reads_link:
+                    self._reads_link, self._heard_s = reads_link, self._now_s()
+                    _set_reading(stream.transport, reads_link)
+        change, self.held_bytes = held - self.held_bytes, held
+        if change:
+            self._proxy.weigh(change)
+
+    # -- The link ------------------------------------------------------------------------------------
+
+    def on_open(self, transport: asyncio.Transport) -> None:
+        kept = self._kept
+        self._resumes = self._ever_sent > 0
+        hello = wire.Hello(
+            proxy=self._proxy.id,
+            connection=self.id,
+            epoch=self._epoch,
+            history=self._history,
+            is_open=self._is_open,
+            resumes=self._resumes,
+            in_doubt=self._ever_sent > kept.start,
+            answered=self._answered,
+            kept_offset=kept.start,
+            kept_position=self._kept_position,
+            state=self._state,
+            cursor=self._cursor if self._names else None,
+        )
+        transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(hello)))
+        if not self._resumes:
+            self._granted = wire.WINDOW_BYTES
+            self._send(self._now_s())
+        self._regulate()
+
+    def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
+        self._heard_s = now_s = self._now_s()
+        all_flags = 0
+        for (flags, size, news_size, answered, offset, position, granted, seen), body in frames:
+            news = wire.decode_news(body[size - news_size :]) if news_size else None
+            if size > news_size and self._client is not None:
+                self._client.write(body[: size - news_size] if news_size else body)
+                self._unread = self._client.get_write_buffer_size()
+            if answered > self._answered:
+                self._answered, self._answered_s = answered, now_s
+                flags |= wire.SERVED
+            if flags & wire.SERVED and self._stalled_s is not None:
+                self._note_progress()
+            self._kept.drop(offset)
+            self._kept_position, self._granted, self._seen = position, granted, max(seen, self._seen)
+            self._is_fragile = flags & wire.FRAGILE != 0
+            all_flags |= flags
+            if news is not None:
+                self._take_news(news)
+                if news.cause:
+                    self._ended_by_node(_CAUSES.get(news.cause, Cause.NODE), is_final=news.is_final)
+                    self._regulate()
+                    return
+            self._frames += 1
+        if all_flags & wire.WANTS_ACK:
+            self._write(self._frame(wire.DATA, b""))
+        self._send(now_s)
+        self._regulate()
+
+    def on_lost(self, reason: str) -> None:
+        if reason.startswith("-") and not self._resumes:  # The node has not taken the link.
+            self._ever_sent = 0
+            if self.node in self._avoided:
+                self.close(Cause.REFUSED, reason[1:])
+                return
+        # After a link that has worked, its node is asked first. It may have closed it on purpose.
+        self._move(avoids=not self._frames)
+
+    def _take_news(self, news: wire.News) -> None:
+        if news.state is not None:
+            self._state = news.state
+        for name, has_begun in news.names:
+            if has_begun:
+                self._names[name] = None
+            else:
+                self._names.pop(name, None)
+        self._cursor = news.cursor or self._cursor
+        if news.node and not news.cause:
+            self._established(news.node)
+
+    def _established(self, node_id: int) -> None:
+        node = self.node
+        if node is not None and node.status is not None and node.status.node != node_id:
+            node.is_balancer = True
+        if self._resumes:
+            self._proxy.resumed()
+            if self._names:
+                self._write(self._frame(wire.NAMES, wire.encode(list(self._names))))
+        if not self._waits:
+            self._note_progress()
+
+    def _ended_by_node(self, cause: Cause, *, is_final: bool) -> None:
+        if cause is Cause.MESSAGES and self.node is not None:
+            is_final |= self.node in self._lacking  # All others have been tried.
+            self._lacking.add(self.node)
+        if is_final:
+            self.close(Cause.CLIENT if cause is Cause.NODE and self._has_ended else cause)
+        else:
+            self._kept.rewind()  # Its node has survived these bytes.
+            self._move(avoids=True)
+
+    def _note_progress(self) -> None:
+        self._stalled_s = None
+        self._avoided.clear()
+        self._lacking.clear()
+        self._carried.clear()
+
+    def _refresh_seen(self) -> None:
+        """Take a newer revision from the probe. No write of this connection may be in doubt."""
+        status = None if self.node is None else self.node.status
+        if status is not None and status.history == self._history and status.revision > self._seen:
+            self._seen = status.revision
+
+    def _send(self, now_s: float) -> None:
+        """Send what the node has granted."""
+        kept = self._kept
+        while kept.sent < kept.end and kept.sent < self._granted:
+            data, arrived_s = kept.take(self._granted)
+            self._ever_sent = max(self._ever_sent, kept.sent)
+            age_ms = int((now_s - max(arrived_s, self._answered_s)) * 1000)
+            self._write(self._frame(wire.LAST_DATA if self._has_ended else wire.DATA, data, age_ms))
+        if self._has_ended and kept.sent == kept.end and self._granted >= 0 and not self._has_sent_end:
+            self._has_sent_end = True
+            self._write(self._frame(wire.END, b""))
+
+    def _frame(self, kind: int, body: bytes, age_ms: int = 0) -> bytes:
+        return wire.TO_NODE.pack(kind, len(body), self._frames, self._seen, age_ms) + body
+
+    def _write(self, data: bytes) -> None:
+        if self._stream is not None and self._stream.transport is not None:
+            self._stream.transport.write(data)
+
+    # -- From node to node ---------------------------------------------------------------------------
+
+    def link(self) -> None:
+        """Begin the next link, or wait for a node."""
+        proxy, nodes = self._proxy, self._proxy.nodes
+        proxy.unlinked[self] = None
+        died = [node for node, failures in self._carried if node.failures > failures]
+        node = nodes.pick(self._avoided)
+        if len(died) >= DEATHS_MAX:
+            node = next((each for each in nodes if each in died and each.is_usable), None)
+        if len(died) > DEATHS_MAX:
+            self.close(Cause.FATAL)
+        elif self._ever_sent and self._history != nodes.history:
+            self.close(Cause.HISTORY)
+        elif nodes.refusal and self._kept.end:
+            self.close(Cause.REFUSED, f"ERR {nodes.refusal}")
+        elif not self._times_out() and node is not None and node.status is not None:
+            del proxy.unlinked[self]
+            if not self._ever_sent:
+                self._history, self._is_open = node.status.history, node.status.is_open
+                self._seen, self._state = 0, b""
+            self.node, self._node_failures, self._heard_s = node, node.failures, self._now_s()
+            if self._ever_sent == self._kept.start:
+                self._refresh_seen()
+            node.links += 1
+            self._epoch += 1
+            self._stream = Stream(self)
+            proxy.host.connect(node.address, self._stream)
+
+    def review(self, failed: set[Node], far: set[Node]) -> None:
+        """Leave a failed node or a silent link. Leave a far node if nothing is under way."""
+        node, now_s = self.node, self._now_s()
+        if self._unread:
+            self.resume_writing()
+        if node is None or self.cause is not None:
+            return
+        is_owed = self._reads_link and (self._waits or not self._frames)
+        if self._history != self._proxy.nodes.history and self._ever_sent:
+            self.close(Cause.HISTORY)
+        elif node in failed and (
+            not self._is_fragile or (not node.is_usable and now_s - node.health_since_s >= FRAGILE_S)
+        ):
+            self._move(avoids=False)
+        elif is_owed and now_s - self._heard_s >= SILENT_LINK_S and node.status is not None:
+            self._move(avoids=True)
+        elif node in far and self._frames and not self._waits:
+            self._move(avoids=False)
+        elif self._reads_link and (node.health in (Health.ELECTING, Health.USELESS) or not self._frames):
+            self._times_out()
+
+    def _move(self, *, avoids: bool) -> None:
+        """Give up the link. A node that has failed it before is tried again only at the next tick."""
+        node = self.node
+        assert node is not None, "it has a link"
+        if self._kept.sent > self._kept.start:
+            self._carried.add((node, self._node_failures))
+        self._unlink()
+        if self._is_fragile:
+            self.close(Cause.FRAGILE)
+        elif avoids and node in self._avoided:
+            self._avoided = {node}
+            self._proxy.unlinked[self] = None
+        else:
+            if avoids:
+                self._avoided.add(node)
+            self.link()
+
+    def _unlink(self) -> None:
+        if self._stream is not None and self.node is not None:
+            self._stream.close()
+            self.node.links -= 1
+        self.node = self._stream = None
+        self._frames, self._granted, self._reads_link, self._has_sent_end = 0, -1, True, False
+        self._kept.rewind()
+
+    def _times_out(self) -> bool:
+        """Count the time for which the client has waited for a working node, and close it at the limit."""
+        if not self._waits:
+            self._stalled_s = None
+        elif self._stalled_s is None:
+            self._stalled_s = self._now_s()
+        elif self._now_s() - self._stalled_s >= self._proxy.limits.timeout_s:
+            self.close(Cause.TIMEOUT, f"CLUSTERDOWN {self._proxy.nodes.problems()}")
+        return self.cause is not None
+
+
+def _set_reading(transport: asyncio.Transport, reads: bool) -> None:
+    if reads:
+        transport.resume_reading()
+    else:
+        transport.pause_reading()

@@ -1,0 +1,35 @@
+"""What the core of a proxy gets from the program or the simulator."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    timeout_s: float = 30.0
+    """How long a command or a subscriber waits for a working node. Then its connection is closed."""
+    clients_max: int = 10_000
+    buffer_bytes_max: int = 1 << 30
+    """For unanswered commands and unread replies of all clients. Above it, the largest user is closed."""
+
+
+class Host(Protocol):
+    def now_s(self) -> float:
+        """Return the monotonic time."""
+        ...
+
+    def call_later(self, delay_s: float, callback: Callable[[], None], /) -> object: ...
+
+    def connect(self, address: str, protocol: asyncio.Protocol, /) -> None:
+        """Begin to connect. Later, call `connection_made`, or only `connection_lost` after a failure."""
+        ...
+
+    def random_id(self) -> bytes:
+        """Return 16 bytes that nobody can guess."""
+        ...
+
+    def log(self, level: int, text: str, /) -> None:
+        """Log a sentence, unless it comes too often."""
+        ...

@@ -1,0 +1,139 @@
+"""The frames between a proxy and a node, on the node's client port (little-endian).
+
+    to the node     GREETING, then: kind u8 | size u32 | frames received u64 | seen u64 | age in ms u64 | body
+    to the proxy    flags u8 | size u64 | size of the news u32 | answered u64 | kept offset u64 |
+                    kept position u64 | granted offset u64 | seen u64 | body: replies, then `News`
+
+A *position* counts the commands of a connection, and an *offset* its bytes. The proxy keeps the bytes from
+the kept offset on, where the command with the kept position begins. It sends none beyond the granted offset.
+So a node never stops reading a link, and acknowledgements pass waiting commands.
+
+A *probe* is a connection that only asks for the node's `Status`. Structs are MessagePack maps, so later
+releases can add fields.
+"""
+
+import enum
+import struct
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+
+GREETING: Final = b"*respraft-proxy 1\r\n"
+"""A protocol error for Redis and for older nodes, so they execute nothing of what follows."""
+
+TO_NODE: Final = struct.Struct("<BLQQQ")
+TO_PROXY: Final = struct.Struct("<BQLQQQQQ")
+
+HELLO: Final = 1
+PROBE: Final = 2
+"""The body is the id of the proxy."""
+NAMES: Final = 3
+"""The subscriptions of a resumed connection, in front of its first DATA."""
+DATA: Final = 4
+"""Bytes of the client, and for how long they have been next. Without any, it is an acknowledgement."""
+LAST_DATA: Final = 5
+"""The same, if the client has closed its side by now."""
+END: Final = 6
+
+FRAME: Final = 0x80
+"""Among all flags, so that no frame begins like a Redis reply."""
+WANTS_ACK: Final = 1
+FRAGILE: Final = 2
+"""No other node could continue from this frame."""
+SERVED: Final = 4
+"""The client waits for its own reasons, as with BLPOP, and not for consensus."""
+
+WINDOW_BYTES: Final = 1 << 20
+"""A node grants so much beyond what it has. A new connection may send as much before the first frame."""
+
+DATA_BYTES_MAX: Final = 64 << 10
+"""Of one DATA frame."""
+
+HEARTBEAT_S: Final = 5
+"""A link with unanswered commands or subscriptions gets a frame at least this often."""
+
+NUMBER_MAX: Final = 1 << 62
+
+Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
+Id: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+Name: TypeAlias = tuple[Annotated[int, msgspec.Meta(ge=0, le=2)], bytes]
+"""The kind of a subscription, and its channel or pattern."""
+Cursor: TypeAlias = tuple[Number, Number]
+"""Among all published messages: a revision, and how many messages of it have passed."""
+
+
+class Cause(enum.StrEnum):
+    """Why a connection has ended. These are labels of a metric."""
+
+    CLIENT = "client"
+    NODE = "node"
+    TIMEOUT = "timeout"
+    FRAGILE = "not_resumable"
+    LOGIN = "login"
+    EXPIRED = "record_expired"
+    REPLY = "reply_not_kept"
+    MESSAGES = "messages_missed"
+    HISTORY = "other_history"
+    FATAL = "fatal_command"
+    REFUSED = "refused"
+    BUFFER = "buffer"
+
+
+class Hello(msgspec.Struct, frozen=True):
+    """Begins a link."""
+
+    proxy: Id
+    connection: Id
+    epoch: Number
+    history: int
+    is_open: bool
+    """The connection began on a node that asked for no login."""
+    resumes: bool
+    """An earlier link has got some of its bytes."""
+    in_doubt: bool
+    """Some of these are unanswered."""
+    answered: Number
+    kept_offset: Number
+    kept_position: Number
+    state: bytes
+    cursor: Cursor | None
+    """Of a subscriber. NAMES follows."""
+
+
+class News(msgspec.Struct, omit_defaults=True):
+    """The parts of a checkpoint that seldom change."""
+
+    node: int = 0
+    """Its id, in the first frame of a link."""
+    state: bytes | None = None
+    names: list[tuple[Name, bool]] = []
+    """Subscriptions that have begun or ended."""
+    cursor: Cursor | None = None
+    cause: str = ""
+    """The node ends the link."""
+    is_final: bool = False
+    """It ends the connection, too."""
+
+
+class Status(msgspec.Struct, frozen=True):
+    """The answer to PROBE, in the place of the replies."""
+
+    node: int
+    history: int
+    """`Configuration.origin`. 0: the node belongs to no cluster."""
+    revision: int
+    """The newest one that the node has applied."""
+    leader: int
+    is_ready: bool
+    is_open: bool
+    refusal: str
+    """Why this cluster takes no proxies."""
+    members: list[str]
+    """Their client addresses. Empty if a login is needed, until a client of this proxy has logged in."""
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+decode_hello: Final = msgspec.msgpack.Decoder(Hello).decode
+decode_names: Final = msgspec.msgpack.Decoder(list[Name]).decode
+decode_news: Final = msgspec.msgpack.Decoder(News).decode
+decode_status: Final = msgspec.msgpack.Decoder(Status).decode
