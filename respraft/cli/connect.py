@@ -57,14 +57,8 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
         raise ConfigError("-s takes the path of a Unix socket. Name a URL with -u")
     urls = [_with_options(url, arguments) for url in _urls_of(arguments, has_files=has_files)]
     password, as_saved = ("", "") if all(url.password for url in urls) else _password_of(arguments)
-    files = {
-        "--cacert": arguments.cacert,
-        "--cert": arguments.cert,
-        "--key": arguments.key,
-        "--cacertdir": arguments.cacertdir,
-    }
-    tls = bool(arguments.tls or arguments.sni or arguments.insecure or any(files.values()))
-    context = _context(files, insecure=arguments.insecure) if tls or any(url.tls for url in urls) else None
+    tls = asks_for_tls(arguments)
+    context = tls_context(arguments) if tls or any(url.tls for url in urls) else None
     return [
         structs.replace(
             server_at(url, user=arguments.user, password=password),
@@ -75,6 +69,26 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
         )
         for url in urls
     ]
+
+
+def asks_for_tls(arguments: argparse.Namespace) -> bool:
+    """Return whether an option turns TLS on."""
+    return bool(arguments.tls or arguments.sni or arguments.insecure or any(tls_files(arguments).values()))
+
+
+def tls_files(arguments: argparse.Namespace) -> dict[str, Path | None]:
+    """Return the paths of the options for TLS."""
+    return {
+        "--cacert": arguments.cacert,
+        "--cert": arguments.cert,
+        "--key": arguments.key,
+        "--cacertdir": arguments.cacertdir,
+    }
+
+
+def tls_context(arguments: argparse.Namespace) -> ssl.SSLContext:
+    """Read the files of the options for TLS. Raises ConfigError."""
+    return _context(tls_files(arguments), insecure=arguments.insecure)
 
 
 def sources_of(arguments: argparse.Namespace) -> list[Server]:

@@ -5,6 +5,7 @@
 
 import argparse
 import os
+from collections.abc import Callable
 from typing import Any, Final
 
 from respraft.cli.parser import Parser, file_name
@@ -66,13 +67,17 @@ def _unambiguous(words: list[str]) -> list[str]:
     return result
 
 
+def add_tool_parser(commands: Any, name: str, **options: Any) -> argparse.ArgumentParser:
+    """Add a subcommand with a `ToolParser`, which has no options yet."""
+    usual, commands._parser_class = commands._parser_class, ToolParser
+    parser: argparse.ArgumentParser = commands.add_parser(name, **options)
+    commands._parser_class = usual
+    return parser
+
+
 def add_tool(commands: Any, name: str, *, summary: str, description: str) -> argparse.ArgumentParser:
     """Add a subcommand that has the connection options. Call `add_address` at the place of its ADDRESS."""
-    usual, commands._parser_class = commands._parser_class, ToolParser
-    parser: argparse.ArgumentParser = commands.add_parser(
-        name, help=summary, description=description, add_help=False
-    )
-    commands._parser_class = usual
+    parser = add_tool_parser(commands, name, help=summary, description=description, add_help=False)
     parser.add_argument("--help", action="help", help="show this help message and exit; so does -h alone")
     add = parser.add_argument_group(GROUP).add_argument
     add(
@@ -114,6 +119,12 @@ def add_tool(commands: Any, name: str, *, summary: str, description: str) -> arg
         help="file that contains only the password. Or set the environment variable REDISCLI_AUTH",
     )
     add("--no-auth-warning", action="store_true", help="has no effect; for command lines of redis-cli")
+    add_tls_options(add)
+    return parser
+
+
+def add_tls_options(add: Callable[..., object]) -> None:
+    """Add the options for TLS, with the `add_argument` of their group."""
     add("--tls", action="store_true", help="use TLS. Each of the following options implies it")
     for option, metavar, text in (
         ("--cacert", "FILE", "certificate authorities to trust (default: those of the system)"),
@@ -124,7 +135,6 @@ def add_tool(commands: Any, name: str, *, summary: str, description: str) -> arg
         add(option, type=file_name, metavar=metavar, help=text)
     add("--sni", metavar="NAME", help="name that the server's certificate must have (default: the host)")
     add("--insecure", action="store_true", help="do not check the server's certificate")
-    return parser
 
 
 def add_address(parser: argparse.ArgumentParser, alternative: str = "", *, only_one: bool = False) -> None:

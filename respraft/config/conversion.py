@@ -76,6 +76,12 @@ def whole_number(value: Any) -> int | None:
     return value if type(value) is int else None
 
 
+def size_with_unit(text: str) -> int | None:
+    """Return the bytes of a size such as 512mb. None: it is something else."""
+    amount = _AMOUNT.fullmatch(text.lower())
+    return int(Fraction(amount[1]) * _BYTES[amount[2]]) if amount and amount[2] in _BYTES else None
+
+
 def _switch(value: Any) -> bool | None:
     return _SWITCH.get(str(value).strip().lower())
 
@@ -85,13 +91,12 @@ def _number(key: Key, value: Any) -> int:
         return number
     text = value.strip().lower() if isinstance(value, str) else ""
     if key.is_size:
-        amount = _AMOUNT.fullmatch(text.removesuffix("/s"))
-        if amount is None or amount[2] not in _BYTES:
+        if (size := size_with_unit(text.removesuffix("/s"))) is None:
             raise ConfigError(
                 f'{key} is {value!r}; it must be a whole number of bytes, or a size such as "512mb". The '
                 "units k, m, g and t count in steps of 1000, and kb, mb, gb and tb in steps of 1024"
             )
-        return int(Fraction(amount[1]) * _BYTES[amount[2]])
+        return size
     if not key.time_unit:
         raise ConfigError(f"{key} is {value!r}; it must be a whole number")
     amounts = _AMOUNT.findall(text)

@@ -1,4 +1,4 @@
-"""The HTTP port of a node: metrics, health checks and the status page.
+"""The HTTP port of a node or a proxy: metrics, health checks and the status page.
 
     /livez    200 if the process works. If not: 503 with the reason, and the process should be restarted
     /readyz   200 if the node serves clients. If not: 503 with the reason, and clients should use other nodes
@@ -23,7 +23,7 @@ import http
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from email.utils import formatdate
 from typing import Final, NamedTuple, Protocol, TypeAlias, cast
 
@@ -89,12 +89,13 @@ class HttpServer:
         metrics: Callable[[], bytes],
         serving: Health | None = None,
         page: Page | None = None,
+        live_paths: Sequence[str] = ("/livez",),
         request_seconds_max: float = REQUEST_SECONDS_MAX,
         monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self.request_seconds_max = request_seconds_max
         self.connections: dict[_Connection, None] = {}  # Sorted by their last request, oldest first.
-        self._checks = {"/livez": live, "/readyz": ready, "/servez": serving or ready}
+        self._checks = {**dict.fromkeys(live_paths, live), "/readyz": ready, "/servez": serving or ready}
         self._metrics = metrics
         self._page = page
         self._monotonic_s = monotonic_s

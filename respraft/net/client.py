@@ -175,25 +175,8 @@ class Connection:
         server = self.server
         try:
             self._socket = context.wrap_socket(self._socket, server_hostname=server.tls_name or server.host)
-        except ssl.SSLCertVerificationError as error:
-            reason = error.verify_message.rstrip(".")
-            remedy = f"Name the file of its certificate authority with {server.hints['authority']}"
-            if "mismatch" in reason:
-                remedy = server.hints["name"]
-            elif "expired" in reason or "not yet valid" in reason:
-                remedy = "Renew the certificate, or correct the clock of this host"
-            raise WrongServer(
-                f"cannot trust the certificate of {server.address}: {reason}. {remedy}"
-            ) from error
         except (OSError, ValueError) as error:
-            reason = _reason(error)
-            if "alert" in reason:
-                raise ServerFailed(f"{server.address} refuses TLS: {reason}. {self._hint()}") from error
-            kind = WrongServer if "wrong version" in reason or "record layer" in reason else ServerFailed
-            raise kind(
-                f"the TLS handshake with {server.address} has failed: {reason}. Check the port, and that it "
-                "uses TLS"
-            ) from error
+            raise handshake_failure(server, error) from error
 
     def _log_in(self) -> None:
         server = self.server
@@ -228,17 +211,10 @@ class Connection:
         except ServerFailed as error:
             if isinstance(error.__cause__, TimeoutError):
                 raise ServerFailed(f"{error}. It hangs, or this is not a client port") from error
-            raise ServerFailed(f"{error}. {self._hint()}") from error
-
-    def _hint(self) -> str:
-        server = self.server
-        if server.tls and not server.path:
-            options = server.hints["certificate"]
-            return f"Check the port. If it verifies clients, name a certificate that it trusts with {options}"
-        return f"Check that this is a client port. If it uses TLS, write rediss://{server.hints['tls']}"
+            raise ServerFailed(f"{error}. {_hint(self.server)}") from error
 
     def _no_redis(self) -> WrongServer:
-        return WrongServer(f"{self.server.address} is not a Redis server. {self._hint()}")
+        return WrongServer(f"{self.server.address} is not a Redis server. {_hint(self.server)}")
 
     def _refused(self, what: str, reply: ServerError) -> ServerRefused:
         server, address = self.server, self.server.address
@@ -333,6 +309,32 @@ class Connection:
             f"no answer within {self._silence_s:g} s" if isinstance(error, TimeoutError) else _reason(error)
         )
         return ServerFailed(f"the connection to {self.server.address} has failed: {reason}")
+
+
+def handshake_failure(server: Server, error: Exception) -> ServerFailed:
+    """Return why a TLS handshake has failed, and what to do."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        reason = error.verify_message.rstrip(".")
+        remedy = f"Name the file of its certificate authority with {server.hints['authority']}"
+        if "mismatch" in reason:
+            remedy = server.hints["name"]
+        elif "expired" in reason or "not yet valid" in reason:
+            remedy = "Renew the certificate, or correct the clock of this host"
+        return WrongServer(f"cannot trust the certificate of {server.address}: {reason}. {remedy}")
+    reason = _reason(error)
+    if "alert" in reason:
+        return ServerFailed(f"{server.address} refuses TLS: {reason}. {_hint(server)}")
+    kind = WrongServer if "wrong version" in reason or "record layer" in reason else ServerFailed
+    return kind(
+        f"the TLS handshake with {server.address} has failed: {reason}. Check the port, and that it uses TLS"
+    )
+
+
+def _hint(server: Server) -> str:
+    if server.tls and not server.path:
+        options = server.hints["certificate"]
+        return f"Check the port. If it verifies clients, name a certificate that it trusts with {options}"
+    return f"Check that this is a client port. If it uses TLS, write rediss://{server.hints['tls']}"
 
 
 def _connect(server: Server, timeout_s: float) -> socket.socket:

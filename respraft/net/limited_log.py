@@ -27,6 +27,10 @@ class LimitedLog:
         self._logged_at: dict[str, float] = {}  # Oldest first; at most LINES_PER_MINUTE_MAX.
 
     def warn(self, text: str) -> None:
+        """Log a warning."""
+        self.log(logging.WARNING, text)
+
+    def log(self, level: int, text: str) -> None:
         """Log `text`, unless it was logged within the last minute or the limit is reached."""
         now = self._clock()
         while self._logged_at and now - next(iter(self._logged_at.values())) >= REPEAT_S:
@@ -34,4 +38,4 @@ class LimitedLog:
         if text in self._logged_at or len(self._logged_at) >= LINES_PER_MINUTE_MAX:
             return
         self._logged_at[text] = now
-        self._log.warning("%s", printable(text))  # A program that uses the library has its own formatter.
+        self._log.log(level, "%s", printable(text))  # A program with the library has its own formatter.

@@ -74,6 +74,18 @@ class Listener:
             OSError: The name is unknown, or the address is in use or does not belong to this host.
         """
         sockets = bound_sockets(await resolver.resolve(host), port)
+        return await cls.on_sockets(accept, sockets, tls=tls, handles=handles)
+
+    @classmethod
+    async def on_sockets(
+        cls,
+        accept: Callable[[], asyncio.BaseProtocol],
+        sockets: Sequence[socket.socket],
+        *,
+        tls: Incoming | None = None,
+        handles: int = 1,
+    ) -> Self:
+        """As `open`, with the result of `bound_sockets`."""
         try:
             for listening in sockets:
                 listening.listen(BACKLOG)
@@ -135,6 +147,19 @@ def bound_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:
     return sockets
 
 
+def set_tcp_options(tcp: socket.socket, idle_s: int = IDLE_S) -> None:
+    """Turn on TCP_NODELAY and keepalive. Raises OSError."""
+    tcp.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (
+        ("TCP_NODELAY", 1),
+        ("TCP_KEEPIDLE", idle_s),
+        ("TCP_KEEPINTVL", idle_s // PROBES),
+        ("TCP_KEEPCNT", PROBES),
+    ):
+        if (option := getattr(socket, name, None)) is not None:
+            tcp.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
 def _bound_socket(address: str, port: int) -> socket.socket:
     family, *_, place = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]  # Asks no server.
     bound = socket.socket(family, socket.SOCK_STREAM)
@@ -143,16 +168,7 @@ def _bound_socket(address: str, port: int) -> socket.socket:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        # Accepted connections inherit these options.
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for name, value in (
-            ("TCP_NODELAY", 1),
-            ("TCP_KEEPIDLE", IDLE_S),
-            ("TCP_KEEPINTVL", IDLE_S // PROBES),
-            ("TCP_KEEPCNT", PROBES),
-        ):
-            if (option := getattr(socket, name, None)) is not None:
-                bound.setsockopt(socket.IPPROTO_TCP, option, value)
+        set_tcp_options(bound)  # Accepted connections inherit them.
         bound.bind(place)
     except OSError as error:
         bound.close()

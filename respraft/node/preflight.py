@@ -91,7 +91,7 @@ def _check_socket_path(path: str, data_dir: Path) -> None:
 def not_usable(key: str, address: str, error: OSError, end: str = "") -> ConfigError:
     """Return an error that says why a node cannot listen on the address of a key, and what to do."""
     start = f"cannot listen on {address} ({key})"
-    if key == UNIX_SOCKET:
+    if key in (UNIX_SOCKET, "--unixsocket"):
         return ConfigError(f"{start}. {_socket_remedy(address, error)}{end}")
     host, _, port = address.rpartition(":")
     if isinstance(error, LookupFailed):
