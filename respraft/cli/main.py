@@ -31,6 +31,7 @@ from respraft.cli.inspection import commands as inspection
 from respraft.cli.member import options as member_options
 from respraft.cli.output import printing, warn
 from respraft.cli.parser import Parser, file_name
+from respraft.cli.proxy import options as proxy_options
 from respraft.cli.shard import options as shard_options
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
@@ -63,6 +64,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         arguments = _parsed(argv)
         if arguments.command == "server":
             return _server(arguments)
+        if arguments.command == "proxy":
+            return _proxy(arguments)
         if arguments.command == "repair":
             return _rescue(_repair, arguments, ". The repair is not complete. Run this command again")
         if arguments.command == "recover":
@@ -105,6 +108,7 @@ def make_parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
     _add_server_parser(commands)
+    proxy_options.add_parser(commands)
     cluster = commands.add_parser(
         "cluster",
         help="run a cluster on this host, for tests",
@@ -358,6 +362,12 @@ def _check(config: Config, of_certificates: list[str]) -> int:
     with printing():
         print(effective(config), end="")
     return 0
+
+
+def _proxy(arguments: argparse.Namespace) -> int:
+    from respraft.cli.proxy.process import serve
+
+    return serve(arguments)
 
 
 def _cluster(arguments: argparse.Namespace) -> int:

@@ -1,8 +1,10 @@
 """Check a configuration for errors and risks, before the node changes anything on disk."""
 
+import contextlib
 import errno
 import os
 import socket
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -114,6 +116,15 @@ def not_usable(key: str, address: str, error: OSError, end: str = "") -> ConfigE
         errno.EACCES: "Only root may use ports below 1024: choose another one",
     }.get(error.errno or 0, str(error))
     return ConfigError(f"{start}. {remedy}{end}")
+
+
+@contextlib.contextmanager
+def naming_address(key: str, address: str) -> Iterator[None]:
+    """Refuse the start if an address cannot be used. Name the key in the configuration, and a remedy."""
+    try:
+        yield
+    except OSError as error:
+        raise not_usable(key, address, error) from error
 
 
 def _socket_remedy(path: str, error: OSError) -> str:

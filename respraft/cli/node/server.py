@@ -14,7 +14,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -41,7 +41,7 @@ from respraft.monitoring.status_page import page_of
 from respraft.net.resolver import RESOLVER
 from respraft.node.fatal import on_loop_error, start_status, storage_advice
 from respraft.node.node import ConsensusNode
-from respraft.node.preflight import UNIX_SOCKET, not_usable
+from respraft.node.preflight import UNIX_SOCKET, naming_address
 from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
 from respraft.search import vectors
@@ -309,7 +309,7 @@ async def _start(
     The last three arguments are those of `Server`.
     """
     config = node.config
-    with _naming("peer.listen", config.peer.listen):
+    with naming_address("peer.listen", config.peer.listen):
         await node.listen()
     backups = BackupSchedule(node) if config.backup.directory else None
     server = Server(
@@ -323,7 +323,7 @@ async def _start(
     )
     page = page_of(server)
     undo.callback(server.abort)
-    with _naming("client.listen", config.client.listen):
+    with naming_address("client.listen", config.client.listen):
         client_hosts = await RESOLVER.resolve(parse_address(config.client.listen)[0])
     await _listen_for_clients(server)
     http = HttpServer(
@@ -334,7 +334,7 @@ async def _start(
         page=page if config.http.status_page else None,
     )
     undo.push_async_callback(http.close)
-    with _naming("http.listen", config.http.listen):
+    with naming_address("http.listen", config.http.listen):
         await http.start(config.http, node.certificates)
     disk = DiskWatch(
         config.node.data_dir,
@@ -382,20 +382,11 @@ async def _start(
 async def _listen_for_clients(server: Server) -> None:
     client = server.config.client
     if client.unixsocket:  # First, so that it exists when the port answers.
-        with _naming(UNIX_SOCKET, client.unixsocket):
+        with naming_address(UNIX_SOCKET, client.unixsocket):
             await server.listen_on_unix_socket()
         _log.info("listening for clients on the Unix socket %s", client.unixsocket)
-    with _naming("client.listen", client.listen):
+    with naming_address("client.listen", client.listen):
         await server.listen(client.listen)
     if client.sentinel_listen:
-        with _naming("client.sentinel_listen", client.sentinel_listen):
+        with naming_address("client.sentinel_listen", client.sentinel_listen):
             await server.listen(client.sentinel_listen, as_sentinel=True)
-
-
-@contextlib.contextmanager
-def _naming(key: str, address: str) -> Iterator[None]:
-    """Refuse the start if an address cannot be used. Name the key in the configuration, and a remedy."""
-    try:
-        yield
-    except OSError as error:
-        raise not_usable(key, address, error) from error

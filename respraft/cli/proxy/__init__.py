@@ -1,0 +1,1 @@
+"""`respraft proxy`: the options, sockets and signals around the package `respraft.proxy`."""

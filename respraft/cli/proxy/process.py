@@ -1,0 +1,228 @@
+"""The process of `respraft proxy`, until SIGTERM or SIGINT.
+
+Start: check the arguments, listen, and then look for the nodes. Clients wait until one is ready.
+Stop: accept no new clients, and close each connection when it has its replies. A second signal ends the wait.
+
+A proxy runs beside each application, so it must stay small: it imports neither storage nor the engine.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+import uvloop
+
+from respraft.cli.proxy.dialer import Dialer, Tls, tls_of
+from respraft.cli.proxy.options import LOOPBACK
+from respraft.config import ConfigError, HttpConfig
+from respraft.config.open_files import REMEDY, raise_limit, shares
+from respraft.config.values import check_destination
+from respraft.exit_codes import EXIT_OK, EXIT_WRONG
+from respraft.logs import log_to_stderr, plural
+from respraft.net.client import Server, server_at
+from respraft.net.limited_log import LimitedLog
+from respraft.net.listener import HANDLES, Listener, bound_sockets
+from respraft.net.url import DEFAULT_PORT, parse_urls
+from respraft.node.preflight import naming_address
+from respraft.proxy.host import Limits
+from respraft.proxy.proxy import Proxy
+from respraft.server.runtime import systemd
+from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
+from respraft.version import VERSION
+
+REFUSAL_S: Final = 3.0
+"""A proxy that has never served ends when its cluster has been unfit for so long."""
+
+FILES_PER_CLIENT: Final = 3
+"""Its connection, its link, and a link to a failed node that is still being opened or closed."""
+
+OTHER_FILES: Final = 128
+"""The event loop, listening handles, probes, lookups, and clients that are being refused."""
+
+_ID_BYTES: Final = 16
+_WATCH_S: Final = 0.5
+_DRAIN_POLL_S: Final = 0.02
+
+_log: Final = logging.getLogger("respraft.proxy")
+
+
+class _Host:
+    """The `Host` of a real proxy."""
+
+    def __init__(self, dialer: Dialer) -> None:
+        self._dialer = dialer
+        self._loop = asyncio.get_running_loop()
+        self._limited_log = LimitedLog(time.monotonic, _log)
+
+    def now_s(self) -> float:
+        return time.monotonic()
+
+    def call_later(self, delay_s: float, callback: Callable[[], object]) -> object:
+        return self._loop.call_later(delay_s, callback)
+
+    def connect(self, address: str, protocol: asyncio.Protocol) -> None:
+        self._dialer.connect(address, protocol)
+
+    def random_id(self) -> bytes:
+        return os.urandom(_ID_BYTES)
+
+    def log(self, level: int, text: str) -> None:
+        self._limited_log.log(level, text)
+
+
+def serve(arguments: argparse.Namespace) -> int:
+    """Run a proxy, and return the exit code of the process. Raises ConfigError."""
+    own = _own_addresses(arguments)
+    nodes = _nodes(arguments.addresses, own)
+    tls = tls_of(arguments, nodes)
+    log_to_stderr()
+    limit_allocator()
+    raise_limit()
+    limits = Limits(
+        timeout_s=arguments.timeout,
+        clients_max=_clients_that_fit(arguments.max_clients),
+        buffer_bytes_max=arguments.buffer_bytes_max,
+    )
+    addresses = list(dict.fromkeys(node.address for node in nodes))
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        return runner.run(_run(arguments, addresses, limits, tls))
+
+
+def _own_addresses(arguments: argparse.Namespace) -> list[tuple[str, int]]:
+    port = arguments.port
+    if port is None:
+        port = 0 if arguments.unixsocket and not arguments.bind else DEFAULT_PORT
+    if not arguments.unixsocket and (arguments.unixsocketperm or not port):
+        option = "--unixsocketperm" if port else "--port 0"
+        raise ConfigError(f"{option} needs --unixsocket, the path of a socket for clients")
+    return [(host, port) for host in arguments.bind or LOOPBACK] if port else []
+
+
+def _nodes(words: Sequence[str], own: Sequence[tuple[str, int]]) -> list[Server]:
+    if any(each.isdigit() for word in words for each in word.split(",")):
+        raise ConfigError("an address is only a number. Write host:port. The proxy's own port is --port")
+    nodes = []
+    for url in [url for word in words for url in parse_urls(word)]:
+        if url.user or url.password or url.database:
+            raise ConfigError(
+                "an address has a login or a database. Write only host:port, and give the rest to the "
+                "application: its connections log in as themselves"
+            )
+        if url.path:
+            raise ConfigError("a node's address must be host:port. The proxy's own socket is --unixsocket")
+        node = server_at(url)
+        check_destination("an address", node.address)
+        if any((host, node.port) in own for host in (LOOPBACK if node.host == "localhost" else [node.host])):
+            raise ConfigError(f"{node.address} is also the address of this proxy. Choose another --port")
+        nodes.append(node)
+    return nodes
+
+
+def _clients_that_fit(wanted: int) -> int:
+    """Leave each client the descriptors that it needs to change its node. Raises ConfigError."""
+    files = shares()
+    room = (files.limit - OTHER_FILES - files.strangers) // FILES_PER_CLIENT
+    cause = f"this process may open only {files.limit} files"
+    if room < 1:
+        raise ConfigError(f"{cause}, too few for a proxy. {REMEDY}")
+    if room < wanted:
+        _log.warning("--max-clients is lowered from %d to %d, because %s. %s", wanted, room, cause, REMEDY)
+    return min(wanted, room)
+
+
+async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limits, tls: Tls | None) -> int:
+    loop, signals = asyncio.get_running_loop(), asyncio.Queue[int]()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, signals.put_nowait, number)
+    loop.add_signal_handler(signal.SIGHUP, partial(tls.poll.begin, forced=True) if tls else lambda: None)
+    proxy = Proxy(addresses, _Host(Dialer(tls, _own_addresses(arguments))), limits)
+    async with contextlib.AsyncExitStack() as undo:
+        undo.callback(proxy.abort)
+        if arguments.http_listen:
+            await _serve_http(proxy, limits, arguments.http_listen, undo)
+        with contextlib.ExitStack() as listeners:
+            places = await _listen(proxy, arguments, listeners)
+            _log.info("respraft %s: the proxy for %s listens on %s", VERSION, ", ".join(addresses), places)
+            proxy.start()
+            quiet_garbage_collector()
+            systemd.notify_started()
+            if refusal := await _watch(proxy, tls, signals):
+                _log.critical("the proxy stops: %s", refusal)
+                return EXIT_WRONG
+        await _drain(proxy, arguments.drain_timeout, signals)
+    _log.info("stopped")
+    return EXIT_OK
+
+
+async def _listen(proxy: Proxy, arguments: argparse.Namespace, undo: contextlib.ExitStack) -> str:
+    """Listen for clients, and return where."""
+    places = []
+    if arguments.unixsocket:  # First, so that it exists when the port answers.
+        places.append(path := str(arguments.unixsocket))
+        with naming_address("--unixsocket", path):
+            undo.callback((await Listener.open_unix(proxy.accept, path, arguments.unixsocketperm)).close)
+    if own := _own_addresses(arguments):
+        first, port = own[0]
+        with naming_address("--bind" if arguments.bind else "--port", Server(host=first, port=port).address):
+            sockets = bound_sockets([host for host, _ in own], port)
+            places += [Server(host=each.getsockname()[0], port=port).address for each in sockets]
+            undo.callback((await Listener.on_sockets(proxy.accept, sockets, handles=HANDLES)).close)
+    return ", ".join(places)
+
+
+async def _serve_http(proxy: Proxy, limits: Limits, address: str, undo: contextlib.AsyncExitStack) -> None:
+    from respraft.monitoring import proxy_metrics
+    from respraft.monitoring.http import HttpServer
+
+    http = HttpServer(
+        live=lambda: (True, "alive"),
+        live_paths=("/livez", "/healthz"),
+        ready=proxy.check,
+        metrics=partial(proxy_metrics.render, proxy, limits),
+    )
+    undo.push_async_callback(http.close)
+    with naming_address("--http-listen", address):
+        await http.start(HttpConfig(listen=address))
+
+
+async def _watch(proxy: Proxy, tls: Tls | None, signals: asyncio.Queue[int]) -> str:
+    """Wait for a signal, and return "". Or return why the proxy cannot serve this cluster."""
+    hopeful_s, warn = time.monotonic(), LimitedLog(time.monotonic, _log).warn
+    while not await _is_signalled(signals, _WATCH_S):
+        if tls is not None:
+            tls.poll.begin()
+        if not (proxy.nodes.has_served or proxy.nodes.refusal or any(node.is_usable for node in proxy.nodes)):
+            warn(f"waiting for the cluster: {proxy.nodes.problems()}")
+        if proxy.nodes.has_served or not proxy.nodes.refusal:
+            hopeful_s = time.monotonic()
+        elif time.monotonic() - hopeful_s >= REFUSAL_S:
+            return proxy.nodes.refusal
+    return ""
+
+
+async def _drain(proxy: Proxy, seconds: float, signals: asyncio.Queue[int]) -> None:
+    proxy.drain()
+    _log.info("stopping. Clients get their replies for up to %g s. A second SIGTERM ends that", seconds)
+    end_s = time.monotonic() + seconds
+    while proxy.connections:
+        if time.monotonic() >= end_s or await _is_signalled(signals, _DRAIN_POLL_S):
+            _log.warning(
+                "closing %s without all replies. The commands may have run. --drain-timeout sets the wait",
+                plural(len(proxy.connections), "connection"),
+            )
+            return
+
+
+async def _is_signalled(signals: asyncio.Queue[int], within_s: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(within_s):
+            await signals.get()
+            return True
+    return False

@@ -1,0 +1,1 @@
+"""`respraft proxy` in front of real nodes."""
