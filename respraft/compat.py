@@ -212,6 +212,8 @@ class Compat:
         """The quarantine of a command begins with its keys."""
         self.bars_fatal_writes: Final = level >= 6
         """The log has `Verdict.ENDED_NODE`, and the quarantine bars such writes from workers."""
+        self.resumes_connections: Final = level >= 6
+        """Batches can have stamps, and the state has records of connections (`engine/ledger.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

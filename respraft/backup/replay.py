@@ -23,6 +23,7 @@ from respraft.replica.payload import (
     kind_of,
     parse_commands,
     parse_ruling,
+    parse_spans,
     read_header,
 )
 from respraft.replica.ruling import Ruling
@@ -122,7 +123,7 @@ class Replay:
         commands, databases = parse_commands(entry.payload) if kind_of(entry) == KIND_BATCH else ((), [])
         if count >= len(commands):
             raise BadBackup(f"entry {entry.index} has no command {count}")
-        body = Body(list(commands)[:count], databases[:count], PACKED_BYTES_MAX)
+        body = Body(list(commands)[:count], databases[:count], PACKED_BYTES_MAX, parse_spans(entry.payload))
         self._waiting = [replace(entry, payload=body.payload(*read_header(entry.payload)[1:]))]
         self.step(lambda _entry: True)
 

@@ -42,6 +42,7 @@ from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context, ExpiryAhead
 from respraft.engine.disk_full import NO_ROOM, full_node
 from respraft.engine.effects import DENIALS
+from respraft.engine.ledger import UNRUN, Ledger
 from respraft.engine.long.entry_reads import EntryReads
 from respraft.engine.long.sliced_reads import Unfinished
 from respraft.engine.long.suspect_entries import Tracer
@@ -67,6 +68,7 @@ from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.keyspace.rows.budget import OverBudget
 from respraft.keyspace.rows.ordered_map import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
+from respraft.replica.stamp import Span
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.errors import Held, ReplyError, not_allowed_inside
@@ -144,6 +146,7 @@ class Executor:
         self._keyspace: Final = keyspace
         self._meter: Final = meter
         self._has_held = False  # A write of this entry waits for a move.
+        self._ledger: Ledger | None = None  # Of an entry with stamps.
         self._depth = 0  # Wrappers that have called a command, and wait for it.
         self._number_before = 0  # `Keyspace.number` before the client's command.
         self.on_forget: Callable[[], None] | None = None
@@ -490,6 +493,7 @@ class Executor:
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, Args]],
         pipelines: Sequence[Pipeline] = (),
+        spans: Sequence[Span] = (),
     ) -> list[Outcome]:
         """Run the writes of a committed entry, and this node's reads between them (`Machine.apply`)."""
         self._index = index
@@ -505,14 +509,16 @@ class Executor:
             writes.form_series()
         writes.prefetch(keyspace.databases)
         outcomes: list[Outcome] = []
-        done = 0
+        self._ledger = ledger = Ledger(keyspace, spans, len(commands), time_ms) if spans else None
+        done, end = 0, len(commands)
         if reads:
             between = resolver.resolve([read[2] for read in reads], [read[1] for read in reads])
             between.prefetch(keyspace.databases)
             for place, read in enumerate(reads):
                 done = self._run_writes(writes, first, done, read[0], outcomes)
                 if done < read[0]:
-                    return outcomes
+                    end = done
+                    break
                 left = self.left_reads
                 must_follow = left is not None and left.has_left_some_before(place)
                 may_try = self.budget.shared.entry_allows_read() and not must_follow
@@ -522,7 +528,10 @@ class Executor:
                 if left is None:
                     left = self.left_reads = EntryReads(keyspace, writes, between, reads, pipelines)
                 self._leave_read(left, place, outcomes, is_long=is_long)
-        self._run_writes(writes, first, done, len(commands), outcomes)
+        self._run_writes(writes, first, done, end, outcomes)
+        if ledger is not None:
+            self._ledger = None
+            ledger.close()
         return outcomes
 
     def _run_writes(self, calls: Calls, revision: int, start: int, end: int, outcomes: list[Outcome]) -> int:
@@ -540,6 +549,8 @@ class Executor:
                 if self._has_held and (definition is self._transaction or not definition.flags & INTERNAL):
                     outcomes.append(BEHIND_HELD)
                     position += 1
+                elif self._ledger is not None:
+                    position = self._call_stamped(self._ledger, calls, position, end, outcomes)
                 else:
                     position = self._call_next(calls, position, end, _CLIENT, outcomes)
         except NeedsWorker:
@@ -547,6 +558,41 @@ class Executor:
         finally:
             context.allow_writes(allowed=False)
         return position
+
+    def _call_stamped(
+        self, ledger: Ledger, calls: Calls, start: int, end: int, outcomes: list[Outcome]
+    ) -> int:
+        """Do what `_call_next` does, in an entry with commands of proxied connections."""
+        definition, refusal = calls.definitions[start], ledger.refusal_at(start)
+        if refusal is not None:
+            self._meter.take_back(definition)
+            outcomes.append(refusal)
+            return start + 1
+        if definition.kind is not Kind.WRITE and ledger.covers(start):
+            outcomes.append(self._call_logged_read(calls, start))
+            ledger.note(start, outcomes[-1], is_transaction=False, is_read=True)
+            return start + 1
+        stop = self._call_next(calls, start, ledger.series_end(start, end), _CLIENT, outcomes)
+        for position in range(start, stop):
+            ledger.note(position, outcomes[position - stop], is_transaction=definition is self._transaction)
+        return stop
+
+    def _call_logged_read(self, calls: Calls, position: int) -> Outcome:
+        """Run a read that a later write has brought into the log. Leave one at a limit to its own node.
+
+        It is in no series, because the series of a read charges the turn, which differs between nodes.
+        """
+        outcomes: list[Outcome] = []
+        self._meter.lookups.begin()
+        try:
+            self._call_next(calls, position, position + 1, _CLIENT, outcomes)
+        except NeedsWorker:
+            outcomes.clear()
+        if not outcomes or self.budget.is_exhausted:
+            self._meter.take_back(calls.definitions[position])
+            return UNRUN
+        self._meter.lookups.end()
+        return outcomes[0]
 
     def _try_read(self, calls: Calls, place: int, outcomes: list[Outcome]) -> bool:
         """Run a read of an entry. Return False if it needs a worker."""
@@ -594,6 +640,8 @@ class Executor:
             How many keys were deleted or changed.
         """
         revision = self._keyspace.revisions.for_expiry(index, time_ms)  # Always: `due_ms` differs by node.
+        if 0 < self._keyspace.connections.due_ms <= time_ms:
+            self._keyspace.expire_connections(time_ms, revision)
         due_ms = self._keyspace.next_upkeep()
         if due_ms is None or due_ms > time_ms:
             return 0

@@ -24,6 +24,7 @@ from respraft.engine.disk_full import full_node
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_receivers
 from respraft.engine.executor import Executor
+from respraft.engine.ledger import record_failure
 from respraft.engine.long.commands import WRITE, Stopwatch, blame_of_long, count_dropped, error_of, innermost
 from respraft.engine.long.reads import LongReadStarter
 from respraft.engine.long.suspect_entries import EntryResult, SuspectRun, Tracer
@@ -46,6 +47,7 @@ from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.keyspace.cache import CACHE_BYTES_MAX
+from respraft.keyspace.connection_records import ConnectionRecords
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.flusher import CHANGED_BYTES_MAX
 from respraft.keyspace.indexes import Indexes, indexes_of
@@ -54,6 +56,7 @@ from respraft.keyspace.revision_clock import RevisionClock
 from respraft.keyspace.rows.record import META
 from respraft.keyspace.slots import Slots
 from respraft.replica.ruling import Blame, Trace
+from respraft.replica.stamp import Span
 from respraft.replica.state_machine import (
     ContinueLater,
     EntryRun,
@@ -125,6 +128,7 @@ class KeyspaceMachine:
         self._changed_bytes_max = changed_bytes_max
         self._vector_bytes = vector_bytes
         self._commands = 0  # Of the entry that is being applied.
+        self._spans: Sequence[Span] = ()  # Of the next one.
         self._run_load = 0.0  # The sum of `Budget.entry_load` since the last commit.
         self._wanted_effects = 0
         self._compat = NEW_CLUSTER
@@ -235,7 +239,8 @@ class KeyspaceMachine:
         start_s = self.meter.clock_s()
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
-        outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines)
+        spans, self._spans = self._spans, ()
+        outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines, spans)
         left, self._executor.left_reads = self._executor.left_reads, None
         if left is not None:
             self._long_reads.start_entry(left, [args for _, _, args in reads], outcomes)
@@ -250,6 +255,10 @@ class KeyspaceMachine:
         self.activity.command(b"")
         self._run_load += self._executor.budget.shared.entry_load()
         return outcomes
+
+    def use_spans(self, spans: Sequence[Span]) -> None:
+        """Take the stamps of the next batch (`Machine.use_spans`)."""
+        self._spans = spans
 
     def wants_read_ahead(self) -> bool:
         """Tell whether the store waits for the disk, so that `read_ahead` pays."""
@@ -310,7 +319,8 @@ class KeyspaceMachine:
         if not self._compat.records_dropped_once:
             return error
         revision = self.revisions.for_writes(write.index, write.time_ms, 1)
-        return record_dropped(self._executor, revision, write.command, error)
+        fail = partial(record_dropped, self._executor, revision, write.command, error)
+        return record_failure(self._keyspace, write, fail)
 
     def bars(self, write: LongWrite) -> bool:
         """Tell whether a long write gets no worker (`Machine.bars`)."""
@@ -540,6 +550,10 @@ class KeyspaceMachine:
         return self._keyspace.revisions
 
     @property
+    def connections(self) -> ConnectionRecords:
+        return self._keyspace.connections
+
+    @property
     def slots(self) -> Slots | None:
         """Return the slots of this group. None: the cluster is not sharded."""
         return self._keyspace.slots
@@ -571,7 +585,8 @@ class KeyspaceMachine:
 
     def next_upkeep(self) -> int | None:
         """Return when expiry or an index has work. It may be too early, and is never too late."""
-        return self._keyspace.next_upkeep()
+        keys_ms, records_ms = self._keyspace.next_upkeep(), self._keyspace.connections.due_ms
+        return records_ms if records_ms and (keys_ms is None or records_ms < keys_ms) else keys_ms
 
     def sizes(self) -> dict[int, tuple[int, int]]:
         """Return, for each database that is not empty, how many keys it has and how many have a TTL."""

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from respraft.keyspace.cache import CACHE_BYTES_MAX, Cache
+from respraft.keyspace.connection_records import META_CONNECTIONS, ConnectionRecords
 from respraft.keyspace.database import Database
 from respraft.keyspace.flusher import CHANGED_BYTES_MAX, Flusher
 from respraft.keyspace.imports import META_IMPORTS, Imports
@@ -24,6 +25,7 @@ from respraft.keyspace.rows.ordered_map import (
     undo,
 )
 from respraft.keyspace.rows.record import (
+    CONNECTIONS,
     DATABASES,
     EXECUTED_REQUESTS,
     LIBRARIES,
@@ -109,8 +111,7 @@ class Keyspace:
         self.show_upkeep: Callable[[int, bytes, bytes], None] | None = None
         """Gets the database as clients number it, an index, and a key or b"", before upkeep works on that
         index. It gets an empty name when that work has ended without an exception."""
-        numbers = (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES, PIECES)
-        self._by_number = [self._open_database(number) for number in numbers]
+        self._by_number = [self._open_database(number) for number in range(CONNECTIONS + 1)]
         order = store.get(META + META_DATABASES) or bytes(range(DATABASES))
         self.databases = [self._by_number[number] for number in order]
         """By the number that clients use."""
@@ -124,6 +125,9 @@ class Keyspace:
         self.swap_revisions = [int.from_bytes(swaps[at : at + 8], "big") for at in range(0, len(swaps), 8)]
         """For each of these numbers the revision of its last SWAPDB, or 0."""
         self.executed = OnceReplies(self._by_number[EXECUTED_REQUESTS])
+        self.connections: Final = ConnectionRecords(
+            self._by_number[CONNECTIONS], store.get(META + META_CONNECTIONS)
+        )
         self.scripts = Scripts(self._by_number[SCRIPTS])
         self.libraries = SystemTable(self._by_number[LIBRARIES])
         """Libraries of functions, by name."""
@@ -218,6 +222,14 @@ class Keyspace:
             if upkeep.left() <= 0 or (database.indexes is not None and self.budget.steps > end):
                 break
         del part.hashes[len(part.fields) :]
+
+    def expire_connections(self, time_ms: int, revision: int) -> None:
+        """Delete old records of connections, outside any command. Their `due_ms` has come."""
+        self.flusher.begin()
+        self.allow_writes(allowed=True)
+        self.connections.rotate(time_ms, revision)
+        self.allow_writes(allowed=False)
+        self.journal.clear()
 
     def build_indexes(self, keys_max: int) -> None:
         """Go on with one search index that has work left. The work grows with the limit of `expire`."""
@@ -382,6 +394,8 @@ class Keyspace:
             meta[META_REVISIONS] = revisions
         if imports := self.imports.encode():
             meta[META_IMPORTS] = imports
+        if connections := self.connections.encode():
+            meta[META_CONNECTIONS] = connections
         if pause := self.upkeep.encode():
             meta[META_EXPIRY_PAUSE] = pause
         if self.slots is not None:

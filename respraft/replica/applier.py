@@ -33,6 +33,7 @@ from respraft.replica.payload import (
     parse_commands,
     parse_header,
     parse_ruling,
+    parse_spans,
 )
 from respraft.replica.proposer import Proposer
 from respraft.replica.rollback_check import has_start_counter
@@ -343,6 +344,8 @@ class Applier:
         Returns:
             The replies, and whether the entry has ended in front of a write that is too long.
         """
+        if spans := parse_spans(entry.payload):
+            self.machine.use_spans(spans)
         replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads, bundles)
         is_too_long = bool(replies) and isinstance(replies[-1], TooLong)
         if is_too_long:
@@ -405,6 +408,7 @@ class Applier:
             databases[0] if databases else 0,
             self.fingerprints.value,
             partial(with_fingerprint, meta, self.fingerprints.since),
+            parse_spans(entry.payload),
         )
 
     def keep_long(self, entry: Entry, run: LongRun, now_ms: float) -> tuple[list[Answer], list[Effect]]:

@@ -9,6 +9,7 @@ from respraft.raft.message import Index
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.bundle import Bundle, Client
 from respraft.replica.payload import EMPTY, KIND_BATCH, KIND_LONG, Body
+from respraft.replica.stamp import Span
 from respraft.replica.state_machine import AttachedRead, Command, Reply
 
 
@@ -71,7 +72,7 @@ class Batch:
             commands, databases = self.writes()
             if self.is_long:
                 del commands[1:], databases[1:]
-            self._body = Body(commands, databases, pack_bytes_min)
+            self._body = Body(commands, databases, pack_bytes_min, self._spans())
         return self._body.payload(session, self.sequence, KIND_LONG if self.is_long else KIND_BATCH)
 
     def writes(self) -> tuple[list[Command], list[int]]:
@@ -84,6 +85,15 @@ class Batch:
             if some_elsewhere:
                 databases += [bundle.database] * len(bundle.writes)
         return commands, databases
+
+    def _spans(self) -> list[Span]:
+        spans: list[Span] = []
+        start = 0
+        for bundle in self.bundles:
+            if bundle.stamps and bundle.writes:
+                spans.append((start, len(bundle.writes), len(bundle.replies), bundle.stamps))
+            start += len(bundle.writes)
+        return spans
 
     def attached_reads(self) -> list[AttachedRead]:
         """Return the reads of all bundles, with their positions among the writes of the batch."""

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
+from respraft.replica.stamp import Stamp
 from respraft.replica.state_machine import Command, DatabaseCommand, Reply
 
 Client: TypeAlias = Any
@@ -28,6 +29,7 @@ class Bundle:
         "replies",
         "request_bytes",
         "stale",
+        "stamps",
         "writes",
     )
 
@@ -57,6 +59,8 @@ class Bundle:
         self.reads = reads
         self.request_bytes = request_bytes
         self.stale = stale
+        self.stamps: list[Stamp] | None = None
+        """Of a proxied connection. Then no read precedes a write."""
         self.barrier = 0
         """Without writes: the read barrier that was reserved after all commands had arrived. 0: none."""
         self.is_long = False

@@ -14,6 +14,7 @@ Forms of a body:
     ROWS    0    msgpack [commands, databases]
     COLUMNS 1    msgpack [name, [first arguments, second arguments, ...]]: commands of one name, in database 0
     PACKED  + 2  size u32 | one of the two forms, compressed as an LZ4 block
+    STAMPED + 4  any of these | msgpack spans (`stamp.py`) | their size u32
 
 The header of a batch has session and sequence, so a leader can check them without reading the body.
 
@@ -34,6 +35,7 @@ import msgspec
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.columns import Columns, columns_of
 from respraft.replica.ruling import Blame, Ruling
+from respraft.replica.stamp import Span
 from respraft.replica.state_machine import Command
 
 KIND_BATCH: Final = 1
@@ -48,6 +50,7 @@ KIND_RULING: Final = 8
 FORM_ROWS: Final = 0
 FORM_COLUMNS: Final = 1
 FORM_PACKED: Final = 2  # Added to one of the others.
+FORM_STAMPED: Final = 4  # So is this.
 
 PACKED_BYTES_MAX: Final = 256 << 20
 """Larger bodies are neither compressed nor decompressed."""
@@ -65,11 +68,13 @@ _HEADER: Final = struct.Struct("<BQQ")
 _OFFSET: Final = struct.Struct("<BqQ")
 _BATCH_HEADER: Final = struct.Struct("<BQQB")
 _PACKED_HEADER: Final = struct.Struct("<BQQBL")
+_SPANS_SIZE_BYTES: Final = 4
 FORM_AT: Final = _HEADER.size
 """Position of the form in a payload."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_rows = msgspec.msgpack.Decoder(tuple[list[Command], list[int]]).decode
 _decode_columns = msgspec.msgpack.Decoder(tuple[bytes, list[list[bytes]]]).decode
+_decode_spans = msgspec.msgpack.Decoder(list[Span]).decode
 _decode_blame = msgspec.msgpack.Decoder(Blame | None).decode
 
 TIME_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 0, 0)
@@ -92,13 +97,20 @@ class Body:
 
     __slots__ = ("_data", "_form", "_size")
 
-    def __init__(self, commands: Sequence[Command], databases: Sequence[int], pack_bytes_min: int) -> None:
+    def __init__(
+        self,
+        commands: Sequence[Command],
+        databases: Sequence[int],
+        pack_bytes_min: int,
+        spans: Sequence[Span] = (),
+    ) -> None:
         """Encode commands.
 
         Args:
             commands: The commands in order.
             databases: The database of each command; empty: all are 0.
             pack_bytes_min: Smaller bodies are not compressed.
+            spans: Of the commands of proxied connections.
         """
         columns = None if databases else columns_of(commands)
         if columns is not None:
@@ -110,10 +122,14 @@ class Body:
             packed = lz4.block.compress(self._data, mode="fast", acceleration=PACK_HASTE, store_size=False)
             if len(packed) <= size - size // PACK_SPARES:
                 self._form, self._data = self._form + FORM_PACKED, packed
+        if spans:
+            encoded = _encode(spans)
+            self._form += FORM_STAMPED
+            self._data += encoded + len(encoded).to_bytes(_SPANS_SIZE_BYTES, "little")
 
     def payload(self, session: int, sequence: int, kind: int = KIND_BATCH) -> bytes:
         """Return the payload of a batch with this body."""
-        if self._form >= FORM_PACKED:
+        if self._form & FORM_PACKED:
             return _PACKED_HEADER.pack(kind, session, sequence, self._form, self._size) + self._data
         return _BATCH_HEADER.pack(kind, session, sequence, self._form) + self._data
 
@@ -136,7 +152,7 @@ def marked_as_skipped(payload: bytes) -> bytes:
 
 def is_skipped(payload: bytes) -> bool:
     """Tell whether a batch is a result of `marked_as_skipped`."""
-    return size_of(payload) < len(payload) - _PACKED_HEADER.size
+    return size_of(payload) < len(payload) - _PACKED_HEADER.size and not payload[FORM_AT] & FORM_STAMPED
 
 
 def open_payload(node_id: int, nonce: int) -> bytes:
@@ -220,7 +236,7 @@ def parse_header(payload: bytes) -> tuple[int, int, int]:
 
 def size_of(payload: bytes) -> int:
     """Return the size of a payload before it was compressed."""
-    if len(payload) > _PACKED_HEADER.size and has_commands(payload[0]) and payload[FORM_AT] >= FORM_PACKED:
+    if len(payload) > _PACKED_HEADER.size and has_commands(payload[0]) and payload[FORM_AT] & FORM_PACKED:
         size: int = _PACKED_HEADER.unpack_from(payload)[4]
         return size
     return len(payload)
@@ -234,13 +250,30 @@ def parse_commands(payload: bytes) -> tuple[Sequence[Command], list[int]]:
     """
     try:
         form = payload[FORM_AT]
-        if form > FORM_COLUMNS + FORM_PACKED:
+        if form > FORM_COLUMNS + FORM_PACKED + FORM_STAMPED:
             raise UnknownPayload(f"the form {form} of a batch is not known to this version of respraft")
+        if form & FORM_STAMPED:
+            form, payload = form - FORM_STAMPED, payload[: _spans_at(payload)]
         if form < FORM_PACKED:
             return _decode(form, memoryview(payload)[_BATCH_HEADER.size :])
         return _decode(form - FORM_PACKED, _unpacked(payload))
     except (IndexError, msgspec.DecodeError, lz4.block.LZ4BlockError, struct.error) as error:
         raise UnknownPayload(f"a batch cannot be decoded: {error}") from error
+
+
+def parse_spans(payload: bytes) -> Sequence[Span]:
+    """Return the spans of a batch that `parse_commands` has read. Raises UnknownPayload."""
+    if not payload[FORM_AT] & FORM_STAMPED:
+        return ()
+    try:
+        spans: list[Span] = _decode_spans(payload[_spans_at(payload) : -_SPANS_SIZE_BYTES])
+    except msgspec.DecodeError as error:
+        raise UnknownPayload(f"the stamps of a batch cannot be decoded: {error}") from error
+    return spans
+
+
+def _spans_at(payload: bytes) -> int:
+    return max(0, len(payload) - _SPANS_SIZE_BYTES - int.from_bytes(payload[-_SPANS_SIZE_BYTES:], "little"))
 
 
 def parse_foreign(payload: bytes, databases_max: int) -> tuple[Sequence[Command], list[int]]:
@@ -264,6 +297,11 @@ def parse_foreign(payload: bytes, databases_max: int) -> tuple[Sequence[Command]
         raise UnknownPayload(f"a batch of {count} commands; the limit is {COMMANDS_MAX}")
     if not isinstance(commands, Columns) and not all(commands):
         raise UnknownPayload("a batch with a command that has no name")
+    end = 0
+    for start, length, _, stamps in parse_spans(payload):
+        if not (end <= start < count and length and stamps):
+            raise UnknownPayload("the stamps of a batch do not fit its commands")
+        end = start + length
     if databases:
         if len(databases) != count:
             raise UnknownPayload(f"a batch of {count} commands names {len(databases)} databases")

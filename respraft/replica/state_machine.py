@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeAlias
 
 from respraft.replica.ruling import Blame, Trace
+from respraft.replica.stamp import Span
 from respraft.watchdog.activity import Activity
 from respraft.worker.interface import TaskState
 
@@ -82,6 +83,7 @@ class LongWrite:
     """The checksum to continue, as `Machine.checksum` does."""
     meta: Callable[[int], Mapping[bytes, bytes]]
     """Takes the continued checksum, and returns what to store with the changes, as `Machine.commit` does."""
+    spans: Sequence[Span] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,6 +245,10 @@ class Machine(Protocol):
             reply: that write needs a long entry. A read may have `InWorker` or `RunLater` as its reply.
         """
         ...
+
+    def use_spans(self, spans: Sequence[Span]) -> None:
+        """Let the next `apply` fence these writes of proxied connections, and store their replies."""
+        raise TypeError("the log has writes of a proxy, but this state machine has no keyspace")
 
     def wants_read_ahead(self) -> bool:
         """Return whether to call `read_ahead` now. This is asked once in each turn."""

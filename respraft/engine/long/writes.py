@@ -14,6 +14,7 @@ from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo
 from respraft.engine.effects import DENIALS, KEY_READS, MESSAGE, SHARD_MESSAGE, Effects
 from respraft.engine.executor import Executor
+from respraft.engine.ledger import record_failure
 from respraft.engine.long.commands import WRITE, Counted, Stopwatch, WorkerMeter, count_completed
 from respraft.engine.long.packed_effects import PackedEffects, of_kinds, pack
 from respraft.engine.long.upkeep import is_upkeep
@@ -111,7 +112,7 @@ def _run(
 ) -> _Result:
     """Runs in the worker."""
     begin = partial(_begin, lookup, level, counting, store)
-    entry = write.index, write.time_ms, [write.command], [write.database], ()
+    entry = write.index, write.time_ms, [write.command], [write.database], (), (), write.spans
     executor, meter = begin()
     effects: list[PackedEffects] = []  # They take less memory when they are packed.
     executor.on_forget = lambda: effects.extend(pack(executor.context.effects.take()))
@@ -128,7 +129,7 @@ def _run(
         if refusal is None:
             outcomes = executor.apply(*entry)
         else:
-            outcomes = [refusal]
+            outcomes = [record_failure(executor.context.keyspace, write, lambda: refusal)]
             executor.context.keyspace.revisions.for_writes(write.index, write.time_ms, 1)
         meter.count_failure(executor.resolver.definition(original(write.command)), refusal)
     keyspace = executor.context.keyspace

@@ -47,6 +47,9 @@ SHORTAGES: Final = DATABASES + 4
 PIECES: Final = DATABASES + 5
 """Numbers of other such databases (`keyspace/system_tables.py`)."""
 
+CONNECTIONS: Final = DATABASES + 6
+"""And that of `keyspace/connection_records.py`."""
+
 STRING: Final = 1
 HASH: Final = 2
 LIST: Final = 3

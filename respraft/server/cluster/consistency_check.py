@@ -29,6 +29,7 @@ import msgspec
 from msgspec import Meta
 
 from respraft import version
+from respraft.keyspace.connection_records import ROWS_PREFIX
 from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
@@ -128,7 +129,8 @@ def _add(digest: blake2b, rows: Iterator[tuple[bytes, bytes]]) -> bool:
     parts: list[bytes] = []
     size = 0
     for key, value in rows:
-        if key != KEY_OF_FORMAT:  # A node writes it at its first start, and not because of a log entry.
+        # No log entry writes the format. And the release before an upgrade may have worded a stored reply.
+        if key != KEY_OF_FORMAT and not key.startswith(ROWS_PREFIX):
             parts += b"%d %d " % (len(key), len(value)), key, value
             size += len(value)
         if len(parts) >= 3 * ROWS_AT_ONCE or size >= BYTES_AT_ONCE:
