@@ -228,8 +228,9 @@ class Connection(asyncio.Protocol):
                 self._unread = self._client.get_write_buffer_size()
             if answered > self._answered:
                 self._answered, self._answered_s = answered, now_s
-                flags |= wire.SERVED
-            if flags & wire.SERVED and self._stalled_s is not None:
+                if self._stalled_s is not None:
+                    self._note_progress()
+            elif flags & wire.SERVED:
                 self._note_progress()
             self._kept.drop(offset)
             self._kept_position, self._granted, self._seen = position, granted, max(seen, self._seen)

@@ -44,6 +44,7 @@ from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.parked import ParkedCommands
 from respraft.server.clients.pause import Pause
+from respraft.server.clients.proxies import Proxies
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -243,6 +244,14 @@ class Server:
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.draining = Draining(lambda: self.slots, self._other_leader, self.table.check)
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
+        self.proxies = Proxies(
+            self.replica,
+            self._keyspace,
+            self.subscriptions,
+            node_id=lambda: self.node.node_id,
+            will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
+            call_soon=self._loop.call_soon,
+        )
         self.held = HeldClients(self._loop, self.effects)
         self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
         self.waiting = WaitingClients(
@@ -552,6 +561,7 @@ class Server:
         self.accounts.audit.tick()
         self.accounts.report_unreadable()
         self.clients.close_idle()
+        self.proxies.tick()
         self._commit_hints.tick()
         self._cache_guard.tick()
         self.history_fetch.tick()

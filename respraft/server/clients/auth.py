@@ -167,6 +167,8 @@ class Accounts(EffectReceiver):
         self._reported: list[bytes] = []  # Unreadable users.
         self._catching_up = users() is not None  # True: logins are checked again after each change.
         self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Their password hashes.
+        self.passwords: dict[Caller, bytes] = {}
+        """Of the last login of each proxied connection, for its next node. These add themselves."""
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
         self.denied: Counter[str] = Counter()
@@ -275,6 +277,8 @@ class Accounts(EffectReceiver):
             raise wrong_password()
         if self._catching_up:
             self._early[client] = hash_of(password)
+        if client in self.passwords:
+            self.passwords[client] = password
         return user
 
     def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:

@@ -13,6 +13,7 @@ from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.slots import Slots
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client
+from respraft.replica.stamp import Stamp
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.runtime.deferred import Deferred
@@ -178,6 +179,20 @@ class Request:
     def abort(self) -> None:
         """End the wait of the clients, because `answer` has raised."""
         self._failed(self.clients)
+
+
+class Proxied(Protocol):
+    """A connection whose wait may continue on another node."""
+
+    def stamp(self, kind: int) -> Stamp: ...
+
+    def waited_ms(self) -> int:
+        """Return for how long its command has waited before it came to this node."""
+        ...
+
+    def waits_with(self, args: Args) -> None:
+        """Take the command that stands for its own from now on."""
+        ...
 
 
 class Owner(Protocol):

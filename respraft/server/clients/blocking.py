@@ -43,15 +43,18 @@ from respraft.engine.effects import (
     SORTED_SET_EVENT,
     STREAM_EVENT,
 )
+from respraft.engine.ledger import is_fenced
+from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
 from respraft.keyspace.rows.record import LIST, STREAM
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client
+from respraft.replica.stamp import TRY
 from respraft.resp.errors import Held, ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
-from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, Request, WaitState
+from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, Proxied, Request, WaitState
 from respraft.server.clients.wait_queues import NO_GROUP, NO_STREAM, WaitQueues
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -112,6 +115,8 @@ class BlockedClients:
         self._loop = loop
         self._meter = meter
         self._by_client: dict[Client, BlockedClient] = {}
+        self.proxied: dict[Client, Proxied] = {}
+        """Such connections add themselves."""
         self.queues = WaitQueues(
             owner, self._by_client, loop, lookup, clock_s, self._try, self._try_together, self._finish
         )
@@ -127,6 +132,11 @@ class BlockedClients:
     def __contains__(self, client: object) -> bool:
         blocked = self._by_client.get(client)
         return blocked is not None and blocked.confirmed
+
+    def is_idle(self, client: Client) -> bool:
+        """Tell whether a client waits, and has no try under way."""
+        blocked = self._by_client.get(client)
+        return blocked is not None and blocked.is_idle
 
     def count_timeouts(self) -> int:
         """Return how many blocked clients have a timeout."""
@@ -156,7 +166,9 @@ class BlockedClients:
         self.queues.add(blocked)
         try:
             if timeout_ms > 0:
-                blocked.timer = self._loop.call_later(timeout_ms / 1000, self._end, blocked)
+                waited_ms = self.proxied[client].waited_ms() if client in self.proxied else 0
+                left_ms = max(0, timeout_ms - waited_ms)
+                blocked.timer = self._loop.call_later(left_ms / 1000, self._end, blocked)
             self._begin(blocked)
         except BaseException:
             self.leave(client)  # Nobody has its reply, so it must not take an element.
@@ -356,7 +368,14 @@ class BlockedClients:
 
     def _submit(self, request: Request, writes: list[Args], reads: list[tuple[int, Args]]) -> None:
         size = sum([len(arg) for args in (*writes, *[args for _, args in reads]) for arg in args])
-        refusal = self._owner.submit(Bundle(request, request.clients[0].database, writes, reads, size))
+        bundle = Bundle(request, request.clients[0].database, writes, reads, size)
+        if writes and self.proxied:
+            bundle.stamps = [
+                self.proxied[blocked.client].stamp(place if writes[0][0] == TRANSACTION else TRY)
+                for place, blocked in enumerate(request.clients)
+                if blocked.client in self.proxied
+            ]
+        refusal = self._owner.submit(bundle)
         if refusal is not None:
             self._loop.call_soon(partial(give, [Answer(request, 1, (), refusal)]))
 
@@ -370,6 +389,8 @@ class BlockedClients:
     def _answered_transaction(self, clients: list[BlockedClient], answer: Answer) -> None:
         """Take the reply to the transaction of `_try_together`."""
         result = None if answer.refusal is not None else answer.replies[0]
+        if is_fenced(result):  # Single tries show whom that concerns.
+            result = NULL_ARRAY
         is_misplaced = isinstance(result, Held) or (isinstance(result, ReplyError) and result.code == MOVED)
         replies = (
             result if isinstance(result, list) else [result if is_misplaced else NULL_ARRAY] * len(clients)
@@ -390,10 +411,12 @@ class BlockedClients:
             self._refused(blocked, answer.refusal)
             return
         reply = answer.replies[0]
-        if isinstance(reply, Held):
+        if isinstance(reply, Held) and not is_fenced(reply):
             self._hold(blocked)
             return
         if blocked.state is WaitState.NEW and isinstance(reply, Later):
+            if blocked.client in self.proxied and reply.args != blocked.args:
+                self.proxied[blocked.client].waits_with(reply.args)
             blocked.args = reply.args
         elif blocked.state is WaitState.BLOCKED and isinstance(reply, ReplyError):
             reply = _late_error(self._owner, blocked, reply)

@@ -175,7 +175,7 @@ def _mode_and_role(server: ServerView, client: ClientView) -> dict[bytes, Reply]
     if client.at_sentinel:
         return {b"mode": b"sentinel"}
     mode = b"standalone" if server.slots is None else b"cluster"
-    return {b"mode": mode, b"role": b"replica" if is_replica(server) else b"master"}
+    return {b"mode": mode, b"role": b"replica" if is_replica(server, client) else b"master"}
 
 
 def _hello_protocol(text: bytes) -> int:

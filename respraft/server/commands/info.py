@@ -12,6 +12,7 @@ import struct
 import sys
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -52,6 +53,9 @@ def info(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     sections = [*_SECTIONS, ("Reports", _reports)] if b"reports" in wanted else _SECTIONS
     if client.at_sentinel:
         sections = _SECTIONS_OF_SENTINEL
+    elif client in server.proxies:
+        as_master = partial(_replication, client=client)
+        sections = [(title, as_master if fields is _replication else fields) for title, fields in sections]
     return Verbatim(
         "txt",
         "\r\n".join(
@@ -127,6 +131,7 @@ def _clients(server: ServerView) -> Fields:
         "watching_clients": sum(bool(client.watch.revisions) for client in clients),
         "total_watched_keys": len({name for client in clients for name in client.watch.revisions}),
         "clients_in_timeout_table": server.blocked.count_timeouts(),
+        **server.proxies.info_fields(),
     }
 
 
@@ -312,9 +317,9 @@ def _stats(server: ServerView) -> Fields:
     }
 
 
-def _replication(server: ServerView) -> Fields:
+def _replication(server: ServerView, client: ClientView | None = None) -> Fields:
     return {
-        **replication.info_fields(server),
+        **replication.info_fields(server, client),
         "master_failover_state": "no-failover",
         "master_replid": server.stats.run_id,
         "master_replid2": "0" * 40,

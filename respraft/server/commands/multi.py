@@ -92,7 +92,7 @@ def _run(server: ServerView, client: ClientView, transaction: Transaction, caugh
         raise ReplyError("EXECABORT", "Transaction discarded because of previous errors.")
     if watch.changed:
         return NULL_ARRAY
-    finish = partial(_finish, server, client, transaction)
+    finish = partial(with_local_replies, server, client, transaction)
     if not transaction.commands and not watch.revisions:
         return finish([[]])
     if not client.user.may_do_all:
@@ -143,7 +143,7 @@ def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
     return OK
 
 
-def _finish(
+def with_local_replies(
     server: ServerView, client: ClientView, transaction: Transaction, replies: Sequence[Reply]
 ) -> LocalReply:
     """Run the local commands of a transaction, and put their replies among the others."""

@@ -41,7 +41,7 @@ def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
     status = server.stats.raft_status()
     if client.at_sentinel:
         return [b"sentinel", [*names_of(status)]]
-    if is_replica(server):
+    if is_replica(server, client):
         host, port = _master_of(status)
         state = b"connected" if status.leader_addr else b"connect"
         return [b"slave", host.encode(), port, state, status.applied_index]
@@ -51,16 +51,18 @@ def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
     return [b"master", status.applied_index, replicas]
 
 
-def is_replica(server: ServerView) -> bool:
-    """Tell whether this node calls itself a replica."""
+def is_replica(server: ServerView, client: ClientView | None) -> bool:
+    """Tell whether this node calls itself a replica. Behind a proxy it never does."""
     has_replicas = server.config.client.follower_role == REPLICA or server.slots is not None
-    return has_replicas and server.stats.raft_status().role is not Role.LEADER
+    return (
+        has_replicas and client not in server.proxies and server.stats.raft_status().role is not Role.LEADER
+    )
 
 
-def info_fields(server: ServerView) -> dict[str, str | int]:
+def info_fields(server: ServerView, client: ClientView | None) -> dict[str, str | int]:
     """Return the fields of INFO that tell the same as ROLE."""
     status = server.stats.raft_status()
-    if is_replica(server):
+    if is_replica(server, client):
         host, port = _master_of(status)
         return {
             "role": "slave",

@@ -21,6 +21,7 @@ from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
+from respraft.server.clients.proxies import Proxies
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
@@ -216,6 +217,7 @@ class ServerView(Protocol):
     accounts: Accounts
     blocked: BlockedClients
     pause: Pause
+    proxies: Proxies
     tracking: TrackingTable
     watches: WatchedKeys
     backups: BackupSource

@@ -26,7 +26,8 @@ from typing import Final
 
 from respraft.engine.catalog.definition import Definition
 from respraft.engine.outcomes import NeedsLog, replies_of
-from respraft.replica.answer import Answer
+from respraft.proxy.wire import GREETING
+from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
@@ -118,6 +119,8 @@ class ClientConnection(ClientSocket):
         self._slow_log = server.stats.slow_log
         self._query_bytes_max = server.config.client.query_buffer_bytes_max
         self._waits = False  # True: the client waits for its turn.
+        self._head: bytes | None = b""  # The first bytes, while they may be the greeting of a proxy.
+        self._is_stepwise = False  # True: `_proceed` returns after each local command.
 
     def __repr__(self) -> str:
         return f"client {self.id} at {self.address}"
@@ -215,7 +218,7 @@ class ClientConnection(ClientSocket):
     def data_received(self, data: bytes) -> None:
         """Parse and execute requests, as far as this is fair to other clients."""
         self._effects.deliver_early()
-        if self._closing:
+        if self._closing or (self._head is not None and self._greets(self._head + data)):
             return
         self.last_active_ms = self._server.now_ms
         self.input_bytes += len(data)
@@ -244,6 +247,16 @@ class ClientConnection(ClientSocket):
             self.abort()
         elif pending or self.held_bytes or not queue.empty:
             self._weigh()
+
+    def _greets(self, head: bytes) -> bool:
+        """Tell whether the first bytes are those of a proxy. If so, another object takes the socket."""
+        self._head = head if GREETING.startswith(head) else None
+        if not head.startswith(GREETING) or self._transport is None:
+            return False
+        transport, self._transport = self._transport, None
+        self._count_held(0)
+        self._registry.adopt(self, transport).data_received(head[len(GREETING) :])
+        return True
 
     def _reserve_barrier(self) -> None:
         """Reserve a barrier for new reads behind a bundle. Behind a blocking command it would grow old."""
@@ -343,7 +356,7 @@ class ClientConnection(ClientSocket):
         local_commands = 0
         local_begin_s = 0.0
         clock_s = self._scheduler.clock_s
-        while taken < total and not self._closing:
+        while taken < total and not self._closing and not (taken and self._is_stepwise):
             if queue.transaction is not None:
                 queued = queue.collect(taken)
                 if queued:
@@ -396,7 +409,7 @@ class ClientConnection(ClientSocket):
     ) -> ReplyError | None:
         """Submit a bundle that was made of `count` commands of the client. Return None, or a refusal."""
         pending = Submitted(bundle, count, self.user, sent, ask)
-        refusal = self._server.submit(bundle)
+        refusal = self._propose(bundle)
         if refusal is not None:
             return self._server.refusal_error(refusal)
         self._pending = pending
@@ -404,6 +417,9 @@ class ClientConnection(ClientSocket):
             self._server.tracking.submitted(self, bundle)
         self._scheduler.submitted(count)
         return None
+
+    def _propose(self, bundle: Bundle) -> Refusal | None:
+        return self._server.submit(bundle)
 
     def _encode(self, replies: Sequence[Reply], ran: int | None = None) -> bytes:
         """Return the bytes for replies, as CLIENT REPLY and MULTI have it.

@@ -13,6 +13,9 @@ Commands after MULTI go to a `Transaction` (`clients/multi.py`). If its EXEC is 
 pipeline, it becomes one command of a bundle at once, and the client gets the replies to MULTI and to the
 queued commands with that to EXEC. A transaction of one write becomes that write, which has the same effect.
 
+No read of a proxied connection may run again after a later write. So short reads in front of a write become
+writes of the bundle, whose replies are stored. Behind other reads, the bundle ends at the next write.
+
 The size of requests includes their headers. If few bytes wait, the size of a bundle is an estimate.
 """
 
@@ -24,7 +27,7 @@ from typing import Final
 from respraft.engine.access import admit, admits_series
 from respraft.engine.acl.rules import User
 from respraft.engine.acl.users import DEFAULT, all_attributed, attributed, original
-from respraft.engine.catalog.definition import CALLS, Definition, Kind
+from respraft.engine.catalog.definition import BY_PREFIX, CALLS, Definition, Kind
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
 from respraft.engine.multi import NAME as TRANSACTION
@@ -154,6 +157,9 @@ class RequestQueue:
         """The present command of the client may wait for a long time."""
         self.has_reservations = False
         """Whether `next_reserved` may have a barrier."""
+        self.is_proxied = False
+        self.logs_reads = True
+        """False: no read of the next bundle counts as short."""
         self._reservations = Reservations()
         self._added = 0  # The number of the last parsed command.
         self._parser = parser
@@ -394,6 +400,8 @@ class RequestQueue:
                     if isinstance(definition, ReplyError):
                         self.count_rejected(args)
                     return definition, 1
+                if whole.writes and reads and self.is_proxied and not self._log_reads(client, reads, writes):
+                    break
                 args = self._announce(whole, user, position, len(writes) + len(reads))
                 is_write = whole.writes
                 position += whole.count + 1
@@ -403,6 +411,8 @@ class RequestQueue:
                 # If the script writes after all, it runs again, so no other command may be behind it.
                 tries = definition.name in SCRIPTS and len(queue) == start + 1 and self._may_only_read(args)
                 is_write = definition.kind is Kind.WRITE and not tries
+                if is_write and reads and self.is_proxied and not self._log_reads(client, reads, writes):
+                    break
                 if not plain:
                     args = attributed(user, definition, args)
             if is_write:
@@ -414,6 +424,17 @@ class RequestQueue:
         stale = client.stale_reads and not tries
         bundle = Bundle(client, client.database, writes, reads, size, stale=stale)
         return bundle, position - start
+
+    def _log_reads(self, client: ClientView, reads: list[tuple[int, Command]], writes: list[Command]) -> bool:
+        """Move the reads behind the writes, if all are short. Tell whether they were moved."""
+        commands = [original(args) for _, args in reads]
+        if not self.logs_reads or client.tracking is not None:
+            return False
+        if not all(_is_short(self._table.find(args)) for args in commands):
+            return False
+        writes += all_attributed(client.user, commands)
+        reads.clear()
+        return True
 
     def _is_held(self, slots: Slots, definition: Definition | ReplyError, args: Command) -> bool:
         """Tell whether a command would be held. It would make the log hold other clients' commands, too."""
@@ -465,7 +486,11 @@ class RequestQueue:
     def _announce(self, transaction: Transaction, user: User, start: int, position: int) -> Command:
         """Return the command for a whole transaction, which has `position` in its bundle."""
         commands = all_attributed(user, transaction.commands)
-        single = len(commands) == 1 and _may_be_single(self._table.check(transaction.commands[0]))
+        single = (
+            len(commands) == 1
+            and not self.is_proxied
+            and _may_be_single(self._table.check(transaction.commands[0]))
+        )
         self._meter.of(b"MULTI").untimed += 1
         if single:
             self._meter.of(TRANSACTION).untimed += 1
@@ -486,6 +511,11 @@ class RequestQueue:
             size = min(total, sum(map(len, chain.from_iterable(queue[start:end]))))
         self.bytes = total - size
         return size
+
+    def skip(self, count: int) -> None:
+        """Remove the first `count` commands, which have not become a bundle."""
+        self._take_bytes(0, count)
+        self.drop(count)
 
     def drop(self, count: int) -> None:
         """Remove the first `count` commands."""
@@ -508,6 +538,13 @@ def _may_be_many(definition: Definition) -> bool:
         and definition.waits is None
         and b"|" not in definition.name  # The others may have another subcommand.
     )
+
+
+def _is_short(definition: Definition | None) -> bool:
+    """Tell whether a read is worth trying on all nodes: no script, search or scan of the keyspace."""
+    if definition is None or definition.flags & (CALLS | BY_PREFIX):
+        return False
+    return definition.kind is Kind.ANYWHERE or definition.keys.first > 0
 
 
 def _may_be_single(definition: Definition | ReplyError) -> bool:

@@ -18,6 +18,7 @@ from respraft.server.clients.login_check import host_of
 from respraft.server.cluster.fanout import client_id
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.interface import Owner, ReplicaView
+from respraft.server.connections.proxied import ProxiedConnection
 from respraft.server.stats.status import Counters
 
 HEADER_BYTES_MAX: Final = 64 << 10
@@ -95,6 +96,21 @@ class ConnectionRegistry:
         client.renew_check()
         return client
 
+    def adopt(self, client: ClientConnection, transport: asyncio.Transport) -> asyncio.Protocol:
+        """Replace the protocol object of a connection that has turned out to come from a proxy."""
+        proxied = ProxiedConnection(self._server, self, client.id, self._limits)
+        proxied.show, proxied.at_sentinel = client.show, client.at_sentinel
+        self.disconnected(client)
+        self._received -= 1
+        transport.set_protocol(proxied)
+        proxied.connection_made(transport)
+        return proxied
+
+    def is_open_to(self, client: ClientConnection) -> bool:
+        """Tell whether a client from this address needs no login."""
+        host = "localhost" if path_in(client.address) else host_of(client.address)
+        return not self._server.login_check.applies_to(host)
+
     def room(self) -> int:
         """Return how many more clients the node takes."""
         return max(0, self._server.config.client.max_clients - len(self.by_id))
@@ -114,12 +130,11 @@ class ConnectionRegistry:
                 return False
             self._close(next(iter(self._unauthenticated.values())))
         self.by_id[client.id] = client
-        host = host_of(client.address)
-        if server.login_check.applies_to("localhost" if path_in(client.address) else host):
+        if not self.is_open_to(client):
             self._unauthenticated[client.id] = client
             client.require_login()
             if server.login_check.complaint:
-                server.limited_log.warn(f"client at {host} {server.login_check.complaint}")
+                server.limited_log.warn(f"client at {host_of(client.address)} {server.login_check.complaint}")
         elif server.pause.active or server.draining.active or not client.user.may_do_all:
             client.renew_check()
         self._all_gone.clear()
@@ -200,6 +215,7 @@ class ConnectionRegistry:
             if client in server.replica_waits:
                 client.end_wait()
             elif server.subscriptions.has(client) or client in server.change_feed:
+                client.hand_over()
                 client.stop()
 
     async def drain(self, seconds: float) -> None:
@@ -209,6 +225,7 @@ class ConnectionRegistry:
         `seconds`.
         """
         for client in list(self.by_id.values()):
+            client.hand_over()
             client.finish()
         await self._until_all_gone(seconds / 2)
         for client in list(self.by_id.values()):
@@ -225,6 +242,7 @@ class ConnectionRegistry:
     def abort(self) -> None:
         """Close all connections at once."""
         for client in list(self.by_id.values()):
+            client.hand_over()
             client.abort()
 
     def _close(self, client: ClientConnection) -> None:

@@ -105,6 +105,9 @@ class ClientSocket(asyncio.Protocol):
         """Continue with the commands of this client."""
         raise NotImplementedError
 
+    def hand_over(self) -> None:
+        """Let a proxy continue this connection elsewhere if it is closed next, because the node is unfit."""
+
     def abort(self) -> None:
         """Close the connection at once. Commands in flight are executed, and their replies are dropped."""
         self._closing = True
@@ -184,12 +187,18 @@ class ClientSocket(asyncio.Protocol):
             and not self._registry.congested(self)
         ):
             self._reading = True
-            self._transport.resume_reading()
+            self._set_reading(self._transport, True)
 
     def _pause_reading(self) -> None:
         if self._reading and not self._closing and self._transport is not None:
             self._reading = False
-            self._transport.pause_reading()
+            self._set_reading(self._transport, False)
+
+    def _set_reading(self, transport: asyncio.Transport, reads: bool) -> None:
+        if reads:
+            transport.resume_reading()
+        else:
+            transport.pause_reading()
 
     def _send(self, transport: asyncio.Transport, data: bytes) -> None:
         transport.write(data)
@@ -234,7 +243,10 @@ class ClientSocket(asyncio.Protocol):
         if self._parser.error is not None and not self._queue.commands and not self._closing:
             self._close_after_violation()
         elif self._closing or (self._ended and self._queue.empty):
-            self._transport.close()
+            self._close(self._transport)
+
+    def _close(self, transport: asyncio.Transport) -> None:
+        transport.close()
 
     def _close_after_violation(self) -> None:
         """Close the connection because of an invalid request. All commands before it have been answered."""
@@ -250,5 +262,5 @@ class ClientSocket(asyncio.Protocol):
             )
         self._warn(f"closed: {violation.text!r}{hint}")
         if violation.reply is not None and self.reply_mode == "on":
-            self._transport.write(encode(violation.reply, self.protocol))
-        self._transport.close()
+            self._send(self._transport, encode(violation.reply, self.protocol))
+        self._close(self._transport)

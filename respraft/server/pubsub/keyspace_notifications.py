@@ -6,6 +6,7 @@ After SET k v in database 0, subscribers get
     channel __keyevent@0__:set    message k
 """
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -63,6 +64,15 @@ def present_setting(settings: Mapping[str, int], config: ClientConfig) -> str:
     if not number:
         return config.notify_keyspace_events
     return "".join([letter for bit, letter in enumerate(_BITS) if number & 2 << bit])
+
+
+def may_get_notifications(name: bytes, setting: str, *, is_pattern: bool) -> bool:
+    """Tell whether a subscription may get keyspace notifications or invalidations, which no log has."""
+    if name.startswith((b"__keyspace@", b"__keyevent@", b"__redis__:")):
+        return True
+    head = re.split(rb"[*?\[\\]", name, maxsplit=1)[0]
+    may_match = is_pattern and (b"__keyspace@".startswith(head) or b"__keyevent@".startswith(head))
+    return may_match and (head.startswith(b"__key") or "K" in setting or "E" in setting)
 
 
 class KeyspaceNotifications(EffectReceiver):

@@ -19,9 +19,11 @@ from typing import Any, Final, TypeAlias
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
 from respraft.node.interface import EffectReceiver
+from respraft.proxy.wire import Cursor, Name
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
 from respraft.server.pubsub.patterns import Patterns
+from respraft.server.pubsub.recent_messages import MESSAGE_BYTES, RecentMessages
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, RemoteSubscribers
 from respraft.server.runtime.bus import Send
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -49,9 +51,6 @@ messages, and as many to deliver them. This takes 10 ms at worst. The last messa
 LATE_BYTES_MAX: Final = 32 << 20
 """Memory for messages that wait until they are compared with patterns. Above it, all subscribers to patterns
 are disconnected."""
-
-MESSAGE_BYTES: Final = 300
-"""Memory for such a message, besides its text."""
 
 SUBSCRIBERS_A_STEP: Final = 16
 """Subscribers to a pattern that get a message in the time of one step."""
@@ -127,7 +126,7 @@ class Subscriptions(EffectReceiver):
         when_used: Callable[[bool], None],
         warn: Callable[[str], None],
     ) -> None:
-        """Begin without subscribers. Messages are only collected while there are some.
+        """Begin without subscribers. Messages are only collected while there are some, or for proxies.
 
         Args:
             effects: Where messages come from.
@@ -154,6 +153,10 @@ class Subscriptions(EffectReceiver):
         self._when_used = when_used
         self._warn = warn
         self._used = False
+        self.journals: dict[Any, list[tuple[Name, bool]]] = {}
+        """Each proxied connection adds a list here, which gets the subscriptions that begin or end."""
+        self._recent: RecentMessages | None = None
+        self._newest_revision: Callable[[], int] = int
 
     def count(self, client: Subscriber, names: Names) -> int:
         """Return how many subscriptions a client has, as SUBSCRIBE counts them."""
@@ -188,14 +191,14 @@ class Subscriptions(EffectReceiver):
             if is_new:
                 self._compared.remove(name)
             raise
-        self._update(names, name)
+        self._update(client, names, name)
 
     def unsubscribe(self, client: Subscriber, names: Names, name: bytes) -> None:
         """End a subscription, if there is one."""
         names.remove(client, name)
         if names is self.patterns and name not in names.by_name:
             self._compared.remove(name)
-        self._update(names, name)
+        self._update(client, names, name)
 
     def forget(self, client: Subscriber) -> bool:
         """End subscriptions of all kinds, but not more than one portion of each. Return whether there are
@@ -332,14 +335,79 @@ class Subscriptions(EffectReceiver):
 
     def on_effects(self, effects: Sequence[Message]) -> None:
         """Send the messages of a portion."""
+        if self._recent is not None:
+            self._recent.add(effects)
+        if not self._used:
+            return
         first = self._effects.first_new_revision
         self.publish([(each.kind, each.channel, each.text) for each in effects if each.revision >= first])
 
     def on_effects_missed(self) -> None:
         """Disconnect all subscribers. So they know that they may have missed messages."""
-        self._drop_late()
-        for client in {client for names in self._kinds() for client in names.by_client}:
+        clients: dict[Any, None] = {client: None for names in self._kinds() for client in names.by_client}
+        for client in clients:
+            if client in self.journals:
+                client.hand_over()
             client.abort()
+        self._drop_late()
+        if self._recent is not None:
+            self._recent = RecentMessages(self._newest_revision())
+
+    # -- For proxies ---------------------------------------------------------------------------------
+
+    def keep_recent(self, newest_revision: Callable[[], int] | None) -> None:
+        """Keep the messages after the newest revision, or go on with that. None: keep no messages."""
+        if (newest_revision is None) != (self._recent is None):
+            self._recent = None if newest_revision is None else RecentMessages(newest_revision())
+            self._newest_revision = newest_revision or int
+            self._listen()
+
+    def tick(self, then: Callable[[], None]) -> None:
+        """Move the cursor over the entries without messages, and call `then`. Call this once a second."""
+        revision = self._newest_revision()
+
+        def delivered(_reply: object) -> None:
+            if self._recent is not None:
+                self._recent.tick(revision)
+            then()
+
+        self._effects.when_delivered().when_resolved(delivered)
+
+    def cursor_of(self, client: Subscriber) -> Cursor | None:
+        """Return up to where a client has got all its messages, and no later ones. None: nowhere."""
+        is_late = bool(self._late) and client in self.patterns.by_client
+        return None if self._recent is None or is_late else self._recent.cursor
+
+    def resume(self, client: Subscriber, names: list[Name], cursor: Cursor) -> bool:
+        """Subscribe a client, and send it the messages after a cursor. Tell whether that was possible."""
+        missed = None if self._recent is None else self._recent.after(cursor)
+        if missed is None or (self._late and any(kind == PATTERN for kind, _ in names)):
+            return False
+        patterns = Patterns()
+        try:
+            for kind, name in names:
+                self.subscribe(client, self._kinds()[kind], name)
+                if kind == PATTERN:
+                    patterns.add(name)
+        except ReplyError:
+            return False
+        self.remote.tell_changes()
+        own = set(names)
+        pushes: list[list[bytes]] = []
+        for each in missed:
+            is_shard = each.kind == SHARD_MESSAGE
+            if (SHARD_CHANNEL if is_shard else CHANNEL, each.channel) in own:
+                pushes.append([b"smessage" if is_shard else b"message", each.channel, each.text])
+            if patterns and not is_shard:
+                pushes += [
+                    [b"pmessage", name, each.channel, each.text] for name in patterns.matching(each.channel)
+                ]
+        for push in pushes:
+            if not self._output_limits.send(client, encode_all([Push(push)], client.protocol)):
+                break
+        return True
+
+    # -- The names -----------------------------------------------------------------------------------
 
     def _kinds(self) -> tuple[Names, ...]:
         return self.channels, self.patterns, self.shard_channels
@@ -352,14 +420,20 @@ class Subscriptions(EffectReceiver):
             for name in list(names.by_name):
                 yield names.kind, name
 
-    def _update(self, names: Names, name: bytes) -> None:
+    def _update(self, client: Subscriber, names: Names, name: bytes) -> None:
         """A subscription has begun or ended."""
+        if client in self.journals:
+            self.journals[client].append(((names.kind, name), name in names.by_client.get(client, ())))
         self.remote.changed(names.kind, name)
         used = any(each.by_name for each in self._kinds())
         if used != self._used:
             self._used = used
-            self._effects.listen(self, MESSAGE | SHARD_MESSAGE if used else 0, for_clients=True)
+            self._listen()
             self._when_used(used)
+
+    def _listen(self) -> None:
+        is_wanted = self._used or self._recent is not None
+        self._effects.listen(self, MESSAGE | SHARD_MESSAGE if is_wanted else 0, for_clients=self._used)
 
 
 _Outgoing: TypeAlias = defaultdict[Subscriber, list[bytes]]

@@ -1,0 +1,164 @@
+"""The proxies that are connected to a node, and what the node tells them (`proxy/__init__.py`)."""
+
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from respraft.compat import at_level
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.proxy.wire import Status
+from respraft.replica.replica import Replica
+from respraft.server.pubsub.subscriptions import Subscriptions
+
+CLOSED_MAX: Final = 10_000
+"""A node remembers so many connections that it has closed on purpose. Its last frame may not have arrived."""
+
+EXPECTED_S: Final = 60
+"""A node keeps recent messages for so long after its start, and after the last proxy has gone."""
+
+_SHARDED: Final = "the cluster is sharded. Connect to its nodes with a driver in Cluster mode"
+
+
+class OfProxy(Protocol):
+    """A link or a probe."""
+
+    def tick(self) -> None: ...
+
+    def tell_members(self) -> None: ...
+
+
+class Proxies:
+    def __init__(
+        self,
+        replica: Replica,
+        keyspace: KeyspaceMachine | None,
+        subscriptions: Subscriptions,
+        *,
+        node_id: Callable[[], int],
+        will_be_sharded: bool,
+        call_soon: Callable[[Callable[[], None]], object],
+    ) -> None:
+        self.links: dict[OfProxy, bytes] = {}
+        self.probes: dict[OfProxy, bytes] = {}
+        """Each with the id of its proxy."""
+        self.node_id: Final = node_id
+        self.call_soon: Final = call_soon
+        self._replica = replica
+        self._keyspace = keyspace
+        self._subscriptions = subscriptions
+        self._will_be_sharded = will_be_sharded
+        self._trusted: set[bytes] = set()  # A client of these proxies has logged in.
+        self._closed: OrderedDict[bytes, None] = OrderedDict()
+        self._members: list[str] = []  # Until the next tick.
+        self._alone_s = 0
+        self._keep_messages()
+
+    def __contains__(self, client: object) -> bool:
+        return client in self.links
+
+    @property
+    def history(self) -> int:
+        return self._replica.membership.origin
+
+    @property
+    def is_sharded(self) -> bool:
+        return self._will_be_sharded or (self._keyspace is not None and self._keyspace.slots is not None)
+
+    @property
+    def takes_links(self) -> bool:
+        return self._keyspace is not None and self._replica.compat.resumes_connections and not self.is_sharded
+
+    @property
+    def has_caught_up(self) -> bool:
+        return self._replica.has_session
+
+    def newest_revision(self) -> int:
+        return 0 if self._keyspace is None else self._keyspace.revisions.last
+
+    def record_of(self, connection: bytes) -> bytes | None:
+        return None if self._keyspace is None else self._keyspace.connections.get(connection)
+
+    def info_fields(self) -> dict[str, int]:
+        return {
+            "connected_proxies": len(self._ids()),
+            "proxied_clients": len(self.links),
+            "proxy_records": 0 if self._keyspace is None else len(self._keyspace.connections),
+        }
+
+    def status(self, proxy: bytes, *, is_open: bool, at_sentinel: bool) -> Status:
+        """Answer a probe. `is_open`: a client from its address needs no login."""
+        replica = self._replica
+        refusal = "this is its Sentinel port. Give the client port" if at_sentinel else self._refusal()
+        is_usable = self.takes_links or bool(refusal)
+        return Status(
+            node=self.node_id(),
+            history=self.history,
+            revision=self.newest_revision(),
+            leader=replica.leader if is_usable else 0,
+            is_ready=is_usable and replica.readiness.is_ready,
+            is_open=is_open,
+            refusal=refusal,
+            members=self._addresses() if is_open or proxy in self._trusted else [],
+        )
+
+    def add(self, client: OfProxy, proxy: bytes, *, is_probe: bool) -> None:
+        (self.probes if is_probe else self.links)[client] = proxy
+        if self._alone_s:
+            self._alone_s = 0
+            self._keep_messages()
+
+    def remove(self, client: OfProxy) -> None:
+        self.links.pop(client, None)
+        self.probes.pop(client, None)
+
+    def trust(self, proxy: bytes) -> None:
+        """Tell a proxy the members from now on, because one of its clients has logged in."""
+        if proxy not in self._trusted:
+            self._trusted.add(proxy)
+            for probe in [probe for probe, each in self.probes.items() if each == proxy]:
+                probe.tell_members()
+
+    def note_closed(self, connection: bytes) -> None:
+        self._closed[connection] = None
+        if len(self._closed) > CLOSED_MAX:
+            self._closed.popitem(last=False)
+
+    def has_closed(self, connection: bytes) -> bool:
+        return connection in self._closed
+
+    def tick(self) -> None:
+        """Call this once a second."""
+        self._members = []
+        self._trusted &= self._ids()
+        self._alone_s = 0 if self.links or self.probes else self._alone_s + 1
+        self._keep_messages()
+        self._subscriptions.tick(self._tick_links)
+
+    def _tick_links(self) -> None:
+        for link in list(self.links):
+            link.tick()
+
+    def _ids(self) -> set[bytes]:
+        return {*self.links.values(), *self.probes.values()}
+
+    def _keep_messages(self) -> None:
+        is_wanted = self._keyspace is not None and self._alone_s < EXPECTED_S and not self.is_sharded
+        self._subscriptions.keep_recent(self.newest_revision if is_wanted else None)
+
+    def _refusal(self) -> str:
+        if self._keyspace is None:
+            return "it replicates the state machine of a program, and has no keyspace"
+        if self.is_sharded:
+            return _SHARDED
+        compat, wait = self._replica.compat, self._replica.level_wait
+        if compat.resumes_connections or (wait.active and at_level(wait.level).resumes_connections):
+            return ""
+        return (
+            f"the cluster has feature level {compat.level}, and proxies need level 6. Upgrade all nodes to "
+            "respraft 0.6.0 or later, and see `respraft status`"
+        )
+
+    def _addresses(self) -> list[str]:
+        if not self._members and (configuration := self._replica.status().raft.configuration) is not None:
+            self._members = [member.client for member in configuration.members if member.client]
+        return self._members

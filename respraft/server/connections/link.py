@@ -1,0 +1,99 @@
+"""A node's end of a link: what it has got from the proxy, and the next frame (`proxy/wire.py`)."""
+
+from collections import deque
+
+from respraft.proxy import wire
+
+
+class Link:
+    def __init__(self, hello: wire.Hello) -> None:
+        self.hello = hello
+        self.received: int = hello.kept_offset
+        self.granted: int = hello.kept_offset if hello.resumes else wire.WINDOW_BYTES
+        self.proxy_has_seen = 0
+        self.answered: int = hello.answered
+        self.seen = 0
+        """For the proxy. Raise it only while each executed write has its reply here."""
+        self.output_bytes = 0
+        self.flags = 0
+        """For the next frame. With any, that frame is due."""
+        self._kept_offset: int = hello.kept_offset
+        self._kept_position: int = hello.kept_position
+        self._boundaries: deque[tuple[int, int]] = deque()  # Offsets at which commands begin, with positions.
+        self._parsed = self.received  # The last of these offsets.
+        self._output: list[bytes] = []
+        self._news: wire.News | None = None
+        self._frames = 0
+        self._acknowledged = 0
+        self._awaited = 0  # The frame with the last checkpoint.
+
+    @property
+    def is_acknowledged(self) -> bool:
+        """Whether the proxy has the last checkpoint."""
+        return self._acknowledged >= self._awaited
+
+    @property
+    def has_unanswered(self) -> bool:
+        return self._kept_offset < self.received
+
+    def acknowledge(self, frames: int, seen: int) -> None:
+        self._acknowledged, self.proxy_has_seen = frames, min(seen, wire.NUMBER_MAX)
+
+    def add(self, data: bytes) -> None:
+        """Add whole replies or messages."""
+        self._output.append(data)
+        self.output_bytes += len(data)
+        self.flags |= wire.FRAME
+
+    def news(self) -> wire.News:
+        """Return the news of the next frame, to add something."""
+        if self._news is None:
+            self._news = wire.News()
+            self.flags |= wire.FRAME
+        return self._news
+
+    def checkpoint(self, answered: int) -> None:
+        """Let the next frame be one that later writes wait for."""
+        self.answered, self._awaited = answered, self._frames + 1
+        self.flags |= wire.FRAME
+
+    def release(self, unparsed: int, parsed: int, needed: int) -> None:
+        """Let the proxy drop what no other node would need.
+
+        Args:
+            unparsed: So many of the received bytes follow the last whole command.
+            parsed: The position after that command.
+            needed: The position of the first command that it must keep.
+        """
+        offset, boundaries = self.received - unparsed, self._boundaries
+        if offset > self._parsed:
+            self._parsed = offset
+            if boundaries and boundaries[-1][1] == parsed:  # Only empty lines have come.
+                boundaries.pop()
+            boundaries.append((offset, parsed))
+        while boundaries and boundaries[0][1] <= needed:
+            self._kept_offset, self._kept_position = boundaries.popleft()
+            self.flags |= wire.FRAME
+
+    def grant(self) -> None:
+        """Let the proxy send more. That is worth a frame when it has used half of its window."""
+        if self.flags or self.granted - self.received <= wire.WINDOW_BYTES // 2:
+            self.granted = self.received + wire.WINDOW_BYTES
+            self.flags |= wire.FRAME
+
+    def take_frame(self) -> bytes:
+        news = b"" if self._news is None else wire.encode(self._news)
+        header: bytes = wire.TO_PROXY.pack(
+            self.flags | wire.FRAME,
+            self.output_bytes + len(news),
+            len(news),
+            self.answered,
+            self._kept_offset,
+            self._kept_position,
+            self.granted,
+            self.seen,
+        )
+        frame = b"".join([header, *self._output, news])
+        self._output, self.output_bytes, self._news, self.flags = [], 0, None, 0
+        self._frames += 1
+        return frame

@@ -1,0 +1,193 @@
+"""How a node continues a connection that a proxy brings from another node.
+
+    read barrier ──> login and state ──> fence, if commands are in doubt ──> subscriptions ──> kept commands
+
+The barrier comes first, so that the node knows the user and all messages that the client has got. Of the kept
+commands, the answered ones are skipped or refill an open MULTI, and those in the record get their stored
+replies. These leave in one frame, so a checkpoint never lies within a record.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from respraft.engine.catalog.definition import Args
+from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
+from respraft.keyspace.connection_records import Stored, epoch_of, position_of, replies_in
+from respraft.proxy.wire import Cause, Hello, Name
+from respraft.replica.answer import Answer
+from respraft.replica.bundle import Bundle
+from respraft.replica.stamp import RESUME, Stamp
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import OK, QUEUED, Encoded, Reply, Several
+from respraft.server.clients.multi import AT_ONCE
+from respraft.server.commands.multi import with_local_replies
+from respraft.server.commands.views import ClientView, LocalReply
+from respraft.server.connections.carried_state import State, repeat, restore
+from respraft.server.connections.interface import Owner
+from respraft.server.pubsub.keyspace_notifications import may_get_notifications, present_setting
+from respraft.server.pubsub.remote_subscribers import PATTERN
+
+_SUBSCRIBE: Final = (b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE")
+"""By the kind of a subscription."""
+
+
+class Resumption:
+    def __init__(
+        self,
+        server: Owner,
+        client: ClientView,
+        hello: Hello,
+        state: State,
+        *,
+        stamp: Callable[[int], Stamp],
+        ready: Callable[[], None],
+        end: Callable[[Cause, bool], None],
+    ) -> None:
+        """`ready` lets the proxy send. `end` ends the link, and with True also the connection."""
+        self.reply: LocalReply = Several([])
+        """For the commands of the record, when `is_done`."""
+        self._server = server
+        self._client = client
+        self._hello = hello
+        self._state = state
+        self._stamp = stamp
+        self._ready = ready
+        self._end = end
+        self._then: Callable[[], None] = self._log_in
+        self._position: int = hello.kept_position
+        self._stored: list[Stored] = []  # The next one is last.
+        self._replies: list[Reply] = []
+        self._queued: list[Args] | None = None  # Of a whole transaction in the record.
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the next command has not run."""
+        return self._position >= self._hello.answered and not self._stored
+
+    def begin(self) -> None:
+        self._submit(Bundle(self, 0, [], [], 0))
+
+    def answer(self, answer: Answer) -> None:
+        if answer.refusal is not None:
+            self.abort()
+        elif self._client.connected:
+            self._then()
+
+    def abort(self) -> None:
+        """Let the proxy try again."""
+        self._end(Cause.NODE, False)
+
+    def _submit(self, bundle: Bundle) -> None:
+        if self._server.submit(bundle) is not None:
+            self.abort()
+
+    def _log_in(self) -> None:
+        if self._stamp(RESUME).seen > self._server.proxies.newest_revision():
+            self._end(Cause.HISTORY, True)
+        elif not restore(self._server, self._client, self._state):
+            self._end(Cause.LOGIN, True)
+        elif self._hello.in_doubt and self._state.is_logged_in:
+            bundle = Bundle(self, 0, [[b"PING"]], [], len(b"PING"))
+            bundle.stamps, self._then = [self._stamp(RESUME)], self._read_record
+            self._submit(bundle)
+        else:
+            self._await_messages()
+
+    def _read_record(self) -> None:
+        stamp = self._stamp(RESUME)
+        record = self._server.proxies.record_of(stamp.connection)
+        if record is None or (epoch_of(record), position_of(record)) != (stamp.epoch, stamp.position):
+            self._end(Cause.EXPIRED, True)
+            return
+        self._stored = replies_in(record)[::-1]
+        if None in self._stored:
+            self._end(Cause.REPLY, True)
+        else:
+            self._await_messages()
+
+    def _await_messages(self) -> None:
+        if self._hello.cursor is None:
+            self._ready()
+        elif self._server.proxies.has_caught_up:  # Before that, it withholds the messages of its own log.
+            self._server.effects.when_delivered().when_resolved(lambda _reply: self._ready())
+        else:
+            self.abort()
+
+    def subscribe(self, names: list[Name]) -> None:
+        """Renew the subscriptions, and send the messages that the client has missed."""
+        server, client, cursor = self._server, self._client, self._hello.cursor
+        check, setting = (
+            server.accounts.check_for(client),
+            present_setting(server.settings(), server.config.client),
+        )
+        is_refused = any(isinstance(check([_SUBSCRIBE[kind], name]), ReplyError) for kind, name in names)
+        if is_refused or not client.authenticated:
+            self._end(Cause.LOGIN, True)
+        elif any(may_get_notifications(name, setting, is_pattern=kind == PATTERN) for kind, name in names):
+            self._end(Cause.FRAGILE, True)
+        elif cursor is None or not server.subscriptions.resume(client, names, cursor):
+            self._end(Cause.MESSAGES, False)
+        client.renew_check()
+
+    def take(self, commands: list[Args]) -> int:
+        """Take kept commands until `is_done`, and return their number."""
+        start, multi = self._position, self._state.multi
+        for args in commands:
+            if self.is_done:
+                break
+            if self._position >= self._hello.answered:
+                self._recall(args)
+            elif multi is not None and self._position >= multi and not self._queue_again(args):
+                self._end(Cause.LOGIN, True)
+                break
+            self._position += 1
+        return self._position - start
+
+    def _queue_again(self, args: Args) -> bool:
+        """Add a command to the open transaction. Tell whether it has the reply that the client has got."""
+        client = self._client
+        if client.transaction is None and not repeat(self._server, client, [b"MULTI"]):
+            return False
+        assert client.transaction is not None, "MULTI has succeeded"
+        if self._state.has_multi_failed:
+            client.transaction.fail()
+            return True
+        definition = self._server.accounts.check_for(client)(args)
+        if isinstance(definition, ReplyError):
+            return False
+        return definition.name in AT_ONCE or client.transaction.add(definition, args) is QUEUED
+
+    def _recall(self, args: Args) -> None:
+        """Find the reply to a command that has run."""
+        client, name = self._client, args[0].upper()
+        if (transaction := client.transaction) is not None:  # So this is its EXEC.
+            client.transaction = None
+            self._server.watches.forget(client)
+            self.reply = with_local_replies(
+                self._server, client, transaction, [self._next(transaction.commands)]
+            )
+            return
+        if self._queued is not None and name != b"EXEC":
+            self._queued.append(args)
+            self._replies.append(QUEUED)
+        elif name == b"MULTI":
+            self._queued = []
+            self._replies.append(OK)
+        else:
+            self._replies.append(self._next(self._queued or [args]))
+            self._queued = None
+        if client.reply_mode == "on":
+            self.reply = Several(self._replies)
+
+    def _next(self, commands: list[Args]) -> Reply:
+        stored = self._stored.pop()
+        assert stored is not None, "such a connection is closed"
+        if isinstance(stored, bytes):
+            return self._filled(stored, commands[0] if commands else [])
+        return [self._filled(each, args) for each, args in zip(stored, commands, strict=True)]
+
+    def _filled(self, stored: bytes, args: Args) -> Reply:
+        if stored:
+            return Encoded(stored, stored)
+        kind = SHARD_MESSAGE if args[0].upper() == b"SPUBLISH" else MESSAGE
+        return self._server.subscriptions.receivers(kind, args[1])
