@@ -199,12 +199,20 @@ async def _watch(proxy: Proxy, tls: Tls | None, signals: asyncio.Queue[int]) -> 
         if tls is not None:
             tls.poll.begin()
         if not (proxy.nodes.has_served or proxy.nodes.refusal or any(node.is_usable for node in proxy.nodes)):
-            warn(f"waiting for the cluster: {proxy.nodes.problems()}")
+            warn(f"waiting for the cluster: {_with_advice(proxy.nodes.problems(), tls)}")
         if proxy.nodes.has_served or not proxy.nodes.refusal:
             hopeful_s = time.monotonic()
         elif time.monotonic() - hopeful_s >= REFUSAL_S:
             return proxy.nodes.refusal
     return ""
+
+
+def _with_advice(problems: str, tls: Tls | None) -> str:
+    if tls is not None:  # With TLS 1.3, a node refuses a certificate only after the proxy's handshake.
+        return (
+            f"{problems}. A node with tls.verify_clients closes connections without a good --cert and --key"
+        )
+    return f"{problems}. Add --tls or --cacert" if "needs TLS" in problems else problems
 
 
 async def _drain(proxy: Proxy, seconds: float, signals: asyncio.Queue[int]) -> None:
