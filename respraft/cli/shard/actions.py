@@ -95,6 +95,7 @@ def _enable(call: _Run) -> Document:
         call.say(
             "The cluster becomes group 1, with all slots. Commands with keys of several slots will fail."
         )
+        shard_status.warn_of_proxies(server)
     if call.is_dry:
         return {} if planned is None else _try_enabling(call, server)
     group = finish(membership.enable(call.tool, server, planned))

@@ -1,5 +1,6 @@
 """`respraft shard status`: all groups in a table, with their moves, and what is wrong."""
 
+import re
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -11,7 +12,7 @@ from respraft.cli.survey import SILENCE_S, at, survey_any
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import SLOTS, ShardMap
 from respraft.monitoring.diagnosis import judge
-from respraft.net.client import Server, ServerFailed
+from respraft.net.client import Connection, Server, ServerFailed, text_of
 from respraft.sharding.plans import parse_slots
 from respraft.sharding.repair import contradiction
 from respraft.sharding.standing import Standing
@@ -92,6 +93,25 @@ def warn_of_unguarded(servers: Sequence[Server]) -> None:
         warn(
             f"set node.sharded = true on each node of group {', '.join(map(str, numbers))}. Without it, a "
             "group that starts with empty disks serves all slots until another group reaches it"
+        )
+
+
+def warn_of_proxies(server: Server) -> None:
+    """Warn if a proxy is connected to a ready node in the cluster of this one."""
+
+    def connected(node: Server) -> int:
+        with suppress(ServerFailed), Connection(node, silence_s=SILENCE_S) as connection:
+            found = re.search(r"\nconnected_proxies:(\d+)", text_of(connection.ask(["INFO", "clients"])))
+            return int(found[1]) if found else 0
+        return 0
+
+    nodes = [server, *(at(server, node.client) for node in describe(server).card.nodes if node.ready)]
+    with ThreadPoolExecutor(len(nodes)) as threads:
+        count = max(threads.map(connected, nodes))  # A proxy probes all nodes that it reaches.
+    if count:
+        warn(
+            f"warning: {'1 proxy is' if count == 1 else f'{count} proxies are'} connected. A sharded cluster "
+            "refuses `respraft proxy`, so its clients get errors. Connect them to the nodes, in Cluster mode"
         )
 
 
