@@ -4,6 +4,7 @@ import ast
 
 import yaml
 
+from respraft.monitoring.proxy_metrics import FIGURES
 from respraft.server.stats import metrics
 from tools.markdown import table, with_code
 from tools.source import PROJECT, members, parse
@@ -24,6 +25,15 @@ def metric_table() -> str:
                 ]
                 kind = types[name.removesuffix("_total")]
                 rows.append((f"`{name}`", kind, ", ".join(f"`{each}`" for each in labels), with_code(text)))
+    return table(("metric", "type", "label", "meaning"), rows)
+
+
+def proxy_metric_table() -> str:
+    """Return the same for `respraft proxy`."""
+    rows = [
+        (f"`{each.name}`", each.kind, each.label and f"`{each.label}`", with_code(each.meaning))
+        for each in FIGURES
+    ]
     return table(("metric", "type", "label", "meaning"), rows)
 
 

@@ -13,6 +13,7 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from respraft.cli.main import make_parser
 from respraft.config.loader import parse
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
@@ -21,6 +22,7 @@ KUBERNETES: Final[list[dict[str, Any]]] = list(yaml.safe_load_all((CONF / "kuber
 SHARDED: Final[list[dict[str, Any]]] = list(
     yaml.safe_load_all((CONF / "kubernetes-sharded.yaml").read_text())
 )
+SIDECAR: Final[dict[str, Any]] = yaml.safe_load((CONF / "kubernetes-proxy.yaml").read_text())
 
 
 def named(kind: str) -> dict[str, Any]:
@@ -28,7 +30,9 @@ def named(kind: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    "resource", KUBERNETES + SHARDED, ids=lambda each: f"{each['kind']} {each['metadata']['name']}"
+    "resource",
+    [*KUBERNETES, *SHARDED, SIDECAR],
+    ids=lambda each: f"{each['kind']} {each['metadata']['name']}",
 )
 def test_kubernetes_accepts_each_resource(resource: dict[str, Any]) -> None:
     kubernetes_validate.validate(resource, "1.31", strict=True)
@@ -64,7 +68,7 @@ def test_each_pod_has_a_configuration(tmp_path: Path, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.requires_tool("systemd-analyze")
-@pytest.mark.parametrize("name", ["respraft.service", "respraft@.service"])
+@pytest.mark.parametrize("name", ["respraft.service", "respraft@.service", "respraft-proxy.service"])
 def test_systemd_accepts_the_unit(tmp_path: Path, name: str) -> None:
     text = (CONF / name).read_text().replace("/opt/respraft/bin/respraft", "/bin/true")
     (tmp_path / name).write_text(text)
@@ -103,3 +107,32 @@ def test_one_container_builds_the_image_and_each_announces_its_published_port() 
     for name, each in nodes.items():
         client = tomllib.loads((CONF / f"containers/{name}.toml").read_text())["client"]
         assert f"{client['announce']}:{client['listen'].rpartition(':')[2]}" in each["ports"]
+
+
+def test_the_unit_of_the_proxy_has_valid_arguments_and_waits_for_the_drain() -> None:
+    text = (CONF / "respraft-proxy.service").read_text()
+    settings = dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
+    [(name, value)] = re.findall(rf"echo '(\w+)=(.*)' > {settings['EnvironmentFile']}\n", text)
+    arguments = make_parser().parse_args(settings["ExecStart"].replace(f"${name}", value).split()[1:])
+    assert arguments.drain_timeout < int(settings["TimeoutStopSec"])
+
+
+def test_the_proxy_of_compose_names_the_nodes_and_shares_its_network() -> None:
+    services = yaml.safe_load((CONF / "compose-proxy.yaml").read_text())["services"]
+    arguments = make_parser().parse_args(services["proxy"]["command"].split())
+    members = tomllib.loads((CONF / "containers/node-1.toml").read_text())["cluster"]["members"]
+    assert arguments.addresses == [each["client"] for each in members]
+    assert services["application"]["network_mode"] == "service:proxy"
+    assert f"-p {arguments.port} " in services["application"]["command"][-1]
+
+
+def test_the_sidecar_names_the_nodes_and_is_probed_where_it_listens() -> None:
+    pod = SIDECAR["spec"]["template"]["spec"]
+    [proxy] = pod["initContainers"]
+    arguments = make_parser().parse_args(proxy["args"])
+    assert arguments.addresses == re.findall(r'client = "(\S+)"', named("ConfigMap")["data"]["respraft.toml"])
+    [port] = proxy["ports"]
+    assert arguments.http_listen == f"*:{port['containerPort']}"
+    assert {proxy[probe]["httpGet"]["port"] for probe in ("startupProbe", "livenessProbe")} == {port["name"]}
+    assert f"-p {arguments.port} " in pod["containers"][0]["command"][-1]
+    assert 2 * arguments.buffer_bytes_max <= int(proxy["resources"]["limits"]["memory"].rstrip("Mi")) << 20
