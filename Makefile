@@ -51,12 +51,12 @@ help:
 
 ## Daily work
 
-cluster: $(INSTALLED) ## Start three nodes here; Ctrl-C stops them. ARGS="--port 7101 --dir elsewhere"
+cluster: $(INSTALLED) ## Start three nodes and a proxy; Ctrl-C stops them. ARGS="--port 7101 --dir elsewhere"
 	@if $(MAKE) --question --no-print-directory $(COMPILED)/.installed 2>/dev/null; then \
-		exec $(RUN_COMPILED) $(BIN)/python -m respraft cluster $(ARGS); \
+		exec $(RUN_COMPILED) $(BIN)/python -m respraft cluster --with-proxy $(ARGS); \
 	fi; \
 	echo "Running without compiled modules. \`make compile\` saves 12 to 25 % of the processor time." >&2; \
-	exec $(BIN)/python -m respraft cluster $(ARGS)
+	exec $(BIN)/python -m respraft cluster --with-proxy $(ARGS)
 
 test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
 	$(BIN)/python -m pytest --quick $(PARALLEL) $(ARGS)

@@ -136,6 +136,11 @@ def make_parser() -> argparse.ArgumentParser:
         dest="directory",
         help="node i keeps its files in DIR/node-i (default: %(default)s)",
     )
+    cluster.add_argument(
+        "--with-proxy",
+        action="store_true",
+        help="also run `respraft proxy` on PORT+9, with HTTP on PORT+209. It is left out with --groups",
+    )
     _add_rescue_parsers(commands)
     inspection.add_parsers(commands)
     member_options.add_parsers(commands)
@@ -375,7 +380,11 @@ def _cluster(arguments: argparse.Namespace) -> int:
 
     return run(
         LaunchPlan(
-            nodes=arguments.nodes, port=arguments.port, directory=arguments.directory, groups=arguments.groups
+            nodes=arguments.nodes,
+            port=arguments.port,
+            directory=arguments.directory,
+            groups=arguments.groups,
+            with_proxy=arguments.with_proxy,
         )
     )
 

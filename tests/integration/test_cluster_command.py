@@ -2,6 +2,7 @@
 
 import http.client
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -14,6 +15,7 @@ from typing import Final
 import pytest
 
 from tests.integration.cluster import REPOSITORY
+from tests.integration.commands import refused
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
 
@@ -23,13 +25,14 @@ STOP_TIMEOUT_S: Final = 60.0
 class Launcher:
     """A running `respraft cluster`."""
 
-    def __init__(self, directory: Path, port: int) -> None:
+    def __init__(self, directory: Path, port: int, *options: str) -> None:
         self.directory: Final = directory
         self.port: Final = port
         self._printed = directory.parent / "printed.txt"
+        options = ("--port", str(port), "--dir", str(directory), *options)
         with self._printed.open("ab") as output:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "respraft", "cluster", "--port", str(port), "--dir", str(directory)],
+                [sys.executable, "-m", "respraft", "cluster", *options],
                 cwd=REPOSITORY,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -54,9 +57,9 @@ class Launcher:
 
 
 @contextmanager
-def launched(directory: Path, port: int) -> Iterator[Launcher]:
+def launched(directory: Path, port: int, *options: str) -> Iterator[Launcher]:
     """Start a cluster and wait until it says what to type next."""
-    launcher = Launcher(directory, port)
+    launcher = Launcher(directory, port, *options)
     said = launcher.printed().count("redis-cli -p")
     try:
         eventually(
@@ -112,6 +115,29 @@ def test_a_directory_that_is_removed_under_the_launcher_stops_nothing(tmp_path: 
         assert launcher.cli(1, "set", "k", "v") == "OK\n"
         assert launcher.cli(2, "get", "k") == "v\n"
         assert launcher.interrupt() == 0
+
+
+@pytest.mark.requires_tool("redis-cli")
+def test_the_readme_kills_a_node_under_the_proxy(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    port = free_base(hundred + place for hundred in (0, 100, 200) for place in (0, 1, 2, 9))
+    [option] = set(re.findall(r"respraft cluster (\S+) \$\(ARGS\)", (REPOSITORY / "Makefile").read_text()))
+    steps = (
+        (REPOSITORY / "README.md").read_text().partition("## Try it")[2].split("```")[1].removeprefix("sh")
+    )
+    steps = re.sub(r"\b70\d\d\b", lambda found: str(int(found[0]) - 7001 + port), steps)
+    steps = steps.replace(".venv/bin/respraft", f"{sys.executable} -m respraft").replace("sleep 2", "wait")
+    with launched(directory, port, option) as launcher:
+        assert f"The proxy is at redis://{LOOPBACK}:{port + 9}" in launcher.printed()
+        proxy = (directory / "proxy/respraft.pid").read_text().strip()
+        assert proxy in refused("cluster", "--port", port, "--dir", directory).split()
+        done = subprocess.run(
+            ["sh", "-c", steps], cwd=REPOSITORY, capture_output=True, text=True, timeout=120
+        )
+        assert done.stdout.split()[:23] == ["OK", "world", *map(str, range(1, 21)), "20"]
+        assert ("not running" in done.stdout, done.stderr) == (True, "")
+        assert launcher.interrupt() == 0
+    assert not Path(f"/proc/{proxy}").exists()
 
 
 def _status(port: int, path: str) -> int:

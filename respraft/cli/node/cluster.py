@@ -14,6 +14,8 @@ Files in DIR/node-i/:
 With --groups, they are in DIR/group-g/node-i/, and the launcher runs `shard create` when the nodes are ready,
 or `shard repair` after a restore.
 
+With --with-proxy, a `respraft proxy` starts when the nodes are ready. DIR/proxy/ has its pid and its log.
+
 DIR/cluster_secret contains `cluster.secret`. The launcher creates it at the first start.
 
 Each node runs in a session of its own. So Ctrl-C reaches only the launcher, which then stops the nodes. If
@@ -48,6 +50,8 @@ from respraft.config.schema import GROUPS_MAX
 from respraft.net.client import Server, ServerFailed, ServerRefused
 
 NODES_MAX: Final = 7
+PROXY: Final = 10
+"""In place of a node id. The proxy has the ports that this node would have."""
 PEER_PORT_OFFSET: Final = 100
 HTTP_PORT_OFFSET: Final = 200
 HOST: Final = "127.0.0.1"
@@ -82,18 +86,32 @@ class LaunchPlan:
     directory: Path
     groups: int = 0  # 0: the cluster is not sharded.
     group: int = 0  # Not 0: this is the part of that group.
+    with_proxy: bool = False
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= NODES_MAX:
             raise ConfigError(f"--nodes is {self.nodes}; it must be between 1 and {NODES_MAX}")
         if not 0 <= self.groups <= GROUPS_MAX:
             raise ConfigError(f"--groups is {self.groups}; it must be between 1 and {GROUPS_MAX}")
-        port_max = _PORT_MAX - HTTP_PORT_OFFSET - self.nodes + 1 - port_offset(self.groups or 1)
+        last = PROXY if self.has_proxy else self.nodes
+        port_max = _PORT_MAX - HTTP_PORT_OFFSET - last + 1 - port_offset(self.groups or 1)
         if not 1 <= self.port <= port_max:
             raise ConfigError(
                 f"--port is {self.port}; it must be between 1 and {port_max}, because node i also uses "
                 f"PORT+{PEER_PORT_OFFSET}+i-1 and PORT+{HTTP_PORT_OFFSET}+i-1"
             )
+
+    @property
+    def has_proxy(self) -> bool:
+        """Whether a proxy starts. `make cluster` always asks for one, but a sharded cluster takes none."""
+        return self.with_proxy and not self.groups
+
+    def proxy_command(self) -> list[str]:
+        """Return the command line of the proxy. It stops with the nodes, so it hardly waits for replies."""
+        ports = self.ports(PROXY)
+        options = f"--port {ports['client']} --http-listen {ports['http']} --drain-timeout 1"
+        addresses = [f"{HOST}:{self.ports(each)['client']}" for each in self.node_ids()]
+        return [sys.executable, "-m", "respraft", "proxy", *options.split(), *addresses]
 
     def home(self, node_id: int) -> Path:
         """Return the directory of one node."""
@@ -101,6 +119,8 @@ class LaunchPlan:
 
     def name(self, node_id: int) -> str:
         """Return how the terminal names a node."""
+        if node_id == PROXY:
+            return "proxy"
         return f"group-{self.group}/node-{node_id}" if self.group else f"node-{node_id}"
 
     @property
@@ -200,7 +220,7 @@ def config_text(plan: LaunchPlan, node_id: int) -> str:
 
 @dataclass(slots=True, eq=False)
 class _Node:
-    """The process of one node, and how much of its log was shown."""
+    """The process of one node or of the proxy, and how much of its log was shown."""
 
     plan: LaunchPlan
     node_id: int
@@ -239,21 +259,37 @@ class _Cluster:
         """Start all nodes, without waiting for them."""
         _say(f"respraft: starting {plural(len(configs), 'node')} in {self._plan.directory}")
         for (part, node_id), path in zip(self._plan.all_nodes(), configs, strict=True):
-            log_path = path.with_name("respraft.log")
-            if log_path.exists() and log_path.stat().st_size > LOG_BYTES_MAX:
-                log_path.replace(path.with_name("respraft.log.1"))
-            with log_path.open("ab") as log:
-                offset = log.tell()
-                process = subprocess.Popen(
-                    [*command, str(path.resolve())],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    start_new_session=True,
-                    env={name: value for name, value in os.environ.items() if name not in VARIABLES},
-                )
-            path.with_name(_PID).write_text(f"{process.pid}\n", encoding="ascii")
-            self._nodes.append(_Node(part, node_id, process, offset))
+            self._launch(part, node_id, [*command, str(path.resolve())])
+
+    def _launch(self, plan: LaunchPlan, node_id: int, command: Sequence[str]) -> _Node:
+        log_path = plan.home(node_id) / "respraft.log"
+        if log_path.exists() and log_path.stat().st_size > LOG_BYTES_MAX:
+            log_path.replace(log_path.with_name("respraft.log.1"))
+        with log_path.open("ab") as log:
+            offset = log.tell()
+            process = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                env={name: value for name, value in os.environ.items() if name not in VARIABLES},
+            )
+        log_path.with_name(_PID).write_text(f"{process.pid}\n", encoding="ascii")
+        self._nodes.append(_Node(plan, node_id, process, offset))
+        return self._nodes[-1]
+
+    def _start_proxy(self) -> bool:
+        """Start the proxy, and return whether it has become ready."""
+        self._plan.home(PROXY).mkdir(parents=True, exist_ok=True)
+        process = self._launch(self._plan, PROXY, self._plan.proxy_command()).process
+        give_up_at = time.monotonic() + READY_SECONDS_MAX
+        while process.poll() is None and not self.asked_to_stop and time.monotonic() < give_up_at:
+            if _is_ready(self._plan, PROXY):
+                return True
+            self._show_logs()
+            time.sleep(_POLL_SECONDS)
+        return False
 
     def watch(self) -> None:
         """Show the logs, and report nodes that end, until all nodes have ended or a signal arrives."""
@@ -263,7 +299,7 @@ class _Cluster:
         while not self.asked_to_stop:
             self._show_logs()
             self._report_ends()
-            running = {node for node in self._nodes if not node.reported}
+            running = {node for node in self._nodes if not node.reported and node.node_id != PROXY}
             if not running:
                 _say("respraft: all nodes have ended")
                 return
@@ -276,8 +312,9 @@ class _Cluster:
                 if not waiting:
                     serving = [node for node in self._nodes if node in running - late]
                     failure = _shard(self._plan, serving) if self._plan.groups else ""
+                    has_proxy = self._plan.has_proxy and self._start_proxy()
                     self._show_logs()
-                    _say(failure or _welcome(self._plan, serving, late))
+                    _say(failure or _welcome(self._plan, serving, late, has_proxy=has_proxy))
             time.sleep(_POLL_SECONDS)
 
     def stop(self) -> None:
@@ -321,11 +358,12 @@ class _Cluster:
 def _refuse_if_running(plan: LaunchPlan) -> None:
     """Raise ConfigError if nodes of an earlier start are running. Remove pid files of ended processes."""
     running: list[int] = []
-    for pid_path in sorted(
-        [*plan.directory.glob(f"node-*/{_PID}"), *plan.directory.glob(f"group-*/node-*/{_PID}")]
-    ):
+    homes = ("node-*", "group-*/node-*", plan.name(PROXY))
+    for pid_path in sorted(path for home in homes for path in plan.directory.glob(f"{home}/{_PID}")):
+        is_proxy = pid_path.parent == plan.home(PROXY)
+        words = ["respraft", "proxy"] if is_proxy else [str(pid_path.with_name("respraft.toml").resolve())]
         text = pid_path.read_text(encoding="ascii", errors="replace").strip()
-        if text.isdigit() and _is_server(int(text), pid_path.with_name("respraft.toml")):
+        if text.isdigit() and _runs_with(int(text), words):
             running.append(int(text))
         else:
             pid_path.unlink(missing_ok=True)
@@ -336,8 +374,8 @@ def _refuse_if_running(plan: LaunchPlan) -> None:
         )
 
 
-def _is_server(pid: int, config_path: Path) -> bool:
-    """Return whether process `pid` was started with this configuration. Pids are reused."""
+def _runs_with(pid: int, words: Sequence[str]) -> bool:
+    """Return whether process `pid` was started with these arguments. Pids are reused."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -348,7 +386,7 @@ def _is_server(pid: int, config_path: Path) -> bool:
         arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return not Path("/proc/self").exists()  # Without /proc, trust the pid file.
-    return os.fsencode(config_path.resolve()) in arguments
+    return all(os.fsencode(word) in arguments for word in words)
 
 
 def _refuse_other_groups(plan: LaunchPlan) -> None:
@@ -400,8 +438,11 @@ def _repair(servers: Sequence[Server]) -> None:
 
 
 def _refuse_taken_ports(plan: LaunchPlan) -> None:
-    for part, node_id in plan.all_nodes():
-        for section, port in part.ports(node_id).items():
+    users = [(f"node {node_id}", part.ports(node_id)) for part, node_id in plan.all_nodes()]
+    if plan.has_proxy:
+        users.append(("the proxy", {section: plan.ports(PROXY)[section] for section in ("client", "http")}))
+    for user, ports in users:
+        for section, port in ports.items():
             with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
                 # As in the server. Otherwise closed connections of an earlier run would block the port.
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -409,7 +450,7 @@ def _refuse_taken_ports(plan: LaunchPlan) -> None:
                     probe.bind((HOST, port))
                 except OSError as error:
                     raise ConfigError(
-                        f"port {port}, the {section} port of node {node_id}, cannot be used: "
+                        f"port {port}, the {section} port of {user}, cannot be used: "
                         f"{error.strerror}. Stop the program that uses it, or choose other ports with --port"
                     ) from error
 
@@ -464,7 +505,7 @@ def _is_ready(plan: LaunchPlan, node_id: int) -> bool:
         connection.close()
 
 
-def _welcome(plan: LaunchPlan, ready: Sequence[_Node], late: set[_Node]) -> str:
+def _welcome(plan: LaunchPlan, ready: Sequence[_Node], late: set[_Node], *, has_proxy: bool) -> str:
     lines = [""]
     if late:
         names = ", ".join(sorted(node.name for node in late))
@@ -480,6 +521,11 @@ def _welcome(plan: LaunchPlan, ready: Sequence[_Node], late: set[_Node]) -> str:
             f"  http://{HOST}:{first['http']}/ in a browser, which shows the cluster",
             "",
         ]
+    if has_proxy:
+        port = plan.ports(PROXY)["client"]
+        lines += [f"The proxy is at redis://{HOST}:{port}. Its clients survive a failover.", ""]
+    elif plan.with_proxy and plan.groups:
+        lines += ["No proxy was started, because a sharded cluster takes none.", ""]
     lines += ["Ctrl-C stops the cluster. The data is kept for the next start.", ""]
     return "\n".join(lines)
 
@@ -495,7 +541,8 @@ def _end_report(node: _Node, status: int) -> str:
         log_end = log.read().decode("utf-8", "backslashreplace").splitlines()[-_LOG_END_LINES:]
     lines = [f"respraft: {node.name} {how}. The end of its log ({node.home / 'respraft.log'}):"]
     lines += [f"    {line}" for line in log_end]
-    again = shlex.join([*SERVER_COMMAND, str(node.home / "respraft.toml")])
+    server = [*SERVER_COMMAND, str(node.home / "respraft.toml")]
+    again = shlex.join(node.plan.proxy_command() if node.node_id == PROXY else server)
     lines.append(f"respraft: start it again with: {again}")
     return "\n".join(lines)
 
