@@ -1,0 +1,78 @@
+"""The proxy's dialer follows DNS, and reports each failure once."""
+
+import argparse
+import asyncio
+import socket
+from collections.abc import Iterator
+
+import pytest
+import uvloop
+
+from respraft.cli.connection_options import add_tls_options
+from respraft.cli.proxy.dialer import Dialer, Tls
+from respraft.net.resolver import Resolver
+from tests.integration.ports import LOOPBACK
+
+
+class Outcome(asyncio.Protocol):
+    def __init__(self) -> None:
+        self.events: asyncio.Queue[str] = asyncio.Queue()
+        self.options: list[int] = []
+
+    def connection_made(self, transport) -> None:
+        tcp = transport.get_extra_info("socket")
+        self.options.append(tcp.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+        self.options.append(tcp.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
+        transport.abort()
+
+    def connection_lost(self, exc) -> None:
+        self.events.put_nowait(f"connected {self.options}" if self.options else str(exc))
+
+
+def dialled(address: str, tls: Tls | None = None, own=(), **options) -> str:
+    async def dial() -> None:
+        Dialer(tls, own, **options).connect(address, outcome)
+        assert outcome.events.empty()
+        first.append(await outcome.events.get())
+
+    outcome, first = Outcome(), []
+    uvloop.run(dial())
+    assert outcome.events.empty()
+    return first[0]
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    """It takes one connection, and answers nothing."""
+    with socket.create_server((LOOPBACK, 0), backlog=0) as server:
+        yield server.getsockname()[1]
+
+
+def test_a_name_may_come_late_and_have_a_dead_address(port: int) -> None:
+    def lookup(_host: str) -> list[str]:
+        if not known:
+            raise socket.gaierror("unknown")
+        return list(known)
+
+    known, resolver = [], Resolver(lookup)
+    assert "DNS lookup of node.test has failed" in dialled(f"node.test:{port}", resolver=resolver)
+    known += ["127.0.0.2", LOOPBACK]
+    assert dialled(f"node.test:{port}", resolver=resolver) == "connected [1, 1]"
+
+
+def test_a_silent_host_times_out(port: int) -> None:
+    with socket.create_connection((LOOPBACK, port)):
+        assert dialled(f"{LOOPBACK}:{port}", timeout_s=0.05) == "no answer within 0.05 s"
+
+
+@pytest.mark.parametrize("name", ["node.test", ".no..name"])
+def test_a_handshake_that_cannot_end_fails(port: int, name: str) -> None:
+    parser = argparse.ArgumentParser()
+    add_tls_options(parser.add_argument)
+    tls = Tls(parser.parse_args(["--sni", name]), [])
+    assert "TLS handshake" in dialled(f"{LOOPBACK}:{port}", tls, timeout_s=0.3)
+
+
+def test_an_announced_address_may_be_malformed_or_that_of_the_proxy(port: int) -> None:
+    assert "not an address" in dialled("")
+    assert "proxy itself" in dialled(f"{LOOPBACK}:{port}", own=[(LOOPBACK, port)])
