@@ -121,12 +121,13 @@ def play(cluster: Cluster, name: str) -> float:
         writer.stop()
     assert not any(writer.error for writer in writers), [writer.error for writer in writers]
     gaps = [longest_gap(writer.acknowledged_s, signalled_s) for writer in writers]
-    _restore(cluster, leader, number)
+    restore(cluster, leader, number)
     begins = [gap.begin_s if number is signal.SIGTERM else signalled_s for gap in gaps]
     return max(1000 * (gap.end_s - begin) for gap, begin in zip(gaps, begins, strict=True))
 
 
-def _restore(cluster: Cluster, node_id: int, number: signal.Signals) -> None:
+def restore(cluster: Cluster, node_id: int, number: signal.Signals) -> None:
+    """Bring a node back after a signal."""
     if number is signal.SIGSTOP:
         cluster.resume(node_id)
     else:

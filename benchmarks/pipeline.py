@@ -40,11 +40,13 @@ class PipelineConnection(Connection):
         self._request = {
             "SET": _packed(b"SET", key, value),
             "GET": _packed(b"GET", key),
+            "GET or SET": _packed(b"GET", key),
             "INCR": _packed(b"INCR", b"sum:%012d"),
             "EVALSHA": _packed(b"EVALSHA", options.script, b"1", key, value),
             "EXEC INCR": multi + _packed(b"INCR", b"sum:%012d") + execute,
             "EXEC SET": _packed(b"SET", key, value),
         }[options.command]
+        self._other = _packed(b"SET", key, value) if options.command == "GET or SET" else b""
         self._replies = 3 if options.command == "EXEC INCR" else 1
         if options.command == "EXEC SET":  # The whole pipeline is one transaction, as redis-py sends it.
             self._before, self._after = multi, execute
@@ -54,7 +56,9 @@ class PipelineConnection(Connection):
         if not self._expected:
             return
         draw, keys, request = self._random.random, self.options.keys, self._request
-        pipeline = b"".join([request % int(draw() * keys) for _ in range(self._expected)])
+        count = self._expected
+        requests = self._random.choices((request, self._other), k=count) if self._other else [request] * count
+        pipeline = b"".join([each % int(draw() * keys) for each in requests])
         self._left = self._expected * self._replies + 2 * bool(self._before)
         self._sent_at = time.perf_counter()
         self.transport.write(self._before + pipeline + self._after)

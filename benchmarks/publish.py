@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import applications, backlog, failover, groups, results, zones
+from benchmarks import applications, backlog, failover, groups, proxy, results, zones
 from benchmarks.machine import Machine
 from benchmarks.picture import as_svg, figure_of
 from benchmarks.results import Document
@@ -132,6 +132,7 @@ BLOCKS: Final[dict[str, tuple[str, Callable[[Document], str]]]] = {
     "background": ("measurements", _background),
     "long": ("long", lambda document: backlog.table([backlog.Timing(**one) for one in document["long"]])),
     "failover": ("failover", lambda document: failover.table(document["failover"])),
+    "proxy": ("proxy", lambda document: proxy.table(document["proxy"])),
     "groups": ("groups", lambda document: groups.table(document["groups"])),
     "distance": ("zones", lambda document: zones.headline(document["zones"])),
     "zones": ("zones", lambda document: zones.table(document["zones"])),

@@ -32,6 +32,7 @@ RESULT = {
     "measurements": [asdict(one) for one in RUNS],
     "long": [asdict(one) for one in TIMINGS],
     "failover": {"kill -9": [30.0, 50.0, 40.0]},
+    "proxy": {"CPU us: SET": {"HAProxy": [10.0, 20.0], "proxy": [15.0, 22.0]}},
     "groups": {"1": [[10.0, 20.0], [4.0, 4.0]], "2": [[15.0, 40.0], [4.0, 4.0]]},
     "written": {"respraft": 6.5, "earlier": 14.0},
     "zones": [
@@ -60,6 +61,7 @@ def words(table: str) -> str:
         ("background", "ZADD in its worst second 0.75"),
         ("long", "COPY zset 10 0.500 2.000 (1.000 to 3.000) 4.0 4"),
         ("failover", "kill -9 3 40 (30 to 50)"),
+        ("proxy", "**CPU us** SET - 15 18.5 1.30 (1.10 to 1.50)"),
         ("groups", "2 28 1.75 (1.50 to 2.00)"),
         ("written", "respraft 6.5"),
         ("distance", "SET on a follower 12.0 24.0"),

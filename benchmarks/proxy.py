@@ -1,0 +1,307 @@
+"""`respraft proxy` beside direct connections and HAProxy: `python -m benchmarks.proxy`.
+
+All three ways lead to the leader of the same three nodes, and take turns. docs/performance.md describes the
+parts. It needs haproxy and redis-benchmark.
+"""
+
+import argparse
+import json
+import re
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import redis
+
+from benchmarks import failover, redis_benchmark, results
+from benchmarks.load import run_generator, write_keys
+from benchmarks.machine import cpu_seconds, end_servers_on_sigterm
+from benchmarks.relay import Relays
+from benchmarks.table import markdown, with_range
+from benchmarks.workload import KEYS, VALUE_BYTES, Endpoint
+from respraft.config.open_files import raise_limit
+from tests.integration.cluster import REPOSITORY, STEADY, Cluster
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK, free_ports
+from tests.integration.proxy.harness import ProxyProcess, addresses_of
+
+DIRECT: Final = "direct"
+HAPROXY: Final = "HAProxy"
+PROXY: Final = "proxy"
+WAYS: Final = (DIRECT, HAPROXY, PROXY)
+
+LOADS: Final = [(command, pipeline) for pipeline in (1, 16) for command in ("SET", "GET", "GET or SET")]
+ROUND_TRIP_MS: Final = 10
+CONNECTIONS: Final = 1000
+SHORT_CONNECTIONS: Final = 100_000
+EXPIRY_S_MAX: Final = 600
+DRIVER_TIMEOUT_S: Final = 5.0
+"""HAProxy leaves a connection with a node that hangs, so its client needs a timeout."""
+
+_SET: Final = b"SET key value\r\n"
+_OK: Final = b"+OK\r\n"
+
+Figures = dict[str, dict[str, list[float]]]
+"""By row and way, a figure for each round."""
+
+
+class Way(NamedTuple):
+    """Where clients connect, and the process between them and the node, if there is one."""
+
+    port: int
+    pids: tuple[int, ...] = ()
+
+
+@contextmanager
+def ways_to_leader(cluster: Cluster) -> Iterator[dict[str, Way]]:
+    """Start a proxy and HAProxy, which use the leader until it fails."""
+    leader = cluster.leader()
+    with ExitStack() as stack:
+
+        def proxy_at_leader() -> ProxyProcess | None:
+            stack.close()  # On a busy host, another node has seemed nearer.
+            started = stack.enter_context(ProxyProcess(addresses_of(cluster))).wait_usable(3)
+            return started if started.node_in_use(cluster) == leader else None
+
+        proxy = eventually(proxy_at_leader)
+        yield {
+            DIRECT: Way(cluster.nodes[leader].client_port),
+            HAPROXY: _haproxy(cluster, leader, stack),
+            PROXY: Way(proxy.port, (proxy.process.pid,)),
+        }
+
+
+def _haproxy(cluster: Cluster, leader: int, stack: ExitStack) -> Way:
+    [port] = free_ports(1)
+    text = re.sub(r"(?m)^ *(server|bind) .*\n", "", (REPOSITORY / "conf/haproxy.cfg").read_text())
+    text += f"    bind {LOOPBACK}:{port}\n"
+    for number, node in cluster.nodes.items():
+        role = "" if number == leader else " backup"
+        text += f"    server node-{number} {LOOPBACK}:{node.client_port} port {node.http_port}{role}\n"
+    path = cluster.nodes[leader].directory / "haproxy.cfg"
+    path.write_text(text)
+    process = stack.enter_context(subprocess.Popen(["haproxy", "-q", "-db", "-f", path]))
+    stack.callback(process.kill)
+
+    def listens() -> bool:
+        with socket.socket() as trial:
+            return trial.connect_ex((LOOPBACK, port)) == 0
+
+    eventually(listens)
+    return Way(port, (process.pid,))
+
+
+def _turns(rounds: int) -> list[str]:
+    """Return the order of the runs. Each round begins with another way."""
+    return [WAYS[(first + step) % len(WAYS)] for first in range(rounds) for step in range(len(WAYS))]
+
+
+def _send(way: Way, **options: object) -> dict[str, float]:
+    words = [f"--{name}={value}" for name, value in {"requests": 1 << 50, **options}.items()]
+    return json.loads(run_generator("pipeline", Endpoint(LOOPBACK, way.port), *words))
+
+
+def cost(home: Path, options: argparse.Namespace, figures: Figures) -> None:
+    """Measure processor time and throughput with 50 clients."""
+    with Cluster(home, settings=STEADY) as cluster, ways_to_leader(cluster.start()) as ways:
+        leader = cluster.leader()
+        write_keys(ways[DIRECT].port, KEYS, VALUE_BYTES)
+        for command, pipeline in LOADS:
+            load = f"{command} P={pipeline}"
+            for name in _turns(options.rounds):
+                processes = {"the leader": [cluster.pid(leader)], "the proxy itself": ways[name].pids}
+                before_s = {who: cpu_seconds(pids) for who, pids in processes.items() if pids}
+                sent = _send(ways[name], command=command, pipeline=pipeline, seconds=options.seconds)
+                for who, began_s in before_s.items():
+                    took_us = 1e6 * (cpu_seconds(processes[who]) - began_s)
+                    figures[f"CPU us of {who}: {load}"][name].append(took_us / sent["requests"])
+                figures[f"rps: {load}"][name].append(sent["rps"])
+            with redis.Redis(LOOPBACK, ways[PROXY].port) as proxied:
+                assert proxied.info("server")["process_id"] == cluster.pid(cluster.leader()), "it has moved"
+
+
+def distance(home: Path, options: argparse.Namespace, figures: Figures) -> None:
+    """Measure the latency of one client while the nodes are apart."""
+    with (
+        closing(Relays(ROUND_TRIP_MS)) as relays,
+        Cluster(home, settings=STEADY, between=lambda node: relays.open(node.peer_port)) as cluster,
+        ways_to_leader(cluster.start()) as ways,
+    ):
+        write_keys(ways[DIRECT].port, 100, VALUE_BYTES)
+        title = f"ms with a round trip of {ROUND_TRIP_MS} ms"
+        for name in _turns(options.rounds):
+            for command, pipeline in (("SET", 1), ("GET", 1), ("EXEC INCR", 1), ("GET or SET", 16)):
+                sizes = {"pipeline": pipeline, "requests": 20 * pipeline, "clients": 1, "keys": 100}
+                sent = _send(ways[name], command=command, **sizes)
+                figures[f"{title}: {command} P={pipeline}"][name].append(sent["p50_ms"])
+            took_ms = [_connect_and_write_ms(ways[name]) for _ in range(20)]
+            figures[f"{title}: connect and SET"][name].append(statistics.median(took_ms))
+
+
+def _connect_and_write_ms(way: Way) -> float:
+    began_s = time.perf_counter()
+    with socket.create_connection((LOOPBACK, way.port), 30) as connection:
+        connection.sendall(_SET)
+        assert connection.recv(100) == _OK
+    return 1000 * (time.perf_counter() - began_s)
+
+
+def pauses(home: Path, options: argparse.Namespace, figures: Figures) -> None:
+    """Measure how long a client waits when the leader, which it uses, is killed or hangs."""
+    with Cluster(home) as cluster:
+        cluster.start()
+        for fault in ("kill -9", "SIGSTOP") * options.rounds:
+            with ways_to_leader(cluster) as ways, ThreadPoolExecutor(len(WAYS)) as threads:
+                leader, signalled_s = cluster.leader(), list[float]()
+                again = {DIRECT: Way(cluster.nodes[cluster.others(leader)[0]].client_port)}
+                clients = {
+                    name: threads.submit(_write_through, way, again.get(name, way), signalled_s)
+                    for name, way in ways.items()
+                }
+                try:
+                    time.sleep(1 + time.monotonic() % 0.2)  # At any time between two probes.
+                finally:
+                    signalled_s.append(time.monotonic())
+                (cluster.pause if fault == "SIGSTOP" else cluster.kill)(leader)
+                for name, client in clients.items():
+                    pause_s, errors = client.result()
+                    assert name != PROXY or not errors, "the client of the proxy has seen an error"
+                    figures[f"pause ms: {fault}"][name].append(1000 * pause_s)
+                    figures[f"errors of the client: {fault}"][name].append(errors)
+            failover.restore(cluster, leader, failover.FAULTS[fault])
+
+
+def _write_through(first: Way, again: Way, signalled_s: list[float]) -> tuple[float, int]:
+    """Write until the outage is over, and connect again after an error. Return the pause and the errors."""
+    acknowledged_s: list[float] = []
+    for errors in range(100):
+        address = LOOPBACK, (again if errors else first).port
+        with suppress(OSError), socket.create_connection(address, DRIVER_TIMEOUT_S) as connection:
+            while connection.send(_SET) and connection.recv(4096) == _OK:
+                acknowledged_s.append(time.monotonic())
+                if signalled_s and acknowledged_s[-1] > signalled_s[0] + failover.QUIET_S:
+                    return failover.longest_gap(acknowledged_s, signalled_s[0]).end_s - signalled_s[0], errors
+    raise AssertionError("a client gets only errors")
+
+
+def memory(home: Path, _options: argparse.Namespace, figures: Figures) -> None:
+    """Measure the peak memory with connections that all write, before and after their node is killed."""
+    with (
+        Cluster(home, settings=STEADY) as cluster,
+        ways_to_leader(cluster.start()) as ways,
+        ExitStack() as stack,
+    ):
+        title = f"{CONNECTIONS:,} connections"
+        for name in (HAPROXY, PROXY):
+            stack.close()
+            address = LOOPBACK, ways[name].port
+            clients = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(CONNECTIONS)]
+            for _ in range(20):
+                _write_on_all(clients)
+            figures[f"peak MiB: {title}"][name].append(_peak_mib(ways[name]))
+        leader, began_s = cluster.leader(), time.monotonic()
+        cluster.kill(leader)
+        _write_on_all(clients)
+        figures[f"pause ms: kill -9, the last of {title}"][PROXY].append(1000 * (time.monotonic() - began_s))
+        figures[f"peak MiB: {title} and a kill"][PROXY].append(_peak_mib(ways[PROXY]))
+
+
+def _write_on_all(clients: list[socket.socket]) -> None:
+    for client in clients:
+        client.sendall(_SET)
+    assert {client.recv(100) for client in clients} == {_OK}
+
+
+def _peak_mib(way: Way) -> float:
+    return int(Path(f"/proc/{way.pids[0]}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+
+
+def records(home: Path, options: argparse.Namespace, figures: Figures) -> None:
+    """Send one INCR on each of many connections, and wait until no node has a record of them."""
+    with (
+        Cluster(home, settings=STEADY) as cluster,
+        ways_to_leader(cluster.start()) as ways,
+        ExitStack() as stack,
+    ):
+        nodes = [stack.enter_context(cluster.client(each)) for each in cluster.nodes]
+
+        def stored() -> int:
+            return max(node.info("clients")["proxy_records"] for node in nodes)
+
+        for name in WAYS:
+            count = options.short_connections // (1 if name == PROXY else 20)
+            report = redis_benchmark.send(["-p", str(ways[name].port), "-k", "0", "INCR", name], count)
+            assert int(nodes[0].get(name)) >= count
+            figures["rps: connect and INCR"][name].append(report.figures.rps)
+        title, ended_s = f"after {options.short_connections:,} short connections", time.monotonic()
+        figures[f"peak MiB: {title}"][PROXY].append(_peak_mib(ways[PROXY]))
+        figures[f"{title}: records"][PROXY].append(stored())
+        while stored():
+            assert time.monotonic() - ended_s < EXPIRY_S_MAX, f"{stored()} records stay"
+            time.sleep(1)
+        figures[f"{title}: seconds until none is left"][PROXY].append(time.monotonic() - ended_s)
+
+
+PARTS: Final[dict[str, Callable[[Path, argparse.Namespace, Figures], None]]] = {
+    part.__name__: part for part in (cost, distance, pauses, memory, records)
+}
+
+
+def table(figures: Figures) -> str:
+    """Return the medians as Markdown. A ratio is that of two runs in the same round."""
+    sections: dict[str, list[list[str]]] = {}
+    for title, ways in figures.items():
+        section, _, name = title.partition(": ")
+        medians = [_number(statistics.median(ways[way])) if way in ways else "-" for way in WAYS]
+        pairs = zip(ways[PROXY], ways.get(HAPROXY, ()), strict=False)
+        ratios = [own / other for own, other in pairs if own and other]
+        sections.setdefault(section, []).append(
+            [name, *medians, with_range(ratios, ".2f") if ratios else "-"]
+        )
+    header = ["", *WAYS, f"{PROXY} / {HAPROXY}"]
+    empty = [""] * (len(header) - 1)
+    return markdown(
+        [header, *(row for name, rows in sections.items() for row in ([f"**{name}**", *empty], *rows))]
+    )
+
+
+def _number(figure: float) -> str:
+    return f"{figure:,.0f}" if figure >= 100 or figure == int(figure) else f"{figure:.1f}"
+
+
+def main() -> None:
+    """Measure what the command line asks for, and print it."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.proxy", description=__doc__)
+    parser.add_argument("--only", choices=PARTS, nargs="+", default=list(PARTS))
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=1.5, help="of each run of `cost`")
+    parser.add_argument("--short-connections", type=int, default=SHORT_CONNECTIONS, help="for `records`")
+    parser.add_argument("--json", type=Path, help="replace the measured rows in this file")
+    options = parser.parse_args()
+    if missing := [name for name in ("haproxy", "redis-benchmark") if not shutil.which(name)]:
+        parser.error(f"install {' and '.join(missing)}. Debian's packages are haproxy and redis-tools")
+    end_servers_on_sigterm()
+    raise_limit()
+    figures: Figures = defaultdict(lambda: defaultdict(list))
+    for name in options.only:
+        began_s = time.monotonic()
+        with tempfile.TemporaryDirectory(prefix="respraft-proxy-") as home:
+            PARTS[name](Path(home), options, figures)
+        print(f"{name} took {time.monotonic() - began_s:.0f} s", file=sys.stderr)
+        if options.json:
+            results.store(options.json, proxy=results.load(options.json).get("proxy", {}) | figures)
+    print(table(figures))
+
+
+if __name__ == "__main__":
+    main()
