@@ -7,7 +7,7 @@ from respraft.proxy import wire
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.probe import Health, Node
+from respraft.proxy.probe import SILENCE_S, Health, Node
 from respraft.proxy.stream import Stream
 from respraft.proxy.wire import Cause
 
@@ -20,8 +20,9 @@ UNREAD_BYTES_MAX: Final = 4 << 20
 SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
 """A link that owes a frame for so long is replaced, even if its node answers the probe."""
 
-FRAGILE_S: Final = 5.0
-"""A connection that cannot be resumed stays so long with a silent node, which may only be busy."""
+BUSY_S: Final = 5.0
+"""A silent node may only be busy. A connection stays so long if it cannot be resumed, or if another node has
+fallen silent over the same command."""
 
 GIVEN_UP_S: Final = 0.5
 """A client that closes its side after it has waited so long for a node has gone. Its commands are dropped."""
@@ -93,9 +94,11 @@ class Connection(asyncio.Protocol):
         self._epoch = 0
         self._node_failures = 0
         self._resumes = False
+        self._is_served = False  # It has made progress.
         self._frames = 0
         self._granted = -1  # -1: it takes nothing yet.
-        self._heard_s = 0.0
+        self._received_s = 0.0
+        self._heard_s = 0.0  # The same, or since when it owes a frame.
         self._reads_link = True
         self._has_sent_end = False
 
@@ -197,7 +200,6 @@ class Connection(asyncio.Protocol):
 
     def on_open(self, transport: asyncio.Transport) -> None:
         kept = self._kept
-        self._resumes = self._ever_sent > 0
         hello = wire.Hello(
             proxy=self._proxy.id,
             connection=self.id,
@@ -219,7 +221,7 @@ class Connection(asyncio.Protocol):
         self._regulate()
 
     def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
-        self._heard_s = now_s = self._now_s()
+        self._heard_s = self._received_s = now_s = self._now_s()
         all_flags = 0
         for (flags, size, news_size, answered, offset, position, granted, seen), body in frames:
             news = wire.decode_news(body[size - news_size :]) if news_size else None
@@ -228,8 +230,7 @@ class Connection(asyncio.Protocol):
                 self._unread = self._client.get_write_buffer_size()
             if answered > self._answered:
                 self._answered, self._answered_s = answered, now_s
-                if self._stalled_s is not None:
-                    self._note_progress()
+                self._note_progress()
             elif flags & wire.SERVED:
                 self._note_progress()
             self._kept.drop(offset)
@@ -243,7 +244,9 @@ class Connection(asyncio.Protocol):
                     self._regulate()
                     return
             self._frames += 1
-        if all_flags & wire.WANTS_ACK:
+        if self._carried and len(died := self._died()) >= DEATHS_MAX and self.node not in died:
+            self._move(avoids=False)  # The link has begun before the probe has noticed the last death.
+        elif all_flags & wire.WANTS_ACK:
             self._write(self._frame(wire.DATA, b""))
         self._send(now_s)
         self._regulate()
@@ -292,9 +295,11 @@ class Connection(asyncio.Protocol):
 
     def _note_progress(self) -> None:
         self._stalled_s = None
-        self._avoided.clear()
-        self._lacking.clear()
-        self._carried.clear()
+        if not self._is_served:
+            self._is_served = True
+            self._avoided.clear()
+            self._lacking.clear()
+            self._carried.clear()
 
     def _refresh_seen(self) -> None:
         """Take a newer revision from the probe. No write of this connection may be in doubt."""
@@ -327,7 +332,7 @@ class Connection(asyncio.Protocol):
         """Begin the next link, or wait for a node."""
         proxy, nodes = self._proxy, self._proxy.nodes
         proxy.unlinked[self] = None
-        died = [node for node, failures in self._carried if node.failures > failures]
+        died = self._died()
         node = nodes.pick(self._avoided)
         if len(died) >= DEATHS_MAX:
             node = next((each for each in nodes if each in died and each.is_usable), None)
@@ -345,6 +350,7 @@ class Connection(asyncio.Protocol):
             self.node, self._node_failures, self._heard_s = node, node.failures, self._now_s()
             if self._ever_sent == self._kept.start:
                 self._refresh_seen()
+            self._resumes, self._is_served = self._ever_sent > 0, False
             node.links += 1
             self._epoch += 1
             self._stream = Stream(self)
@@ -360,9 +366,7 @@ class Connection(asyncio.Protocol):
         is_owed = self._reads_link and (self._waits or not self._frames)
         if self._history != self._proxy.nodes.history and self._ever_sent:
             self.close(Cause.HISTORY)
-        elif node in failed and (
-            not self._is_fragile or (not node.is_usable and now_s - node.health_since_s >= FRAGILE_S)
-        ):
+        elif node in failed and not self._bears_with(node, now_s):
             self._move(avoids=False)
         elif is_owed and now_s - self._heard_s >= SILENT_LINK_S and node.status is not None:
             self._move(avoids=True)
@@ -370,6 +374,22 @@ class Connection(asyncio.Protocol):
             self._move(avoids=False)
         elif self._reads_link and (node.health in (Health.ELECTING, Health.USELESS) or not self._frames):
             self._times_out()
+        elif self._is_served:
+            self._stalled_s = None
+
+    def _bears_with(self, node: Node, now_s: float) -> bool:
+        """Tell whether to stay with a node that others leave."""
+        is_recent = now_s - node.health_since_s < BUSY_S
+        if self._is_fragile:
+            return node.is_usable or is_recent
+        if node.status is not None or not self._frames:
+            return False
+        # A large value may fill the network, so that the probe waits.
+        return now_s - self._received_s < SILENCE_S or (is_recent and bool(self._died()))
+
+    def _died(self) -> list[Node]:
+        """Return the nodes that have failed while they had the next command, once for each time."""
+        return [node for node, failures in self._carried if node.failures > failures]
 
     def _move(self, *, avoids: bool) -> None:
         """Give up the link. A node that has failed it before is tried again only at the next tick."""
