@@ -15,11 +15,14 @@ from respraft.replica.payload import (
     open_payload,
     parse_foreign,
 )
+from respraft.replica.stamp import WRITES, Stamp
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node, Sent
 
 NEVER = PACKED_BYTES_MAX + 1
 DATABASES = 16
+
+STAMP = Stamp(b"id", 1, 0, 0, 2, WRITES)
 
 
 def plain(form: int, body: object) -> bytes:
@@ -47,6 +50,16 @@ def _encoded(body: object) -> bytes:
         plain(0, ([[b"INCR", b"k"]] * (COMMANDS_MAX + 1), [])),
         plain(1, (b"SET", [[b"a", b"b"], [b"1"]])),
         plain(1, (b"SET", [])),
+        plain(4, ([[b"INCR", b"k"]], [])),
+        *[
+            Body([[b"INCR", b"k"]], [], NEVER, spans).payload(1, 1)
+            for spans in (
+                [(0, 1, 0, [])],
+                [(1, 1, 0, [STAMP])],
+                [(0, 1, 0, [STAMP])] * 2,
+                [(0, 1, 0, [msgspec.structs.replace(STAMP, epoch=-1)])],
+            )
+        ],
     ],
     ids=lambda payload: repr(payload[17:40]),
 )

@@ -28,6 +28,7 @@ from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
+from respraft.server.clients.proxies import Proxies
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -395,6 +396,9 @@ class FakeServer:
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
         self.held = HeldClients(timers, self.effects)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
+        self.proxies = Proxies(
+            None, None, self.subscriptions, node_id=int, will_be_sharded=False, call_soon=ignore
+        )
         self.pause = Pause(timers, ignore, says_reads)
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
         self.watches = WatchedKeys(

@@ -1,0 +1,114 @@
+"""Stands between a proxy and its nodes, and cuts links at exact frames. Each link goes to the next node."""
+
+import asyncio
+import threading
+from contextlib import closing, suppress
+
+import msgspec
+
+from respraft.proxy import wire
+from tests.integration.ports import LOOPBACK
+
+NEVER, BEFORE, AFTER = "never", "before", "after"
+"""A link ends in place of each frame that has new replies, or behind it."""
+
+
+class Switchboard:
+    def __init__(self, ports):
+        self.cuts = NEVER
+        self.lost = set()
+        self.has_state = threading.Event()
+        """A frame with a connection's state has passed."""
+        self._ports = ports
+        self._links = set()
+        self._is_open = asyncio.Event()
+        self._is_open.set()
+        self._loop = asyncio.new_event_loop()
+        self._server = self._loop.run_until_complete(asyncio.start_server(self._serve, LOOPBACK, 0))
+        self.address = f"{LOOPBACK}:{self._server.sockets[0].getsockname()[1]}"
+        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+        self._thread.start()
+
+    def close(self):
+        async def end():
+            self._server.close()
+            self._is_open.set()
+            await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
+
+        self._run(end())
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+    def hold(self):
+        """Cut all links, and let new ones wait for `release`."""
+
+        async def cut():
+            self._is_open.clear()
+            for writer in self._links:
+                writer.transport.abort()
+
+        self._run(cut())
+
+    def release(self):
+        self._loop.call_soon_threadsafe(self._is_open.set)
+
+    def _run(self, coroutine):
+        asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
+
+    async def _serve(self, reader, writer):
+        with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
+            greeting = await reader.readexactly(len(wire.GREETING))
+            fields, body = await _frame(reader, wire.TO_NODE)
+            hello = wire.decode_hello(body) if fields[0] == wire.HELLO else None
+            if hello:
+                await self._is_open.wait()
+                self._links.add(writer)
+            port = self._ports[hello.epoch % len(self._ports) if hello else 0]
+            from_node, to_node = await asyncio.open_connection(LOOPBACK, port)
+            to_node.write(greeting + wire.TO_NODE.pack(*fields) + body)
+            copying = asyncio.create_task(_copy(reader, to_node))
+            try:
+                await (self._link(from_node, writer, hello) if hello else _probe(from_node, writer))
+            finally:
+                self._links.discard(writer)
+                writer.close()
+                await copying
+
+    async def _link(self, reader, writer, hello):
+        while True:
+            (flags, size, news_size, answered, *rest), body = await _frame(reader, wire.TO_PROXY)
+            output = body[: size - news_size]
+            news = wire.decode_news(body[size - news_size :]) if news_size else wire.News()
+            is_new = answered > hello.answered
+            if self.cuts == BEFORE and is_new and (hello.connection, answered) not in self.lost:
+                self.lost.add((hello.connection, answered))
+                return
+            news.node = min(news.node, 1)  # To the proxy, all are one node.
+            tail = wire.encode(news)
+            writer.write(
+                wire.TO_PROXY.pack(flags, len(output + tail), len(tail), answered, *rest) + output + tail
+            )
+            if news.state is not None:
+                self.has_state.set()
+            if self.cuts == AFTER and is_new:
+                self.lost.add((hello.connection, answered))
+                return
+
+
+async def _probe(reader, writer):
+    while True:
+        (flags, _, *rest), body = await _frame(reader, wire.TO_PROXY)
+        status = wire.encode(msgspec.structs.replace(wire.decode_status(body), node=1, members=[]))
+        writer.write(wire.TO_PROXY.pack(flags, len(status), *rest) + status)
+
+
+async def _frame(reader, header):
+    fields = header.unpack(await reader.readexactly(header.size))
+    return fields, await reader.readexactly(fields[1])
+
+
+async def _copy(reader, writer):
+    with closing(writer), suppress(OSError):
+        while data := await reader.read(1 << 16):
+            writer.write(data)

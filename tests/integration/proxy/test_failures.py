@@ -1,0 +1,81 @@
+"""Real nodes fail under a proxy."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from tests.integration.defects import plant
+from tests.integration.eventually import eventually
+from tests.integration.proxy.harness import ProxyProcess, addresses_of
+from tests.integration.test_recover import recover
+
+
+def test_no_client_notices_a_kill_a_hang_a_stop_or_the_death_of_all(make_cluster):
+    cluster = make_cluster(settings={"client": {"follower_role": "replica"}}).start()
+    counts, stop = [0, 0, 0], threading.Event()
+
+    def work(client, number):
+        with client:
+            while not stop.is_set():
+                count, name = counts[number], f"n{number}"
+                pipeline = client.pipeline(transaction=number == 0).get(name).incr(name).rpush(number, count)
+                assert pipeline.execute() == [b"%d" % count if count else None, count + 1, 1]
+                assert int(client.blpop([number])[1]) == count
+                counts[number] += 1
+
+    def go_on():
+        enough = [count + 5 for count in counts]
+        eventually(
+            lambda: (
+                any(each.done() and each.result() for each in workers) or all(map(int.__gt__, counts, enough))
+            )
+        )
+
+    with ProxyProcess(addresses_of(cluster, 1), "--timeout", 90) as proxy, ThreadPoolExecutor() as threads:
+        proxy.wait_usable(3)
+        workers = [threads.submit(work, proxy.client(protocol=2 + number % 2), number) for number in range(3)]
+        try:
+            with proxy.client() as client, client.pubsub() as subscriber:
+                subscriber.subscribe("faults")
+                assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+                for fail, heal in (
+                    (cluster.kill, cluster.start),
+                    (cluster.pause, cluster.resume),
+                    (cluster.stop, cluster.start),
+                ):
+                    node_id = proxy.node_in_use(cluster)
+                    fail(node_id)
+                    client.publish("faults", fail.__name__)
+                    assert subscriber.get_message(timeout=60)["data"] == fail.__name__.encode()
+                    assert client.info("replication")["role"] == client.role()[0].decode() == "master"
+                    go_on()
+                    heal(node_id)
+            cluster.kill(*cluster.nodes)
+            cluster.start()
+            go_on()
+        finally:
+            stop.set()
+        assert [each.result() for each in workers] == [None] * 3
+
+
+def test_a_fatal_read_ends_only_two_nodes_and_another_history_closes_all(make_cluster, tmp_path, monkeypatch):
+    plant(tmp_path, monkeypatch)
+    cluster = make_cluster(nodes=5).start()
+    with ProxyProcess(addresses_of(cluster), "--timeout", 5) as proxy, proxy.client() as client:
+        proxy.wait_usable(5)
+        with proxy.client(single_connection_client=True) as idle:
+            assert idle.incr("n") == 1
+            with pytest.raises(redis.ConnectionError):
+                client.strlen("kill")
+            assert len(cluster.living()) == 3
+            assert idle.get("n") == b"1"
+            survivor = cluster.living()[0]
+            cluster.kill(*cluster.living())
+            assert recover(cluster, survivor, "test\n").returncode == 0
+            cluster.start(survivor)
+            eventually(lambda: "other_history" in proxy.log())
+            with pytest.raises(redis.ConnectionError):
+                idle.incr("n")
+        assert client.incr("n") == 2
