@@ -91,7 +91,7 @@ class Connection(asyncio.Protocol):
         # The present link.
         self.node: Node | None = None
         self._stream: Stream | None = None
-        self._epoch = 0
+        self._epoch = self._worked = 0
         self._node_failures = 0
         self._resumes = False
         self._is_served = False  # It has made progress.
@@ -213,6 +213,7 @@ class Connection(asyncio.Protocol):
             kept_position=self._kept_position,
             state=self._state,
             cursor=self._cursor if self._names else None,
+            worked=self._worked,
         )
         transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(hello)))
         if not self._resumes:
@@ -273,7 +274,7 @@ class Connection(asyncio.Protocol):
             self._established(news.node)
 
     def _established(self, node_id: int) -> None:
-        node = self.node
+        node, self._worked = self.node, self._epoch
         if node is not None and node.status is not None and node.status.node != node_id:
             node.is_balancer = True
         if self._resumes:

@@ -98,6 +98,8 @@ class Hello(msgspec.Struct, frozen=True):
     state: bytes
     cursor: Cursor | None
     """Of a subscriber. NAMES follows."""
+    worked: Number = 0
+    """The epoch of the last link that has worked. What a node does to an earlier one concerns nobody."""
 
 
 class News(msgspec.Struct, omit_defaults=True):

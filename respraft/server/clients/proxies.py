@@ -6,7 +6,7 @@ from typing import Final, Protocol
 
 from respraft.compat import at_level
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.proxy.wire import Status
+from respraft.proxy.wire import Hello, Status
 from respraft.replica.replica import Replica
 from respraft.server.pubsub.subscriptions import Subscriptions
 
@@ -48,7 +48,7 @@ class Proxies:
         self._subscriptions = subscriptions
         self._will_be_sharded = will_be_sharded
         self._trusted: set[bytes] = set()  # A client of these proxies has logged in.
-        self._closed: OrderedDict[bytes, None] = OrderedDict()
+        self._closed: OrderedDict[bytes, int] = OrderedDict()  # With the epochs of their links.
         self._members: list[str] = []  # Until the next tick.
         self._alone_s = 0
         self._keep_messages()
@@ -118,13 +118,13 @@ class Proxies:
             for probe in [probe for probe, each in self.probes.items() if each == proxy]:
                 probe.tell_members()
 
-    def note_closed(self, connection: bytes) -> None:
-        self._closed[connection] = None
+    def note_closed(self, hello: Hello) -> None:
+        self._closed[hello.connection] = max(hello.epoch, self._closed.get(hello.connection, 0))
         if len(self._closed) > CLOSED_MAX:
             self._closed.popitem(last=False)
 
-    def has_closed(self, connection: bytes) -> bool:
-        return connection in self._closed
+    def has_closed(self, hello: Hello) -> bool:
+        return self._closed.get(hello.connection, -1) >= hello.worked
 
     def tick(self) -> None:
         """Call this once a second."""

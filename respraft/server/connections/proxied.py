@@ -178,7 +178,7 @@ class ProxiedConnection(ClientConnection):
         server.accounts.passwords[self] = b""
         server.subscriptions.journals[self] = self._names
         server.blocked.proxied[self] = self
-        if proxies.has_closed(hello.connection):
+        if proxies.has_closed(hello):
             self._end_link(Cause.NODE, True)
         elif hello.history != proxies.history or not proxies.takes_links or self.at_sentinel:
             self._end_link(Cause.REFUSED, False)
@@ -261,8 +261,8 @@ class ProxiedConnection(ClientConnection):
         if self._has_ended_link:
             return
         self._is_open, self._has_ended_link, self._closing, self._quiet_s = False, True, True, 0
-        if is_final and not self._ended:
-            self._proxies.note_closed(self._link.hello.connection)
+        if is_final and cause is Cause.NODE and not self._ended:
+            self._proxies.note_closed(self._link.hello)
         news = self._link.news()
         news.cause, news.is_final = cause.value, is_final
         if tells and self._transport is not None:
