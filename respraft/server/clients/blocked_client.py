@@ -190,6 +190,10 @@ class Proxied(Protocol):
         """Return for how long its command has waited before it came to this node."""
         ...
 
+    def has_blocked(self) -> None:
+        """Note that its command has run without harm, and has found nothing."""
+        ...
+
     def waits_with(self, args: Args) -> None:
         """Take the command that stands for its own from now on."""
         ...

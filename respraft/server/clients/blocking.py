@@ -328,6 +328,8 @@ class BlockedClients:
 
     def _keep(self, blocked: BlockedClient) -> None:
         """Let a client wait that has found nothing."""
+        if blocked.state is WaitState.NEW and blocked.client in self.proxied:
+            self.proxied[blocked.client].has_blocked()
         blocked.state = WaitState.BLOCKED
         if blocked.group is not None:
             self.queues.check_streams()

@@ -445,12 +445,15 @@ class ProxiedConnection(ClientConnection):
             self._park(acknowledged)
             self._await(acknowledged, HeldBack([args]))
             return None
-        if blocks and link.answered == link.hello.answered:
-            link.flags |= wire.SERVED
         return super()._run_local(definition, args)
 
     def waited_ms(self) -> int:
         return self._age_ms if self._link.answered == self._link.hello.answered else 0
+
+    def has_blocked(self) -> None:
+        if self._link.answered == self._link.hello.answered:  # Otherwise the proxy has seen progress.
+            self._link.flags |= wire.SERVED
+            self._flush_soon()
 
     def waits_with(self, args: Command) -> None:
         self._may_have_changed = True
