@@ -307,10 +307,15 @@ class Configurations:
             self._known[entry.index, entry.term] = Configuration.decode(entry.payload)
 
     def of(self, node: SimulatedNode) -> Configuration:
-        """Return the configuration that counts for a node."""
+        """Return the configuration that counts for a node's new commit index.
+
+        A follower is the first to commit only what its leader has vouched for. A change that the leader has
+        begun since then does not count: it needs a quorum of the old voters, too.
+        """
         log = node.core.log
+        last_index = log.last_index if node.core.role is Role.LEADER else log.commit_index
         for index, term in sorted(self._known, reverse=True):
-            if index > log.last_index:
+            if index > last_index:
                 continue
             if (log.term(index) if index >= log.base.index else self._committed[index - 1].term) == term:
                 return self._known[index, term]
