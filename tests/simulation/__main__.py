@@ -24,11 +24,13 @@ from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
+from tests.simulation.mutations_proxied import PROXY_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_sharded import MOVE_MUTATIONS, SHARDED_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
 from tests.simulation.procedures import ProcedureSimulation
+from tests.simulation.proxied.run import ProxiedSimulation
 from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
 
@@ -50,6 +52,7 @@ ALL_MUTATIONS: Final = (
     *SHARDED_MUTATIONS,
     *MOVE_MUTATIONS,
     *PROCEDURE_MUTATIONS,
+    *PROXY_MUTATIONS,
 )
 SHARDED_EVERY: Final = 10
 """Without an option, one in so many seeds also runs as a sharded cluster, and with bad entries."""
@@ -70,6 +73,7 @@ def main() -> int:
     kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
     kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
     kinds.add_argument("--procedures", action="store_true", help="run `respraft shard` among lost groups")
+    kinds.add_argument("--proxied", action="store_true", help="run applications behind `respraft proxy`")
     kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
@@ -82,6 +86,8 @@ def main() -> int:
         kind = MovingSimulation
     if arguments.procedures:
         kind = ProcedureSimulation
+    if arguments.proxied:
+        kind = ProxiedSimulation
     if arguments.bad_entries:
         kind = BadEntrySimulation
     if arguments.refresh_seeds:
@@ -129,6 +135,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     worst = commands = entries = lives = installs = changes = long_writes = failed = undecided = 0
     moves: Counter[str] = Counter()
     procedures: Counter[str] = Counter()
+    proxied: Counter[str] = Counter()
     suspects: Counter[str] = Counter()
     crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
@@ -148,6 +155,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         long_writes += len(result.verdicts)
         suspects += result.suspects
         procedures += result.procedures
+        proxied += result.proxied
         moves += result.moves
         crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
@@ -160,10 +168,9 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         f"{commands} commands, {entries} entries, {lives} lives, {installs} installs, "
         f"{changes} configurations, {long_writes} long writes"
     )
-    if suspects:
-        print("suspect entries:", ", ".join(f"{count} {name}" for name, count in sorted(suspects.items())))
-    if procedures:
-        print("procedures:", ", ".join(f"{count} {name}" for name, count in sorted(procedures.items())))
+    for title, counts in (("suspect entries", suspects), ("procedures", procedures), ("proxies", proxied)):
+        if counts:
+            print(f"{title}:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
     if moves:
         print(
             f"{moves['given']} moves of slots, {moves['cancelled']} cancelled; {crashes.total()} crashes at "

@@ -441,8 +441,15 @@ class Chaos:
             elif way == 1:
                 leader.die("as the leader", killed=True)
             else:
-                links = self._network.links.values()
-                self._cut_links([link for link in links if leader.id in (link.sender, link.receiver)])
+                self.isolate(leader)
+
+    def isolate(self, node: SimulatedNode) -> None:
+        """Cut a node off from its peers for a while."""
+        self._cut_links([link for ends, link in self._network.links.items() if node.id in ends])
+
+    def pause(self, node: SimulatedNode) -> None:
+        """Stop a node's process for a while."""
+        self._pause(node)
 
     def replace_state(self, node: SimulatedNode) -> None:
         """Let a node get a snapshot now. If it leads, it sends one, and compacts its log."""

@@ -9,9 +9,12 @@ import hiredis
 
 from respraft.compat import at_level
 from respraft.engine import state_machine
+from respraft.engine.acl.users import original
+from respraft.engine.catalog.definition import Kind
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
+from respraft.replica.stamp import Span
 from respraft.replica.state_machine import (
     InWorker,
     Kept,
@@ -23,6 +26,7 @@ from respraft.replica.state_machine import (
     Verdict,
 )
 from respraft.resp.errors import ReplyError
+from respraft.resp.local_count import LocalCount
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode
 from respraft.storage.state_interface import StateStore
 from tests.support.long_commands import entry_left
@@ -45,6 +49,7 @@ class Batch(NamedTuple):
     """The same replies, as the commands have returned them."""
     charges: tuple[int, int]
     """The work and the bytes that the entry had left at its end."""
+    spans: Sequence[Span] = ()
 
 
 class WatchedMachine(KeyspaceMachine):
@@ -99,7 +104,8 @@ class WatchedMachine(KeyspaceMachine):
         pipelines: Sequence[Pipeline] = (),
     ) -> list[Reply]:
         cut = self.cut(index, len(commands)) if at_level(self.level).long_commands else None
-        if cut is None:
+        spans = self._spans
+        if cut is None or (spans and not self._is_write(commands[cut])):
             outcomes = super().apply(index, time_ms, commands, databases, reads, pipelines)
         else:
             reads = [read for read in reads if read[0] <= cut]
@@ -119,8 +125,13 @@ class WatchedMachine(KeyspaceMachine):
             [texts[place] for place in places],
             [replies[place] for place in places],
             entry_left(self._executor.budget),
+            spans,
         )
         return outcomes
+
+    def _is_write(self, command: list[bytes]) -> bool:
+        """Proxied connections also bring reads into the log, which never become long writes."""
+        return self._executor.resolver.definition(original(command)).kind is Kind.WRITE
 
     def begin_long(self, write: LongWrite) -> LongRun:
         return _WatchedRun(self, write, super().begin_long(write))
@@ -139,6 +150,7 @@ class WatchedMachine(KeyspaceMachine):
     def run_alone(self, write: LongWrite) -> tuple[Reply, list[Any]]:
         """Execute a long write for the reference: without a worker, if it is within the limits."""
         number = self._keyspace.number
+        self.use_spans(write.spans)
         [outcome] = super().apply(write.index, write.time_ms, [write.command], [write.database], ())
         self._commands = 0  # No expiry follows a long entry, so its command must not count for the next one.
         effects = list(self.commit({}))
@@ -229,10 +241,17 @@ def as_sent(reply: Any) -> Any:
     return reader.gets()
 
 
+def _shared(reply: Any) -> Any:
+    """Return a reply without the counts of PUBLISH, which differ between nodes."""
+    if type(reply) is list and LocalCount in map(type, reply):
+        return [_shared(each) for each in reply]
+    return 0 if type(reply) is LocalCount else reply
+
+
 def encoded(replies: Sequence[Any]) -> list[bytes]:
     """Return replies as a RESP3 client gets them."""
     result = [
-        b"no reply yet" if isinstance(each, (NeedsLog, InWorker, RunLater)) else encode(each, RESP3)
+        b"no reply yet" if isinstance(each, (NeedsLog, InWorker, RunLater)) else encode(_shared(each), RESP3)
         for each in replies
     ]
     for reply in result:

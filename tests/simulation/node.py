@@ -204,6 +204,7 @@ class SimulatedNode:
     """A simulated node."""
 
     machine_type, workers_type = WatchedMachine, SimulatedWorkers
+    loop_type = SimulatedLoop
 
     log: DiskLog
     core: WatchedCore
@@ -518,7 +519,7 @@ class SimulatedNode:
         return self.state.checkpoints.pop(path)
 
     def _drive(self) -> Driver:
-        self._loop = SimulatedLoop(self)
+        self._loop = self.loop_type(self)
         self.room = Room(self, self._loop)
         self.states_thread = SimulatedStates(self)
         return Driver(
@@ -529,10 +530,13 @@ class SimulatedNode:
             links=SimulatedLinks(self),
             states=self.states_thread,
             deliver=self._deliver,
-            report=self.room.report,
+            report=self._report,
             die=_raise_again,
             rest_ticks_max=self.world.faults.rest_ticks_max,
         )
+
+    def _report(self, effects: Sequence[KeyEffect], missed: bool) -> None:
+        self.room.report(effects, missed)
 
     def _deliver(self, answers: Iterable[Answer]) -> None:
         for answer in self.room.waiting.take_answers(answers):

@@ -39,7 +39,7 @@ from respraft.sharding.tool import UNCHANGED, Group, Tool, Unanswered, refuse_re
 from respraft.storage.state_memory import MemoryStateStore
 from tests.simulation.chaos import SECOND_US
 from tests.simulation.clock import WALL_MS
-from tests.simulation.room import _Timer
+from tests.simulation.room import Timer
 from tests.simulation.sharded_host import SimulatedHost
 from tests.simulation.tasks import Resume, Until
 
@@ -113,8 +113,8 @@ class Site:
     def call_soon(self, callback: Callable[..., None], *arguments: Any) -> None:
         self.call_later(0, callback, *arguments)
 
-    def call_later(self, delay_s: float, callback: Callable[..., None], *arguments: Any) -> _Timer:
-        timer = _Timer(callback, arguments)
+    def call_later(self, delay_s: float, callback: Callable[..., None], *arguments: Any) -> Timer:
+        timer = Timer(callback, arguments)
         self.world.schedule.after(delay_s * SECOND_US, lambda: timer.run() if self.is_up else None)
         return timer
 

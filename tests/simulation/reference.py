@@ -7,13 +7,14 @@ the paths that run several commands at once.
 
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from respraft.backup.points import Stamp
 from respraft.backup.replay import Replay
 from respraft.commands.registry import lookup
 from respraft.engine.effect_types import Effect, KeyEffect
 from respraft.engine.effects import PENDING_CHANGED
+from respraft.keyspace.connection_records import ConnectionRecords
 from respraft.keyspace.revision_clock import META_REVISIONS
 from respraft.keyspace.rows.record import META
 from respraft.keyspace.upkeep import META_EXPIRY_PAUSE
@@ -25,7 +26,7 @@ from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.inline import InPlaceWorkers
 from tests.simulation import churn, sizes
 from tests.simulation.habits import EVERY_EFFECT
-from tests.simulation.machine import Batch, WatchedMachine, encoded
+from tests.simulation.machine import Batch, WatchedMachine, as_sent, encoded
 from tests.simulation.node import SimulatedNode
 
 PROBED: Final = 0.3
@@ -81,6 +82,11 @@ class Reference:
         """The feature level after that entry."""
         return self._machine.level
 
+    @property
+    def connections(self) -> ConnectionRecords:
+        """The records of proxied connections after that entry."""
+        return self._machine.connections
+
     def also_collect(self, kinds: int) -> None:
         """Collect further kinds of effects."""
         self._machine.want_effects(self._machine.wanted | kinds)
@@ -92,6 +98,13 @@ class Reference:
     def rows(self, index: Index) -> Mapping[bytes, bytes]:
         """Return the state after an entry."""
         return self._entries[index].rows
+
+    def read(self, database: int, command: Sequence[bytes]) -> Any:
+        """Run a read of keys without a TTL on the newest state."""
+        self._switch.enter(sizes.USUAL)
+        [reply] = self._machine.read([(database, list(command))], 0, 0)
+        self._switch.leave()
+        return as_sent(reply)
 
     def applied(
         self,
@@ -202,16 +215,18 @@ class Reference:
         if has_stepped:
             machine.set_wall_offset(offset_ms)
         if batch is not None:
+            machine.use_spans(batch.spans)
             machine.apply(index, time_ms, batch.commands, batch.databases, ())
         if first.abandoned:
             machine.abandon_history(*first.abandoned)
         imports = machine.imports()  # Expiry may pass their keys, or end them.
+        has_records = len(machine.connections) > 0
         expired = 0 if is_dropped else machine.expire(index, time_ms)
         effects = list(machine.commit({}))
         own = range(machine.revisions.first_of(index), machine.revisions.newest(index) + 1)
         assert newest < own.start and all(each.revision in own for each in effects), f"{index}: {effects}"
         has_upkeep = machine.has_indexes() or first.avoided or META + META_EXPIRY_PAUSE in rows
-        if batch is not None or expired or imports or has_stepped or has_upkeep or not rows:
+        if batch is not None or expired or imports or has_stepped or has_upkeep or has_records or not rows:
             machine.flush()
             rows = self._store.rows().copy()
         elif revisions := machine.revisions.encode():

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tests.simulation.node import SimulatedNode
 
 
-class _Timer:
+class Timer:
     def __init__(self, callback: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         self._callback = callback
         self._arguments = arguments
@@ -65,9 +65,9 @@ class Room:
     def slots(self):
         return self._node.machine.slots
 
-    def call_later(self, delay_s: float, callback: Callable[..., None], *arguments: Any) -> _Timer:
+    def call_later(self, delay_s: float, callback: Callable[..., None], *arguments: Any) -> Timer:
         """Start a timer that can be cancelled."""
-        timer = _Timer(callback, arguments)
+        timer = Timer(callback, arguments)
         self._loop.call_later(delay_s, timer.run)
         return timer
 

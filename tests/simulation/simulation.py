@@ -126,6 +126,7 @@ class Result:
     moves: Counter[str] = field(default_factory=Counter)  # Of slots: "given" and "cancelled".
     move_crashes: Counter[Any] = field(default_factory=Counter)  # By `move_faults.Crash`.
     procedures: Counter[str] = field(default_factory=Counter)  # Of `respraft shard`, and disasters.
+    proxied: Counter[str] = field(default_factory=Counter)  # Replies, resumes, and closes by their cause.
 
     @property
     def passed(self) -> bool:

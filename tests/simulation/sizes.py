@@ -19,7 +19,8 @@ from unittest.mock import patch
 
 import respraft.commands.registry
 import respraft.engine.state_machine
-import respraft.server.clients.blocking  # noqa: F401 (`places_of` looks at the modules that are loaded)
+import respraft.proxy.proxy
+import respraft.server.server  # noqa: F401 (`places_of` looks at the modules that are loaded)
 from respraft.keyspace import once_replies, script_cache
 from respraft.keyspace.rows.record import DATABASES
 
@@ -117,6 +118,33 @@ OF_INDEXES: Final[Table] = {
     "keyspace.indexes.WORKER_STEPS": (500_000, 30),
 }
 """The same, for unsharded runs."""
+
+OF_PROXIES: Final[Table] = {
+    "engine.scripts.scripting.READS_MIN": (1, 2),
+    "engine.budget.WRITE_WORK_MAX TRANSACTION_WORK_MAX": ((100_000, 300_000), (10_000, 10_000)),
+    "keyspace.removals.SLOTS _FORMAT": tuple((slots, f">{slots + DATABASES}Q") for slots in (8, 64)),
+    "engine.ledger.RECORD_BYTES": (1 << 20, 100),
+    "proxy.wire.WINDOW_BYTES DATA_BYTES_MAX": ((1 << 20, 64 << 10), (1 << 20, 100), (600, 64 << 10)),
+    "proxy.wire.HEARTBEAT_S": (5, 1),
+    "proxy.connection.UNSENT_BYTES_MAX UNREAD_BYTES_MAX": ((1 << 20, 4 << 20), (100, 100)),
+    "proxy.probe.SILENCE_S RECONNECT_S": ((1.0, 5.0), (0.25, 1.0)),
+    "proxy.nodes.RETURN_S": (10.0, 0.5),
+    "server.connections.carried_state.WATCHED_BYTES_MAX": (16 << 10, 16 << 10, 0),
+    "server.connections.pipeline.BUNDLE_COMMANDS_START PIECE_BYTES": ((32, 16 << 10), (2, 200)),
+}
+"""The same, for runs with proxies."""
+
+OF_RECORDS: Final[Table] = {
+    "keyspace.connection_records.GENERATION_MS OVERDUE_MS GENERATION_BYTES_MAX": (
+        *[(120_000, 10_000, 512 << 20)] * 2,
+        (500, 200, 512 << 20),
+        (100, 10_000, 512 << 20),
+        (300, 200, 600),
+    ),
+    "engine.ledger.REPLY_BYTES_MAX": (8 << 20, 8 << 20, 2000),
+    "server.pubsub.recent_messages.KEPT_S BYTES_MAX": (*[(60, 32 << 20)] * 2, (1, 1000)),
+}
+"""Limits of such runs at which a connection is closed. The first choices are the product's."""
 
 BY_NODE: Final[Table] = {
     "keyspace.flusher.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),

@@ -43,7 +43,7 @@ FORMAT: Final = {
         "The width of two stored lengths, and the most that one holds."
     ),
     "types.packed_pairs.ABSENT": "A marker, not a size.",
-    "rows.record.DATABASES EXECUTED_REQUESTS SCRIPTS LIBRARIES USERS SHORTAGES": (
+    "rows.record.DATABASES EXECUTED_REQUESTS SCRIPTS LIBRARIES USERS SHORTAGES CONNECTIONS": (
         "Database numbers in store keys."
     ),
     "rows.record.STRING HASH LIST SET SORTED_SET STREAM JSON": "Stored types.",
@@ -94,6 +94,8 @@ TABLES: Final = {
     **sizes.WITHOUT_ACCOUNTS,
     **sizes.OF_PIECES,
     **sizes.OF_INDEXES,
+    **sizes.OF_PROXIES,
+    **sizes.OF_RECORDS,
     **sizes.BY_NODE,
 }
 VARIED: Final = [name for line in TABLES for name in sizes.names_in(line)]

@@ -1,0 +1,67 @@
+"""Deliberate errors in the rules of `proxy/__init__.py`. See `mutations.py`."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from respraft.engine.ledger import Ledger
+from respraft.server.connections.proxied import ProxiedConnection
+from respraft.server.connections.resumption import Resumption
+from respraft.server.pubsub.recent_messages import RecentMessages
+from respraft.server.pubsub.subscriptions import Subscriptions
+from tests.simulation.mutations import Mutation, Replacement
+from tests.simulation.mutations_sharded import _edit, _edited
+from tests.simulation.proxied.run import ProxiedSimulation
+
+RUNS_TWICE: Final = "and not|twice|are lost|differs$"
+
+
+def _mutation(breaks: str, function: Callable[..., Any], old: str, new: str, shows: str) -> Mutation:
+    return Mutation(breaks, 300, _edit(function, old, new), shows=shows, kind=ProxiedSimulation)
+
+
+def _writes_do_not_wait() -> Sequence[Replacement]:
+    """The second edit removes a safeguard, which closes a connection whose record is ahead of its proxy."""
+    goes_on = "if record and position_of(record) > stamp.position: return self._await_messages()"
+    return [
+        _edited(ProxiedConnection._propose, "bundle.writes and not self._link.is_acknowledged", "False"),
+        _edited(Resumption._read_record, "if record is None", f"{goes_on}\n        if record is None"),
+    ]
+
+
+PROXY_MUTATIONS: Final = (
+    _mutation(
+        "the writes of an abandoned link are not fenced",
+        Ledger.__init__,
+        "self._admit(account, stamp, done)",
+        "(None if (found := self._admit(account, stamp, done)) is FENCED else found)",
+        RUNS_TWICE,
+    ),
+    Mutation(
+        "a read runs again after a later write",
+        300,
+        _writes_do_not_wait,
+        shows="'(GET|STRLEN)'.* and not",
+        kind=ProxiedSimulation,
+    ),
+    _mutation(
+        "an expired record is taken for a write that has not run",
+        Ledger._is_outdated,
+        "stamp.seen < self._records.horizon",
+        "False",
+        RUNS_TWICE,
+    ),
+    _mutation(
+        "a resumed subscriber does not get the messages that it has missed",
+        Subscriptions.resume,
+        "for each in missed:",
+        "for each in missed[1:]:",
+        "a gap in a subscription",
+    ),
+    _mutation(
+        "a subscriber continues on a node that lacks messages",
+        RecentMessages.after,
+        "cursor < self._lost",
+        "False",
+        "a gap in a subscription",
+    ),
+)

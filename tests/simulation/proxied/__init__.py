@@ -1,0 +1,7 @@
+"""Applications that use a simulated cluster through `respraft proxy`, byte for byte.
+
+    applications.py ──> production's Proxy ──> streams.py ──> production's Server (server.py) ──> replica
+
+`commands.py` draws what applications send, and checks each reply. `history.py` checks what concerns several
+of them. `run.py` joins these parts, and decides whether a connection was closed with reason.
+"""

@@ -1,0 +1,138 @@
+"""Applications that know nothing of nodes. They never send a command again, and wait as long as it takes."""
+
+import asyncio
+import random
+from collections import deque
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import hiredis
+
+from respraft.proxy.wire import Cause
+from tests.simulation.proxied.commands import DROPPED, Commands, Step
+from tests.simulation.queues import Command, Error
+
+if TYPE_CHECKING:
+    from tests.simulation.proxied.run import ProxiedSimulation
+
+REFUSALS: Final = [Error(code) for code in ("BUSY", "CLUSTERDOWN", "LOADING", "NOCLUSTER", "TIMEOUT")]
+
+
+class Application:
+    """Has one connection at a time."""
+
+    def __init__(self, world: "ProxiedSimulation", kinds: Sequence[str], *, is_direct: bool = False) -> None:
+        """Begin to send these kinds of commands. `is_direct`: to any node, so that entries mix both sorts."""
+        self.kinds = kinds
+        self.is_direct = is_direct
+        self.connection: Connection | None = None
+        self._world = world
+        self._rng = rng = random.Random(world.rng.getrandbits(64))
+        self._ahead = rng.choice((0, 0, 10))  # It sends more while so many commands have no reply.
+        self._leaves = rng.choice((0.0, 0.0, 0.05))
+        self._think()
+
+    def connected(self) -> "Connection":
+        """Return the connection, which is new if the last one was closed."""
+        if self.connection is None or self.connection.is_closed:
+            self.connection = Connection(self._world, self._rng, is_direct=self.is_direct)
+            self._world.connect(self.connection)
+        return self.connection
+
+    def _think(self) -> None:
+        longest_us = self._world.faults.think_ms * self._rng.choice((20, 1000, 2000))
+        self._world.schedule.after(self._rng.random() * longest_us, self._act)
+
+    def _act(self) -> None:
+        self._think()
+        rng, connection = self._rng, self.connected() if self.kinds else self.connection
+        if connection is None or connection.is_closed:
+            return
+        if sum([not step.is_silent for step in connection.waiting]) > self._ahead:
+            if rng.random() < self._world.faults.impatient / 5:
+                connection.leave()
+            return
+        if self.kinds and not connection.unsent:
+            if rng.random() < self._leaves and not connection.waiting:
+                connection.leave()
+                return
+            connection.commands.may_log_in = self._world.has_user and not self.is_direct
+            for _ in range(rng.choice((1, 1, 1, 3))):
+                connection.unsent += connection.commands.draw(rng.choice(self.kinds))
+        connection.send(rng.choice((1, 2, None, None, None)))
+
+
+class Connection(asyncio.Protocol):
+    def __init__(self, world: "ProxiedSimulation", rng: random.Random, *, is_direct: bool) -> None:
+        self.number = len(world.connections)
+        self.is_direct = is_direct
+        self.is_closed = False
+        self.commands = Commands(self.number, world.history, rng, lambda: world.schedule.now_us / 1e6)
+        self.unsent = self.commands.opening(needs_password=world.needs_password)
+        self.waiting: deque[Step] = deque()
+        self.served_us = world.schedule.now_us
+        """When it has got its last reply, or was opened."""
+        self._has_reply = False
+        self._world = world
+        self._reader = hiredis.Reader(replyError=lambda text: Error(text.split()[0]))
+
+    @property
+    def in_proxy(self) -> Any:
+        """The proxy's object for this connection."""
+        return self.transport.peer.get_protocol()
+
+    def send(self, count: int | None = None) -> None:
+        """Send so many of the unsent commands. None: all."""
+        steps = self.unsent[:count]
+        del self.unsent[:count]
+        for step in steps:
+            self._world.say(f"c{self.number} sends {b' '.join(step.command)!r:.80}")
+        self.waiting += steps
+        if steps and not self.is_direct:
+            self._world.host.sends(self.in_proxy)
+        self.transport.write(b"".join([hiredis.pack_command(step.command) for step in steps]))
+
+    def leave(self) -> None:
+        self._world.say(f"c{self.number} leaves")
+        self.is_closed = True
+        self.transport.close()
+
+    def unanswered(self) -> list[Command]:
+        """Return the commands that may have run without a reply."""
+        return [
+            each for step in self.waiting for each in ([step.command] if step.runs is None else step.runs)
+        ]
+
+    def connection_made(self, transport: Any) -> None:
+        self.transport = transport
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        if not self.is_closed:
+            self.is_closed = True
+            self._world.closed(self)
+
+    def data_received(self, data: bytes) -> None:
+        self._reader.feed(data)
+        while not self.is_closed and (reply := self._reader.gets()) is not False:
+            self._world.say(f"c{self.number} gets {reply!r:.80}")
+            if isinstance(reply, list) and reply[:1] in ([b"message"], [b"pmessage"]):
+                self._world.history.received(self.commands.subscriptions[reply[1]], reply[-1])
+                self._world.counts["messages"] += not self.is_direct
+            elif reply in REFUSALS and self.is_direct:
+                self.leave()
+            elif reply in REFUSALS:
+                is_farewell = self.in_proxy.cause is Cause.TIMEOUT and not self._has_reply
+                assert is_farewell, f"c{self.number} gets the refusal {reply.code}"
+                self.waiting.clear()  # The proxy says that nothing has run.
+            else:
+                self._answered(reply)
+
+    def _answered(self, reply: Any) -> None:
+        while self.waiting and self.waiting[0].is_silent:
+            self.waiting.popleft().check(None)
+        assert self.waiting, f"c{self.number} gets {reply!r:.200} without a command"
+        step = self.waiting.popleft()
+        self._has_reply, self.served_us = True, self._world.schedule.now_us
+        if not (reply == DROPPED and self._world.history.has_drops):
+            step.check(reply)
+        self._world.counts["direct replies" if self.is_direct else "replies"] += 1

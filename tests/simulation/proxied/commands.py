@@ -1,0 +1,337 @@
+"""The commands of one connection, each with the check of its reply.
+
+Most of them use keys that no other connection has. So a small model knows each reply, and it shows if a
+command is lost, runs twice, runs out of order, or runs in another database, protocol or account.
+"""
+
+import random
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from tests.simulation.proxied.history import (
+    CHANNELS,
+    COUNTER,
+    LISTS,
+    PATTERN,
+    SHARED,
+    SORTED,
+    STREAM,
+    TAKEN,
+    History,
+    Subscription,
+    tokens_in,
+)
+from tests.simulation.queues import Command, Error
+
+DATABASES: Final = (SHARED, SHARED + 1)
+USER: Final = b"app"
+PASSWORD: Final = b"secret"
+DROPPED: Final = Error("DROPPED")
+LARGE_BYTES: Final = 3000
+
+SCRIPT: Final = (
+    b"if ARGV[1] then return redis.call('APPEND', KEYS[1], ARGV[1]) end return redis.call('STRLEN', KEYS[1])"
+)
+"""It seldom writes, so nodes run it speculatively."""
+
+KINDS: Final = (
+    *("pipeline", "around", "series", "transaction", "watch", "script", "setting", "silent"),
+    *("push", "pop", "tail", "publish", "subscribe"),
+)
+"""Each is a method of `Commands`."""
+
+
+class Step(NamedTuple):
+    command: Command
+    check: Callable[[Any], None]
+    is_silent: bool = False
+    """It gets no reply. `check` is called before that of the next reply."""
+    runs: tuple[Command, ...] | None = None
+    """What it executes, if not itself."""
+
+
+class Commands:
+    def __init__(self, number: int, history: History, rng: random.Random, now_s: Callable[[], float]) -> None:
+        self.may_log_in = False
+        self.subscriptions: dict[bytes, Subscription] = {}
+        """Those that are confirmed."""
+        self._history, self._rng, self._now_s = history, rng, now_s
+        self._journal, self._value, self._number, self._scores = (
+            b"%s:%d" % (name, number) for name in (b"journal", b"value", b"number", b"scores")
+        )
+        self._keys: dict[tuple[int, bytes], bytes] = {}  # After the commands that are answered.
+        # The connection after the commands that are drawn:
+        self._database, self._protocol = 0, 2
+        self._user, self._name = b"default", None
+        self._subscribed: list[bytes] = []
+        self._has_watched = False
+
+    def opening(self, *, needs_password: bool) -> list[Step]:
+        """Return what a driver sends first."""
+        steps = [_fixed(b"OK", b"AUTH", PASSWORD)] if needs_password else []
+        return [*steps, *([self._hello()] if self._rng.random() < 0.7 else []), self._select(SHARED)]
+
+    def draw(self, kind: str) -> list[Step]:
+        """Return the next commands."""
+        if self._subscribed and self._protocol == 2 and kind != "subscribe":
+            token = self._history.token()
+            return [_fixed([b"pong", token], b"PING", token)]
+        needs_select = kind in ("push", "pop", "tail", "feed") and self._database != SHARED
+        return [*([self._select(SHARED)] if needs_select else []), *getattr(self, f"_{kind}")()]
+
+    def finish(self, read: Callable[..., Any], unanswered: Sequence[Command], *, may_skip: bool) -> None:
+        """Compare with the final state. Of the unanswered commands, the first few may have run."""
+        open_tokens = tokens_in([command for command in unanswered if self._journal in command])
+        ran = []
+        for database in DATABASES:
+            stored = read(database, (b"GET", self._journal)) or b""
+            known = self._keys.get((database, self._journal), b"")
+            assert stored.startswith(known), f"{self._journal!r} is {stored!r}, and was {known!r}"
+            rest = tokens_in(stored[len(known) :])
+            assert rest == [each for each in open_tokens if each in rest], (
+                f"{rest} have run twice or out of order: only {open_tokens} have no reply"
+            )
+            ran += rest
+            for key in () if unanswered else (self._value, self._number):
+                assert read(database, (b"GET", key)) == self._keys.get((database, key)), f"{key!r} differs"
+        if not may_skip and not self._has_watched:
+            due = [each for each in open_tokens if each in ran or each not in self._history.dropped]
+            assert {*ran} == {*due[: len(ran)]}, f"{ran} have run, but not the earlier ones of {due}"
+
+    # -- The connection's own keys -------------------------------------------------------------------
+
+    def _pipeline(self) -> list[Step]:
+        return [self._any() for _ in range(self._rng.choice((1, 2, 4, 8)))]
+
+    def _around(self) -> list[Step]:
+        """A read and a write of one key, which a local command puts into different bundles."""
+        steps = [self._own(b"STRLEN", self._journal), self._select(self._database)]
+        return [*steps, self._own(b"APPEND", self._journal, self._history.token())]
+
+    def _series(self) -> list[Step]:
+        command = self._rng.choice(((b"INCR", self._number), (b"SET", self._value, self._history.token())))
+        return [self._own(*command) for _ in range(self._rng.choice((8, 20, 40)))]
+
+    def _script(self) -> list[Step]:
+        arguments = [self._history.token()] if self._rng.random() < 0.15 else []
+        return [self._own(b"EVAL", SCRIPT, b"1", self._journal, *arguments)]
+
+    def _any(self) -> Step:
+        rng, token = self._rng, self._history.token()
+        if self._database == SHARED and rng.random() < 0.2:
+            return rng.choice((self._count, self._count, self._message, self._element))()
+        choices = (
+            *[(b"APPEND", self._journal, token)] * 3,
+            *[(b"STRLEN", self._journal)] * 2,
+            (b"GET", rng.choice((self._journal, self._value, self._number))),
+            (b"SET", self._value, token.ljust(rng.choice((0, 0, LARGE_BYTES)), b"."), b"GET"),
+            (b"GETDEL", self._value),
+            (b"INCR", self._number),
+            (b"ZINCRBY", self._scores, b"1", b"member"),
+            (b"EVAL", SCRIPT + b" ", b"1", self._journal, token),
+            (b"INCRBY", self._number, token),
+            (b"ECHO", token),
+        )
+        return self._own(*rng.choice(choices))
+
+    def _own(self, *command: bytes) -> Step:
+        run = partial(self._run, self._database, self._protocol, command)
+        return Step(command, lambda reply: _expect(run(), command, reply))
+
+    def _run(self, database: int, protocol: int, command: Command) -> Any:
+        """Run a command in the model."""
+        if command[0] == b"EVAL":
+            command = (b"APPEND" if command[4:] else b"STRLEN", *command[3:])
+        name, key = command[0], (database, command[1])
+        old = self._keys.get(key)
+        if name == b"APPEND":
+            self._keys[key] = (old or b"") + command[2]
+            return len(self._keys[key])
+        if name == b"SET":
+            self._keys[key] = command[2]
+            return old if command[3:] else b"OK"
+        if name in (b"INCR", b"ZINCRBY"):
+            self._keys[key] = new = b"%d" % (int(old or 0) + 1)
+            return int(new) if name == b"INCR" else float(new) if protocol == 3 else new
+        if name == b"GETDEL":
+            return self._keys.pop(key, None)
+        return {b"GET": old, b"STRLEN": len(old or b""), b"ECHO": command[1], b"INCRBY": Error("ERR")}[name]
+
+    # -- Transactions --------------------------------------------------------------------------------
+
+    def _transaction(self, *, may_abort: bool = False) -> list[Step]:
+        inner = [self._any() for _ in range(self._rng.randint(1, 3))]
+        before, after = self._database, []
+        if self._rng.random() < 0.3:
+            inner += [self._select(self._rng.choice(DATABASES)), self._any()]
+            if may_abort or self._history.has_drops:  # Then the database would depend on the reply.
+                after = [self._select(before)]
+
+        def check(replies: Any) -> None:
+            if replies == [DROPPED] or (may_abort and replies is None):
+                return
+            assert type(replies) is list and len(replies) == len(inner), f"EXEC gets {replies!r:.300}"
+            for step, reply in zip(inner, replies, strict=True):
+                step.check(reply)
+
+        queued = [_fixed(b"QUEUED", *step.command)._replace(runs=()) for step in inner]
+        execute = Step((b"EXEC",), check, runs=tuple(step.command for step in inner))
+        return [_fixed(b"OK", b"MULTI"), *queued, execute, *after]
+
+    def _watch(self) -> list[Step]:
+        """A change of node may abort the transaction. A change of the key must."""
+        self._has_watched = True
+        if self._history.has_drops or self._rng.random() < 0.5:
+            steps = [_fixed(b"OK", b"WATCH", self._number), self._own(b"GET", self._number)]
+            return [*steps, *self._transaction(may_abort=True)]
+        return [
+            _fixed(b"OK", b"WATCH", self._number),
+            self._own(b"INCR", self._number),
+            _fixed(b"OK", b"MULTI"),
+            _fixed(b"QUEUED", b"INCR", self._number),
+            _fixed(None, b"EXEC"),
+        ]
+
+    # -- The state of the connection -----------------------------------------------------------------
+
+    def _setting(self) -> list[Step]:
+        steps = [_fixed(self._user, b"ACL", b"WHOAMI"), _fixed(self._name, b"CLIENT", b"GETNAME")]
+        way = self._rng.randrange(4)
+        if way == 0 and not self._subscribed:
+            return [*steps, self._hello()]
+        if way == 1 and self.may_log_in:
+            self._user = self._rng.choice((USER, USER, b"default"))
+            return [*steps, _fixed(b"OK", b"AUTH", self._user, PASSWORD)]
+        if way == 2:
+            self._name = self._history.token()
+            return [*steps, _fixed(b"OK", b"CLIENT", b"SETNAME", self._name)]
+        return [*steps, self._select(self._rng.choice(DATABASES))]
+
+    def _select(self, database: int) -> Step:
+        self._database = database
+        return _fixed(b"OK", b"SELECT", b"%d" % database)
+
+    def _hello(self) -> Step:
+        self._protocol = protocol = self._rng.choice((2, 3, 3))
+        command = (b"HELLO", b"%d" % protocol)
+        if self.may_log_in and self._rng.random() < 0.3:
+            self._user, command = USER, (*command, b"AUTH", USER, PASSWORD)
+        return Step(command, lambda reply: _expect(dict if protocol == 3 else list, command, type(reply)))
+
+    def _silent(self) -> list[Step]:
+        def append() -> Step:
+            command = (b"APPEND", self._journal, self._history.token())
+            run = partial(self._run, self._database, self._protocol, command)
+            return Step(command, lambda _: command[2] in self._history.dropped or run(), is_silent=True)
+
+        mode = self._rng.choice((b"OFF", b"SKIP"))
+        steps = [Step((b"CLIENT", b"REPLY", mode), lambda _: None, is_silent=True), append()]
+        if mode == b"OFF":
+            steps += [append(), _fixed(b"OK", b"CLIENT", b"REPLY", b"ON")]
+        return [*steps, self._own(b"STRLEN", self._journal)]
+
+    # -- Shared keys ---------------------------------------------------------------------------------
+
+    def _count(self) -> Step:
+        name, known = self._rng.choice((b"INCR", b"GET")), self._history.highest_count
+        counted = partial(self._history.counted, is_increment=name == b"INCR")
+        return Step((name, COUNTER), lambda reply: counted(int(reply or 0), known))
+
+    def _push(self) -> list[Step]:
+        return [self._element() for _ in range(self._rng.randint(1, 4))]
+
+    def _feed(self) -> list[Step]:
+        return [self._element(key) for key in (*LISTS, SORTED, STREAM)]
+
+    def _element(self, key: bytes = b"") -> Step:
+        key, token = key or self._rng.choice((*LISTS, *LISTS, SORTED, STREAM)), self._history.token()
+        if key == STREAM:
+            return Step((b"XADD", key, b"1-*", b"job", token), partial(self._history.saw_entry, token=token))
+
+        def check(reply: Any) -> None:
+            assert type(reply) is int and reply > 0, f"the push of {token!r} gets {reply!r}"
+            self._history.pushed.add(token)
+
+        return Step((b"ZADD", key, b"1", token) if key == SORTED else (b"RPUSH", key, token), check)
+
+    def _pop(self) -> list[Step]:
+        timeout, key = self._rng.choice((b"0", b"0.05", b"0.5")), self._rng.choice(LISTS)
+        choices = (
+            *[(b"BLPOP", key, timeout)] * 2,
+            *[(b"BLPOP", *LISTS, timeout)] * 2,
+            (b"BLMPOP", timeout, b"2", *LISTS, b"LEFT"),
+            (b"BLMOVE", key, TAKEN, b"LEFT", b"RIGHT", timeout),
+            (b"BZPOPMIN", SORTED, timeout),
+        )
+        return [self._blocking(self._rng.choice(choices), float(timeout), self._popped)]
+
+    def _popped(self, reply: Any) -> None:
+        [token] = tokens_in(reply)
+        self._history.popped(token)
+
+    def _tail(self) -> list[Step]:
+        timeout_ms, known = self._rng.choice((0, 500)), max(self._history.stream, default=-1)
+        count = self._history.token()[1:-1]  # It identifies the command on a node.
+
+        def check(reply: Any) -> None:
+            entries = dict(reply)[STREAM]
+            first = min([self._history.saw_entry(entry_id, token) for entry_id, (_, token) in entries])
+            assert first > known, f"XREAD $ gets the old entry {first}"
+            assert first == self._history.tails.get(count, first), f"XREAD $ skips entries before {first}"
+
+        command = (b"XREAD", b"COUNT", count, b"BLOCK", b"%d" % timeout_ms, b"STREAMS", STREAM, b"$")
+        return [self._blocking(command, timeout_ms / 1000, check)]
+
+    def _blocking(self, command: Command, timeout_s: float, found: Callable[[Any], None]) -> Step:
+        earliest_s = self._now_s() + 0.9 * timeout_s  # Clocks drift.
+
+        def check(reply: Any) -> None:
+            if reply is None:
+                assert timeout_s and self._now_s() >= earliest_s, f"{command} gets nil before its timeout"
+            else:
+                found(reply)
+
+        return Step(command, check)
+
+    # -- Pub/sub -------------------------------------------------------------------------------------
+
+    def _publish(self) -> list[Step]:
+        return [self._message() for _ in range(self._rng.randint(1, 3))]
+
+    def _message(self) -> Step:
+        channel, token = self._rng.choice(CHANNELS), self._history.token()
+
+        def check(reply: Any) -> None:
+            assert type(reply) is int and reply >= 0, f"PUBLISH gets {reply!r}"
+            assert token in self._history.messages[channel], f"PUBLISH of {token!r} is lost"
+
+        return Step((b"PUBLISH", channel, token), check)
+
+    def _subscribe(self) -> list[Step]:
+        name = self._rng.choice((*CHANNELS, PATTERN))
+        ends = name in self._subscribed
+        if ends and self._rng.random() < 0.8:
+            return self.draw("pipeline")
+        (self._subscribed.remove if ends else self._subscribed.append)(name)
+        verb = b"p" * (name == PATTERN) + b"un" * ends + b"subscribe"
+        confirmation = [verb, name, len(self._subscribed)]
+
+        def check(reply: Any) -> None:
+            _expect(confirmation, (verb, name), list(reply))
+            if ends:
+                del self.subscriptions[name]
+            else:
+                self.subscriptions[name] = Subscription(name, self._history.token())
+
+        return [Step((verb, name), check)]
+
+
+def _fixed(right: Any, *command: bytes) -> Step:
+    return Step(command, partial(_expect, right, command))
+
+
+def _expect(right: Any, command: Command, reply: Any) -> None:
+    assert reply == right and type(reply) is type(right), (
+        f"{command!r:.200} gets {reply!r:.200}, and not {right!r:.200}"
+    )

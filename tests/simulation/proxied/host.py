@@ -1,0 +1,153 @@
+"""The host of a simulated proxy, its network to the nodes, and the faults that aim at its links."""
+
+import asyncio
+import random
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from respraft.proxy.connection import Connection
+from respraft.proxy.host import Limits
+from respraft.proxy.proxy import Proxy
+from respraft.raft.message import NodeId
+from tests.simulation.chaos import LASTS_US, SECOND_US
+from tests.simulation.proxied.server import ServingNode
+from tests.simulation.proxied.streams import End, Route, at_once, pair
+
+if TYPE_CHECKING:
+    from tests.simulation.proxied.run import ProxiedSimulation
+
+CLIENT_PORTS: Final = 7000
+LATE_US: Final = 600_000
+"""So long after the proxy has lost a link, its node may still read from it."""
+CONNECT_TIMEOUT_US: Final = SECOND_US
+
+
+class SimulatedHost:
+    """Implements `proxy.host.Host`."""
+
+    def __init__(self, world: "ProxiedSimulation", limits: Limits) -> None:
+        self._world = world
+        self._rng = rng = random.Random(f"host {world.seed}")
+        self._routes: dict[NodeId, Route] = {}
+        self._ends: list[End] = []
+        self._strikes = False
+        self._aimed = rng.choice((0.0, 0.2, 0.6))
+        # A node that asks for a password names the members only after a login.
+        count = len(world.nodes) if world.needs_password else rng.randint(1, len(world.nodes))
+        addresses = [f"127.0.0.1:{CLIENT_PORTS + each}" for each in rng.sample(list(world.nodes), count)]
+        self.proxy = Proxy(addresses, self, limits)
+
+    def now_s(self) -> float:
+        return self._world.schedule.now_us / SECOND_US
+
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
+        self._world.schedule.after(delay_s * SECOND_US + self._rng.random() * 1000, callback)
+
+    def random_id(self) -> bytes:
+        return self._rng.randbytes(16)
+
+    def log(self, _level: int, text: str) -> None:
+        self._world.say(f"proxy: {text}")
+
+    def connect(self, address: str, protocol: asyncio.Protocol) -> None:
+        node, schedule = self.node_at(address), self._world.schedule
+        route = self._route_to(node)
+
+        def arrive() -> None:
+            if route.stalled_until_us > schedule.now_us or not (node.up or node.killed):
+                schedule.after(CONNECT_TIMEOUT_US, partial(protocol.connection_lost, TimeoutError()))
+            elif not node.up:
+                protocol.connection_lost(ConnectionRefusedError())
+            else:
+                near, far = pair(route, at_once, node.process(), CLIENT_PORTS + node.id)
+                self._ends = [*self.open_ends(), near]
+                node.accept(far)
+                near.open(protocol)
+
+        schedule.after(2 * route.some_delay_us(), arrive)
+
+    def node_at(self, address: str) -> ServingNode:
+        """A port ends with the id of a node. One that has rejoined has the host of the one it replaces."""
+        found = self._world.nodes[int(address[-2:])]
+        for node in self._world.nodes.values():
+            found = node if node.replaces == found.id else found
+        return found
+
+    def open_ends(self) -> list[End]:
+        """Return the proxy's ends of its links and probes."""
+        return [end for end in self._ends if not end.is_closing()]
+
+    def _route_to(self, node: ServingNode) -> Route:
+        if node.id not in self._routes:
+            rng = self._rng
+            shape = rng.choice((100, 100, 2000, 8000)), rng.choice((0.0, 0.3)), rng.choice((2000, 1 << 16))
+            self._routes[node.id] = Route(self._world.schedule, rng, *shape)
+        return self._routes[node.id]
+
+    # -- Faults --------------------------------------------------------------------------------------
+
+    def start_faults(self, *, of_nodes: bool) -> None:
+        self._strikes = True
+        self._again(self._rng.choice((0, 5, 20)), self._break_link)
+        if of_nodes:
+            self._again(self._rng.choice((0, 0.5, 1.5)), self.fail_node)
+            self._again(self._rng.choice((0, 0, 1)), self._kill_all)
+
+    def stop_faults(self) -> None:
+        self._strikes = False
+
+    def _again(self, rate: float, fault: Callable[[], None]) -> None:
+        def strike() -> None:
+            if self._strikes:
+                fault()
+                self._again(rate, fault)
+
+        if rate:
+            self._world.schedule.after(self._rng.expovariate(rate) * SECOND_US, strike)
+
+    def sends(self, connection: Connection) -> None:
+        """A client sends commands. Sometimes its link breaks now, because most links are idle."""
+        stream = connection._stream
+        if self._strikes and stream and stream.transport and self._rng.random() < self._aimed:
+            self._break_link([stream.transport])
+
+    def _break_link(self, among: Sequence[End] = ()) -> None:
+        """Stall one direction of a connection, and then reset the proxy's end.
+
+        So either replies are lost, or the node gets commands after the proxy has resumed.
+        """
+        rng, schedule, ends = self._rng, self._world.schedule, among or self.open_ends()
+        if ends:
+            near, reset_us = rng.choice(ends), rng.choice((0, 10_000, 40_000, 40_000, 200_000))
+            self._world.say(f"a connection of the proxy stalls, and is reset in {reset_us} us")
+            if rng.random() < 0.5:
+                near.stalled_until_us = schedule.now_us + reset_us + 1
+            else:
+                near.peer.stalled_until_us = schedule.now_us + reset_us + int(rng.random() ** 2 * LATE_US)
+            schedule.after(reset_us, near.reset)
+            schedule.after(reset_us + rng.random() ** 2 * LATE_US, near.peer.reset)
+
+    def fail_node(self) -> None:
+        """Let the node in use die, stop in order, hang, or lose the proxy or its peers."""
+        world, rng, current = self._world, self._rng, self.proxy.nodes.current
+        node = None if current is None else self.node_at(current.address)
+        if node is None or not node.up or node.paused:
+            return
+        way = rng.choice(("dies", "dies", "stops", "hangs", "loses the proxy", "loses its peers"))
+        node.say(f"is in use, and {way}")
+        if way == "dies":
+            node.die("under the proxy", killed=rng.random() < 0.5)
+        elif way == "stops":
+            node.give(node.stop_in_order)
+        elif way == "hangs":
+            world.chaos.pause(node)
+        elif way == "loses its peers":
+            world.chaos.isolate(node)
+        else:
+            self._route_to(node).stalled_until_us = world.schedule.now_us + rng.randint(0, LASTS_US)
+
+    def _kill_all(self) -> None:
+        for node in self._world.nodes.values():
+            if node.up:
+                node.die("together with all others", killed=True)
