@@ -199,6 +199,7 @@ class Connection(asyncio.Protocol):
     # -- The link ------------------------------------------------------------------------------------
 
     def on_open(self, transport: asyncio.Transport) -> None:
+        self._heard_s = self._now_s()
         kept = self._kept
         hello = wire.Hello(
             proxy=self._proxy.id,
@@ -364,7 +365,8 @@ class Connection(asyncio.Protocol):
             self.resume_writing()
         if node is None or self.cause is not None:
             return
-        is_owed = self._reads_link and (self._waits or not self._frames)
+        is_open = self._stream is not None and self._stream.transport is not None  # The host times the rest.
+        is_owed = is_open and self._reads_link and (self._waits or not self._frames)
         if self._history != self._proxy.nodes.history and self._ever_sent:
             self.close(Cause.HISTORY)
         elif node in failed and not self._bears_with(node, now_s):
