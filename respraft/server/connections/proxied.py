@@ -404,6 +404,22 @@ class ProxiedConnection(ClientConnection):
         connection = link.hello.connection + self.user.name
         return Stamp(connection, link.hello.epoch, link.answered, link.proxy_has_seen, self.protocol, kind)
 
+    def _submit(
+        self, bundle: Bundle, count: int, sent: list[Command] | None, ask: Ask | None
+    ) -> ReplyError | None:
+        refusal = super()._submit(bundle, count, sent, ask)
+        if self._parked is bundle or self._has_ended_link:  # A proxy that hangs must not hold up others.
+            self._count_in_flight(0)
+        return refusal
+
+    def _count_in_flight(self, commands: int) -> None:
+        pending = self._pending
+        if isinstance(pending, Submitted):
+            self._scheduler.answered(pending.commands)
+            pending.commands = commands
+            if commands:
+                self._scheduler.submitted(commands)
+
     def _propose(self, bundle: Bundle) -> Refusal | None:
         self._writes = bundle.writes
         if self._administers:
@@ -425,6 +441,7 @@ class ProxiedConnection(ClientConnection):
         parked, self._parked = self._parked, None
         if isinstance(parked, Bundle):
             self._propose(parked)
+            self._count_in_flight(0 if self._has_ended_link else parked.count)
         elif parked is not None:
             parked.resolve(OK)
 

@@ -8,6 +8,7 @@ import pytest
 
 from respraft.engine.ledger import REPLY_BYTES_MAX
 from respraft.proxy import wire
+from respraft.server.runtime.scheduler import IN_FLIGHT_COMMANDS_MAX
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess
@@ -294,3 +295,22 @@ def test_a_node_closes_what_only_greets_like_a_proxy(at, kind, size, body):
     stream.sendall(wire.GREETING + wire.TO_NODE.pack(kind, size, 0, 0, 0) + body)
     assert Connection(stream).read() == CLOSED
     assert at.direct.dbsize() == 0
+
+
+def frame(kind, body):
+    return wire.TO_NODE.pack(kind, len(body), 0, wire.NUMBER_MAX, 0) + body
+
+
+def test_writes_that_wait_for_a_hung_proxy_hold_up_nobody(at):
+    port = at.cluster.nodes[1].client_port
+    probe = at.socket(port)
+    probe.sendall(wire.GREETING + frame(wire.PROBE, bytes(16)))
+    history = wire.decode_status(probe.recv(1000)[wire.TO_PROXY.size :]).history
+    commands = b"SELECT 0\r\nMULTI\r\n" + b"INCR n\r\n" * 1000 + b"EXEC\r\n"
+    for number in range(IN_FLIGHT_COMMANDS_MAX // 1000 + 2):
+        hello = wire.Hello(bytes(16), b"%16d" % number, 1, history, True, False, False, 0, 0, 0, b"", None)
+        link = at.socket(port)
+        link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(wire.DATA, commands))
+        while b"+OK" not in link.recv(1000):
+            pass
+    assert ask(at.connect(port=port), " | ".join(["INCR n"] * 200))[-1] == 200
