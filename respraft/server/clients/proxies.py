@@ -98,7 +98,7 @@ class Proxies:
             is_ready=is_usable and replica.readiness.is_ready,
             is_open=is_open,
             refusal=refusal,
-            members=self._addresses() if is_open or proxy in self._trusted else [],
+            members=self._addresses() if is_open or self.trusts(proxy) else [],
         )
 
     def add(self, client: OfProxy, proxy: bytes, *, is_probe: bool) -> None:
@@ -110,6 +110,9 @@ class Proxies:
     def remove(self, client: OfProxy) -> None:
         self.links.pop(client, None)
         self.probes.pop(client, None)
+
+    def trusts(self, proxy: bytes) -> bool:
+        return proxy in self._trusted
 
     def trust(self, proxy: bytes) -> None:
         """Tell a proxy the members from now on, because one of its clients has logged in."""

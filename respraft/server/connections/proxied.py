@@ -162,6 +162,8 @@ class ProxiedConnection(ClientConnection):
         body = wire.encode(
             proxies.status(proxies.probes[self], is_open=is_open, at_sentinel=self.at_sentinel)
         )
+        if proxies.trusts(proxies.probes[self]):  # So a full node keeps it.
+            self._registry.authenticated(self)
         if self._behind:
             self.abort()
         elif self._transport is not None and not self._closing:
@@ -231,7 +233,8 @@ class ProxiedConnection(ClientConnection):
             super().abort()
             return
         is_behind = self.output_bytes > FRAME_BYTES_MAX
-        self._end_link(Cause.NODE, self._is_final, tells=not is_behind)
+        # A full node evicts clients without a login, and so also one that is about to repeat its own.
+        self._end_link(Cause.NODE, self._is_final and self._is_open, tells=not is_behind)
         self._queue.clear()
         self._count_held(0)
         if is_behind or self._never_logged_in:

@@ -2,6 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 import redis
@@ -79,3 +80,13 @@ def test_a_fatal_read_ends_only_two_nodes_and_another_history_closes_all(make_cl
             with pytest.raises(redis.ConnectionError):
                 idle.incr("n")
         assert client.incr("n") == 2
+
+
+def test_a_full_node_refuses_only_the_new_client(make_cluster):
+    cluster = make_cluster(nodes=1, settings={"client": {"requirepass": "secret", "max_clients": 6}}).start()
+    with ProxyProcess(addresses_of(cluster)) as proxy, ExitStack() as stack:
+        clients = [stack.enter_context(proxy.client(password="secret")) for _ in range(6)]
+        ids = [client.client_id() for client in clients[:5]]
+        with pytest.raises(redis.ConnectionError, match="max number of clients"):
+            clients[5].ping()
+        assert [client.client_id() for client in clients[:5]] == ids
