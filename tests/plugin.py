@@ -27,6 +27,7 @@ COMPILED: Final = (
     "tests/unit/commands/",
     "tests/unit/engine/",
     "tests/unit/lua/",
+    "tests/integration/proxy/test_resuming.py",
     "tests/integration/test_consistency.py",
     "tests/integration/test_consistency_check.py",
     "tests/integration/test_failover.py",
