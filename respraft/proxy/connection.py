@@ -68,6 +68,7 @@ class Connection(asyncio.Protocol):
         self._ever_sent = 0  # Some node may have the bytes up to this offset.
         self._reads_client = True
         self._has_ended = False  # No more bytes come.
+        self._end_kind = wire.END
         self._unread = 0  # Bytes of replies, as of the last look.
 
         # The last checkpoint.
@@ -133,7 +134,7 @@ class Connection(asyncio.Protocol):
         stalled_s = self._stalled_s
         if not self._frames and stalled_s is not None and self._now_s() - stalled_s >= GIVEN_UP_S:
             self.close(Cause.CLIENT)
-        self.finish()
+        self.finish(wire.END)
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -146,9 +147,9 @@ class Connection(asyncio.Protocol):
         self._unread = 0 if self._client is None else self._client.get_write_buffer_size()
         self._regulate()
 
-    def finish(self) -> None:
+    def finish(self, kind: int = wire.DRAIN) -> None:
         """Take no more commands, and close when those that have arrived are answered, or block."""
-        self._has_ended = True
+        self._has_ended, self._end_kind = True, kind
         if self._kept.start == self._kept.end:
             self.close(Cause.CLIENT)
         else:
@@ -319,7 +320,7 @@ class Connection(asyncio.Protocol):
             self._write(self._frame(wire.LAST_DATA if self._has_ended else wire.DATA, data, age_ms))
         if self._has_ended and kept.sent == kept.end and self._granted >= 0 and not self._has_sent_end:
             self._has_sent_end = True
-            self._write(self._frame(wire.END, b""))
+            self._write(self._frame(self._end_kind, b""))
 
     def _frame(self, kind: int, body: bytes, age_ms: int = 0) -> bytes:
         return wire.TO_NODE.pack(kind, len(body), self._frames, self._seen, age_ms) + body

@@ -34,6 +34,9 @@ DATA: Final = 4
 LAST_DATA: Final = 5
 """The same, if the client has closed its side by now."""
 END: Final = 6
+"""The client has closed its side."""
+DRAIN: Final = 7
+"""The proxy stops. Its client still waits for the replies."""
 
 FRAME: Final = 0x80
 """Among all flags, so that no frame begins like a Redis reply."""

@@ -120,6 +120,8 @@ class ProxiedConnection(ClientConnection):
             if kind == wire.END:
                 if not ClientConnection.eof_received(self):
                     self._end_link(Cause.CLIENT, True)
+            elif kind == wire.DRAIN:
+                self.finish()
             elif body:
                 link.received += len(body)
                 self._age_ms, self._has_gone = age_ms, kind == wire.LAST_DATA and age_ms >= GIVEN_UP_MS
@@ -420,8 +422,7 @@ class ProxiedConnection(ClientConnection):
         if isinstance(pending, Submitted):
             self._scheduler.answered(pending.commands)
             pending.commands = commands
-            if commands:
-                self._scheduler.submitted(commands)
+            self._scheduler.submitted(commands)
 
     def _propose(self, bundle: Bundle) -> Refusal | None:
         self._writes = bundle.writes

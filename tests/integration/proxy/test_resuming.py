@@ -314,3 +314,18 @@ def test_writes_that_wait_for_a_hung_proxy_hold_up_nobody(at):
         while b"+OK" not in link.recv(1000):
             pass
     assert ask(at.connect(port=port), " | ".join(["INCR n"] * 200))[-1] == 200
+
+
+def test_a_stopping_proxy_awaits_a_long_read(at):
+    with ProxyProcess([at.board.address], "--drain-timeout", 60) as proxy:
+        client = at.connect(port=proxy.port)
+        client.send("EVAL_RO 'while true do end' 0 | INCR n")
+        eventually(
+            lambda: any(each["cmd"] == "eval_ro" and int(each["idle"]) for each in at.direct.client_list())
+        )
+        idle = at.connect("PING", port=proxy.port)
+        proxy.process.terminate()
+        assert idle.read() == CLOSED
+        at.direct.script_kill()
+        assert "killed" in client.read()
+        assert [client.read(), client.read()] == [1, CLOSED]
