@@ -27,6 +27,9 @@ fallen silent over the same command."""
 GIVEN_UP_S: Final = 0.5
 """A client that closes its side after it has waited so long for a node has gone. Its commands are dropped."""
 
+LACKING_S: Final = 2.0
+"""If the usable nodes lack messages of a subscriber, it waits so long for the others."""
+
 DEATHS_MAX: Final = 2
 """After so many nodes have failed over the same command, it goes to no further node. It gets a last try when
 one of them returns."""
@@ -86,7 +89,7 @@ class Connection(asyncio.Protocol):
         # Since the last progress.
         self._stalled_s: float | None = None
         self._avoided: set[Node] = set()
-        self._lacking: set[Node] = set()  # They lack messages for this subscriber.
+        self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
         self._carried: set[tuple[Node, int]] = set()  # They have got unanswered bytes, with their `failures`.
 
         # The present link.
@@ -288,8 +291,8 @@ class Connection(asyncio.Protocol):
 
     def _ended_by_node(self, cause: Cause, *, is_final: bool) -> None:
         if cause is Cause.MESSAGES and self.node is not None:
-            is_final |= self.node in self._lacking  # All others have been tried.
-            self._lacking.add(self.node)
+            waited_s = self._now_s() - self._lacking.setdefault(self.node, self._now_s())
+            is_final |= waited_s >= LACKING_S or all(node in self._lacking for node in self._proxy.nodes)
         if is_final:
             self.close(Cause.CLIENT if cause is Cause.NODE and self._has_ended else cause)
         else:
