@@ -219,6 +219,7 @@ class Connection(asyncio.Protocol):
             state=self._state,
             cursor=self._cursor if self._names else None,
             worked=self._worked,
+            sent=self._ever_sent,
         )
         transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(hello)))
         if not self._resumes:
@@ -430,7 +431,9 @@ class Connection(asyncio.Protocol):
         elif self._stalled_s is None:
             self._stalled_s = self._now_s()
         elif self._now_s() - self._stalled_s >= self._proxy.limits.timeout_s:
-            self.close(Cause.TIMEOUT, f"CLUSTERDOWN {self._proxy.nodes.problems()}")
+            is_held_back = self._proxy.nodes.current is not None and len(self._died()) >= DEATHS_MAX
+            cause = Cause.FATAL if is_held_back else Cause.TIMEOUT
+            self.close(cause, f"CLUSTERDOWN {self._proxy.nodes.problems()}")
         return self.cause is not None
 
 

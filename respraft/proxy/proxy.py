@@ -26,7 +26,7 @@ _EXPLANATIONS: Final = {
     Cause.REPLY: "its last write has run, but the reply was too large to keep",
     Cause.MESSAGES: "no node has all messages that this subscriber has missed",
     Cause.HISTORY: "the cluster has another history, as after a restore",
-    Cause.FATAL: "nodes have failed three times while they had its command. See their logs",
+    Cause.FATAL: "nodes have failed repeatedly while they had its command. See their logs",
     Cause.REFUSED: "the nodes refuse it, because they are full or the cluster takes no proxies",
     Cause.BUFFER: "the buffers of the proxy are full, and it uses the most. Let it read its replies sooner, "
     "or raise the limit",

@@ -103,6 +103,8 @@ class Hello(msgspec.Struct, frozen=True):
     """Of a subscriber. NAMES follows."""
     worked: Number = 0
     """The epoch of the last link that has worked. What a node does to an earlier one concerns nobody."""
+    sent: Number = 0
+    """Earlier links have got the bytes up to this offset."""
 
 
 class News(msgspec.Struct, omit_defaults=True):

@@ -55,6 +55,7 @@ class ProxiedConnection(ClientConnection):
         self._first_position = 0
         self._resumption: Resumption | None = None
         self._awaits_names = False
+        self._is_on_trial = False  # For all the proxy knows, its kept bytes have ended the last node.
         self._is_open = False  # Frames flow.
         self._has_ended_link = False
         self._is_final = True  # If the node closes the link, the proxy must not resume.
@@ -111,7 +112,6 @@ class ProxiedConnection(ClientConnection):
             self._resumption.subscribe(wire.decode_names(body))
             self._names.clear()
             self._subscribes = True
-            link.flags |= wire.FRAME if link.hello.in_doubt else wire.SERVED
             self._catch_up()
         else:
             link.acknowledge(frames, seen)
@@ -190,6 +190,7 @@ class ProxiedConnection(ClientConnection):
             self._resumption = Resumption(
                 server, self, hello, self._state, stamp=self.stamp, ready=self._open, end=self._end_link
             )
+            self._is_on_trial = True
             self._resumption.begin()
         else:
             self._open()
@@ -300,11 +301,21 @@ class ProxiedConnection(ClientConnection):
             return
         self._flush_is_due = False
         self._checkpoint()
+        if self._is_on_trial and self._is_at_rest():
+            self._is_on_trial = False
+            self._link.flags |= wire.SERVED
         if self._reading:
             self._link.grant()
         if self._link.flags:
             self._quiet_s = 0
             ClientConnection._send(self, self._transport, self._frame())
+
+    def _is_at_rest(self) -> bool:
+        """Tell whether the kept bytes have done what they can, and the client waits for its own reasons."""
+        server, link = self._server, self._link
+        if self._pending is not None:
+            return self in server.blocked or self in server.replica_waits or self in server.pause
+        return self._resumption is None and link.received >= link.hello.sent and self._queue.empty
 
     def _frame(self) -> bytes:
         link = self._link
@@ -472,8 +483,7 @@ class ProxiedConnection(ClientConnection):
         return self._age_ms if self._link.answered == self._link.hello.answered else 0
 
     def has_blocked(self) -> None:
-        if self._link.answered == self._link.hello.answered:  # Otherwise the proxy has seen progress.
-            self._link.flags |= wire.SERVED
+        if self._is_on_trial:
             self._flush_soon()
 
     def waits_with(self, args: Command) -> None:

@@ -1,5 +1,6 @@
 """Real nodes fail under a proxy."""
 
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -9,8 +10,10 @@ import redis
 
 from tests.integration.defects import plant
 from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 from tests.integration.test_recover import recover
+from tests.integration.wire import Connection
 
 
 def test_no_client_notices_a_kill_a_hang_a_stop_or_the_death_of_all(make_cluster):
@@ -90,3 +93,21 @@ def test_a_full_node_refuses_only_the_new_client(make_cluster):
         with pytest.raises(redis.ConnectionError, match="max number of clients"):
             clients[5].ping()
         assert [client.client_id() for client in clients[:5]] == ids
+
+
+def test_an_open_transaction_and_a_blocked_client_outlive_two_nodes(make_cluster):
+    cluster = make_cluster(nodes=5).start()
+    with ProxyProcess(addresses_of(cluster)) as proxy, ExitStack() as stack:
+        address = LOOPBACK, proxy.wait_usable(5).port
+        client, blocked = [
+            Connection(stack.enter_context(socket.create_connection(address))) for _ in range(2)
+        ]
+        client.send("MULTI | RPUSH q job")
+        blocked.send("BLPOP q 0")
+        assert [client.read(), client.read()] == [b"OK", b"QUEUED"]
+        with proxy.client() as observer:
+            for _ in range(2):
+                eventually(lambda: {"x", "b"} <= {each["flags"] for each in observer.client_list()})
+                cluster.kill(proxy.node_in_use(cluster))
+        client.send("EXEC")
+        assert [client.read(), blocked.read()] == [[1], [b"q", b"job"]]
