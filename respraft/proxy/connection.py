@@ -393,7 +393,7 @@ class Connection(asyncio.Protocol):
         if node.status is not None or not self._frames:
             return False
         # A large value may fill the network, so that the probe waits.
-        return now_s - self._received_s < SILENCE_S or (is_recent and bool(self._died()))
+        return now_s - self._received_s < SILENCE_S or (is_recent and bool(self._carried))
 
     def _died(self) -> list[Node]:
         """Return the nodes that have failed while they had the next command, once for each time."""

@@ -51,7 +51,7 @@ class Node:
         self.problem = ""
         """Why not; "" before the first result."""
         self.failures = 0
-        """How often it has stopped answering."""
+        """How often it has stopped answering, other than for a moment."""
         self.answers = 0
         """On the present connection."""
         self.round_trip_s = math.inf
@@ -66,6 +66,7 @@ class Node:
         self._stream: Stream | None = None
         self._asked_s = -math.inf
         self._is_asking = False
+        self._failures_before = 0  # When the present connection began.
 
     @property
     def is_usable(self) -> bool:
@@ -91,7 +92,7 @@ class Node:
     def _ask(self) -> None:
         self._asked_s, self._is_asking = self._host.now_s(), True
         if self._stream is None:
-            self._stream = Stream(self)
+            self._stream, self._failures_before = Stream(self), self.failures
             self._host.connect(self.address, self._stream)
         elif self._stream.transport is not None:
             self._stream.transport.write(self._question)
@@ -108,6 +109,7 @@ class Node:
     def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
         for fields, body in frames:
             self.status, self.heard_s = wire.decode_status(body), self._host.now_s()
+            self.failures = self._failures_before  # It was only busy.
             if fields[0] & wire.SERVED:  # Otherwise the node has sent it unasked.
                 took_s = self.heard_s - self._asked_s
                 self.round_trip_s = min(self.round_trip_s, took_s) if self.answers else took_s

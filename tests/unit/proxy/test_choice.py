@@ -1,0 +1,100 @@
+"""Which node a proxy uses, with a simulated clock and nodes that only answer probes."""
+
+import heapq
+from itertools import count
+
+from respraft.proxy import wire
+from respraft.proxy.host import Limits
+from respraft.proxy.nodes import RETURN_S
+from respraft.proxy.proxy import Proxy
+
+
+class Network:
+    """The `Host` of a proxy that is given node 1, which leads. An address is the id of its node."""
+
+    def __init__(self, *round_trips_s):
+        self.round_trips_s = dict(enumerate(round_trips_s, 1))
+        self.fields = {each: {} for each in self.round_trips_s}
+        self._now_s, self._timers, self._order = 0.0, [], count()
+        self.proxy = Proxy(["1"], self, Limits())
+        self.proxy.start()
+
+    def used_after(self, seconds):
+        end_s = self._now_s + seconds
+        while self._timers[0][0] <= end_s:
+            self._now_s, _, callback = heapq.heappop(self._timers)
+            callback()
+        return self.proxy.nodes.current and int(self.proxy.nodes.current.address)
+
+    def now_s(self):
+        return self._now_s
+
+    def call_later(self, delay_s, callback):
+        heapq.heappush(self._timers, (self._now_s + delay_s, next(self._order), callback))
+
+    def connect(self, address, protocol):
+        self.call_later(0, lambda: protocol.connection_made(Transport(self, int(address), protocol)))
+
+    def random_id(self):
+        return bytes(16)
+
+    def log(self, _level, _text):
+        pass
+
+
+class Transport:
+    def __init__(self, network, node, protocol):
+        self._network, self._node, self._protocol = network, node, protocol
+
+    def write(self, _question):
+        network = self._network
+        fields = {"history": 7, "leader": 1, "is_ready": True, **network.fields[self._node]}
+        members = list(map(str, network.fields))
+        body = wire.encode(
+            wire.Status(self._node, revision=0, is_open=True, refusal="", members=members, **fields)
+        )
+        frame = wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body
+        network.call_later(network.round_trips_s[self._node], lambda: self._protocol.data_received(frame))
+
+    def abort(self):
+        pass
+
+
+def test_it_takes_the_leader_of_equally_near_nodes():
+    assert Network(0.0005, 0.0001, 0.0001).used_after(1) == 1
+
+
+def test_it_takes_the_near_member_while_that_is_ready():
+    network = Network(0.02, 0.01, 0.0001)
+    assert network.used_after(1) == 3
+    network.fields[3] = {"is_ready": False}
+    assert network.used_after(2) == 2
+    network.fields[3] = {}
+    assert [network.used_after(2), network.used_after(RETURN_S)] == [2, 3]
+
+
+def test_it_stays_during_an_election_but_leaves_a_node_that_is_cut_off():
+    network = Network(0.0001, 0.0001)
+    assert network.used_after(1) == 1
+    network.fields = {1: {"leader": 0}, 2: {"leader": 0}}
+    assert network.used_after(2) == 1
+    network.fields[2] = {"leader": 2}
+    assert network.used_after(1) == 2
+
+
+def test_it_never_uses_another_cluster_at_an_announced_address():
+    network = Network(0.01, 0.0001)
+    network.fields[2] = {"history": 8}
+    assert network.used_after(1) == 1
+    network.round_trips_s[1] = 1000
+    assert network.used_after(20) is None
+
+
+def test_a_node_that_was_only_busy_has_not_died():
+    network = Network(0.0001)
+    network.used_after(1)
+    [node] = network.proxy.nodes
+    network.round_trips_s[1] = 3
+    assert (network.used_after(2.5), node.failures) == (None, 1)
+    network.round_trips_s[1] = 0.0001
+    assert (network.used_after(2), node.failures) == (1, 0)
