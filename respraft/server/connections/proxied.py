@@ -258,6 +258,11 @@ class ProxiedConnection(ClientConnection):
         self._is_final = True
         super().close_after_reply()
 
+    def _wait_for_move(self) -> Deferred | None:
+        if not self._is_final:  # The next node can wait for the index.
+            self._end_link(Cause.NODE, False)
+        return super()._wait_for_move()
+
     def _hang_up(self) -> bytes:
         self._end_link(Cause.NODE, self._is_final and (self._closing or self._ended or self._has_gone))
         return b""
