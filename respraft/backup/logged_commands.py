@@ -10,7 +10,7 @@ from respraft.backup.log_archive import BEGINNING, Segment, read_entries
 from respraft.backup.points import Stamp, time_text
 from respraft.commands.registry import KEYSPACE
 from respraft.engine.acl.users import AS, DEFAULT, original
-from respraft.engine.catalog.definition import INTERNAL, Definition
+from respraft.engine.catalog.definition import INTERNAL, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.parsing.glob import compile_glob
@@ -100,6 +100,9 @@ def _overlaps(segment: Segment, unix_ms: range) -> bool:
 def _matches(entry: Entry, query: Query) -> Iterator[tuple[int, int, bytes, Command]]:
     commands, databases = commands_of(entry)
     for position, command in enumerate(commands):
+        definition = KEYSPACE.find(original(command))
+        if definition is not None and definition.kind in (Kind.READ, Kind.ANYWHERE):
+            continue  # A proxied connection has logged it.
         for database, args in as_sent([command], [databases[position] if databases else 0]):
             if (user := query.user_of(args)) is not None:
                 yield position, database, user, original(args)

@@ -4,9 +4,11 @@ from hashlib import blake2b
 
 import pytest
 
+from respraft.backup.logged_commands import Query, _matches
 from respraft.engine.ledger import FENCED, RECORD_BYTES, REPLY_BYTES_MAX, UNRUN, is_fenced
 from respraft.engine.multi import encode_transaction
 from respraft.keyspace.connection_records import GENERATION_MS, ROWS_PREFIX, replies_in
+from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.payload import Body, is_skipped, parse_commands, parse_spans
 from respraft.replica.stamp import RESUME, TRY, WRITES, Stamp
 from respraft.replica.state_machine import LongWrite, Verdict
@@ -177,3 +179,10 @@ def test_neither_subscribers_nor_the_words_of_an_error_make_nodes_differ():
         _add(digest, log.machine.begin_scan().result())
         digests.append(digest.digest())
     assert digests[0] == digests[1]
+
+
+def test_find_shows_neither_logged_reads_nor_resumes():
+    spans = [(0, 1, 0, [stamp(kind=RESUME)]), (1, 2, 0, [stamp(connection=b"other")])]
+    body = Body([words(line) for line in ("PING", "AS app GET k", "AS app DEL k")], [], 0, spans)
+    entry = Entry(index=1, term=1, time_ms=0, kind=KIND_NORMAL, payload=body.payload(1, 1))
+    assert list(_matches(entry, Query(range(1), [], [], []))) == [(2, 0, b"app", [b"DEL", b"k"])]
