@@ -272,7 +272,9 @@ class ProxiedConnection(ClientConnection):
         if self._has_ended_link:
             return
         self._is_open, self._has_ended_link, self._closing, self._quiet_s = False, True, True, 0
-        if is_final and cause is Cause.NODE and not self._ended:
+        # If its own bytes have ended it, they do so again after a resume, which brings the lost replies.
+        is_own = self._ended or self.last_local == b"QUIT" or self._parser.error is not None
+        if is_final and cause is Cause.NODE and not is_own:
             self._proxies.note_closed(self._link.hello)
         news = self._link.news()
         news.cause, news.is_final = cause.value, is_final

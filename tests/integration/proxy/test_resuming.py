@@ -329,3 +329,16 @@ def test_a_stopping_proxy_awaits_a_long_read(at):
         at.direct.script_kill()
         assert "killed" in client.read()
         assert [client.read(), client.read()] == [1, CLOSED]
+
+
+@pytest.mark.parametrize("last", [b"QUIT\r\n", b"*x\r\n"])
+def test_the_last_replies_of_a_connection_come_again_from_the_same_node(at, last):
+    with (
+        closing(Switchboard([at.cluster.nodes[1].client_port])) as board,
+        ProxyProcess([board.address]) as proxy,
+    ):
+        board.cuts = BEFORE
+        stream = at.socket(proxy.port)
+        stream.sendall(b"INCR n\r\n" + last)
+        client = Connection(stream)
+        assert [client.read() for _ in range(3)][::2] == [1, CLOSED]
