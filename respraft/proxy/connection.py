@@ -21,8 +21,11 @@ SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
 """A link that owes a frame for so long is replaced, even if its node answers the probe."""
 
 BUSY_S: Final = 5.0
-"""A silent node may only be busy. A connection stays so long if it cannot be resumed, or if another node has
-fallen silent over the same command."""
+"""A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are heavy,
+or if another node has fallen silent over them."""
+
+HEAVY_BYTES: Final = 8 << 20
+"""So many unanswered bytes can stall a node, and are slow to send again."""
 
 GIVEN_UP_S: Final = 0.5
 """A client that closes its side after it has waited so long for a node has gone. Its commands are dropped."""
@@ -388,7 +391,7 @@ class Connection(asyncio.Protocol):
     def _bears_with(self, node: Node, now_s: float) -> bool:
         """Tell whether to stay with a node that others leave."""
         is_recent = now_s - node.health_since_s < BUSY_S
-        if self._is_fragile:
+        if self._is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES:
             return node.is_usable or is_recent
         if node.status is not None or not self._frames:
             return False
