@@ -21,8 +21,8 @@ SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
 """A link that owes a frame for so long is replaced, even if its node answers the probe."""
 
 BUSY_S: Final = 5.0
-"""A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are heavy,
-or if another node has fallen silent over them."""
+"""A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are
+heavy, or if another node has fallen silent over them."""
 
 HEAVY_BYTES: Final = 8 << 20
 """So many unanswered bytes can stall a node, and are slow to send again."""
