@@ -10,9 +10,15 @@ from respraft.server.pubsub.recent_messages import RecentMessages
 from respraft.server.pubsub.subscriptions import Subscriptions
 from tests.simulation.mutations import Mutation, Replacement
 from tests.simulation.mutations_sharded import _edit, _edited
+from tests.simulation.proxied.applications import Application
 from tests.simulation.proxied.run import ProxiedSimulation
 
 RUNS_TWICE: Final = "and not|twice|are lost|differs$"
+
+
+class _Subscribers(ProxiedSimulation):
+    def _start_applications(self) -> list[Application]:
+        return [Application(self, (kind,)) for kind in ("publish", "subscribe") * 3]
 
 
 def _mutation(breaks: str, function: Callable[..., Any], old: str, new: str, shows: str) -> Mutation:
@@ -57,11 +63,11 @@ PROXY_MUTATIONS: Final = (
         "for each in missed[1:]:",
         "a gap in a subscription",
     ),
-    _mutation(
+    Mutation(
         "a subscriber continues on a node that lacks messages",
-        RecentMessages.after,
-        "cursor < self._lost",
-        "False",
-        "a gap in a subscription",
+        300,
+        _edit(RecentMessages.after, "cursor < self._lost", "False"),
+        shows="a gap in a subscription",
+        kind=_Subscribers,
     ),
 )
