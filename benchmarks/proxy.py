@@ -5,7 +5,8 @@ parts. It needs haproxy and redis-benchmark.
 """
 
 import argparse
-import json
+import asyncio
+import operator
 import re
 import shutil
 import socket
@@ -18,17 +19,21 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import redis
+import uvloop
 
 from benchmarks import failover, redis_benchmark, results
-from benchmarks.load import run_generator, write_keys
+from benchmarks.load import write_keys
 from benchmarks.machine import cpu_seconds, end_servers_on_sigterm
+from benchmarks.pipeline import PipelineConnection
 from benchmarks.relay import Relays
 from benchmarks.table import markdown, with_range
-from benchmarks.workload import KEYS, VALUE_BYTES, Endpoint
+from benchmarks.workload import KEYS, VALUE_BYTES
+from respraft.cli.inspection.bench import Run
 from respraft.config.open_files import raise_limit
 from tests.integration.cluster import REPOSITORY, STEADY, Cluster
 from tests.integration.eventually import eventually
@@ -41,7 +46,11 @@ PROXY: Final = "proxy"
 WAYS: Final = (DIRECT, HAPROXY, PROXY)
 
 LOADS: Final = [(command, pipeline) for pipeline in (1, 16) for command in ("SET", "GET", "GET or SET")]
-ROUND_TRIP_MS: Final = 10
+CLIENTS: Final = 50
+TURN_S: Final = 0.2
+TURNS: Final = 6
+"""Of each way, in a round of `cost`. The speed of a shared host changes within seconds."""
+ROUND_TRIP_MS: Final = 60
 CONNECTIONS: Final = 1000
 SHORT_CONNECTIONS: Final = 100_000
 EXPIRY_S_MAX: Final = 600
@@ -106,9 +115,39 @@ def _turns(rounds: int) -> list[str]:
     return [WAYS[(first + step) % len(WAYS)] for first in range(rounds) for step in range(len(WAYS))]
 
 
-def _send(way: Way, **options: object) -> dict[str, float]:
-    words = [f"--{name}={value}" for name, value in {"requests": 1 << 50, **options}.items()]
-    return json.loads(run_generator("pipeline", Endpoint(LOOPBACK, way.port), *words))
+class _Clients:
+    """Connections that stay open between their turns, so that a turn can be short."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, way: Way, count: int, **load: object) -> None:
+        self._loop = loop
+        options = argparse.Namespace(value_bytes=VALUE_BYTES, script=b"", **load)
+        make = partial(PipelineConnection, Run(0, loop.create_future()), options)
+        self._connections = [
+            loop.run_until_complete(loop.create_connection(make, LOOPBACK, way.port))[1] for _ in range(count)
+        ]
+        self.send(TURN_S)  # It warms up.
+
+    def send(self, seconds: float) -> Run:
+        run = Run(sys.maxsize, self._loop.create_future())
+        for connection in self._connections:
+            connection.run = run
+            connection.begin()
+        self._loop.call_soon(self._loop.call_later, seconds, setattr, run, "remaining", 0)
+        self._loop.run_until_complete(run.finished)
+        return run
+
+    def close(self) -> None:
+        for connection in self._connections:
+            connection.transport.close()
+
+
+@contextmanager
+def _clients_of(ways: dict[str, Way], count: int, **load: object) -> Iterator[dict[str, _Clients]]:
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner, ExitStack() as stack:
+        yield {
+            name: stack.enter_context(closing(_Clients(runner.get_loop(), way, count, **load)))
+            for name, way in ways.items()
+        }
 
 
 def cost(home: Path, options: argparse.Namespace, figures: Figures) -> None:
@@ -117,17 +156,30 @@ def cost(home: Path, options: argparse.Namespace, figures: Figures) -> None:
         leader = cluster.leader()
         write_keys(ways[DIRECT].port, KEYS, VALUE_BYTES)
         for command, pipeline in LOADS:
-            load = f"{command} P={pipeline}"
-            for name in _turns(options.rounds):
-                processes = {"the leader": [cluster.pid(leader)], "the proxy itself": ways[name].pids}
-                before_s = {who: cpu_seconds(pids) for who, pids in processes.items() if pids}
-                sent = _send(ways[name], command=command, pipeline=pipeline, seconds=options.seconds)
-                for who, began_s in before_s.items():
-                    took_us = 1e6 * (cpu_seconds(processes[who]) - began_s)
-                    figures[f"CPU us of {who}: {load}"][name].append(took_us / sent["requests"])
-                figures[f"rps: {load}"][name].append(sent["rps"])
+            with _clients_of(ways, CLIENTS, command=command, pipeline=pipeline, keys=KEYS) as clients:
+                for _ in range(options.rounds):
+                    for (title, name), figure in _round(cluster.pid(leader), ways, clients).items():
+                        figures[f"{title}: {command} P={pipeline}"][name].append(figure)
             with redis.Redis(LOOPBACK, ways[PROXY].port) as proxied:
                 assert proxied.info("server")["process_id"] == cluster.pid(cluster.leader()), "it has moved"
+
+
+def _round(leader: int, ways: dict[str, Way], clients: dict[str, _Clients]) -> dict[tuple[str, str], float]:
+    def clocks(name: str) -> tuple[float, ...]:
+        return cpu_seconds([leader]), cpu_seconds(ways[name].pids), time.perf_counter()
+
+    turns: dict[str, list[tuple[float, ...]]] = defaultdict(list)
+    for name in _turns(TURNS):
+        before = clocks(name)
+        turns[name].append((clients[name].send(TURN_S).completed, *map(operator.sub, clocks(name), before)))
+    found = {}
+    for name, own in turns.items():
+        commands, leader_s, proxy_s, seconds = map(sum, zip(*own, strict=True))
+        found["CPU us of the leader", name] = 1e6 * leader_s / commands
+        if ways[name].pids:
+            found["CPU us of the proxy itself", name] = 1e6 * proxy_s / commands
+        found["rps", name] = commands / seconds
+    return found
 
 
 def distance(home: Path, options: argparse.Namespace, figures: Figures) -> None:
@@ -139,12 +191,13 @@ def distance(home: Path, options: argparse.Namespace, figures: Figures) -> None:
     ):
         write_keys(ways[DIRECT].port, 100, VALUE_BYTES)
         title = f"ms with a round trip of {ROUND_TRIP_MS} ms"
+        for command, pipeline in (("SET", 1), ("GET", 1), ("EXEC INCR", 1), ("GET or SET", 16)):
+            with _clients_of(ways, 1, command=command, pipeline=pipeline, keys=100) as clients:
+                for name in _turns(options.rounds):
+                    took_s = statistics.median(clients[name].send(2 * TURN_S).latencies_s)
+                    figures[f"{title}: {command} P={pipeline}"][name].append(1000 * took_s)
         for name in _turns(options.rounds):
-            for command, pipeline in (("SET", 1), ("GET", 1), ("EXEC INCR", 1), ("GET or SET", 16)):
-                sizes = {"pipeline": pipeline, "requests": 20 * pipeline, "clients": 1, "keys": 100}
-                sent = _send(ways[name], command=command, **sizes)
-                figures[f"{title}: {command} P={pipeline}"][name].append(sent["p50_ms"])
-            took_ms = [_connect_and_write_ms(ways[name]) for _ in range(20)]
+            took_ms = [_connect_and_write_ms(ways[name]) for _ in range(7)]
             figures[f"{title}: connect and SET"][name].append(statistics.median(took_ms))
 
 
@@ -284,7 +337,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.proxy", description=__doc__)
     parser.add_argument("--only", choices=PARTS, nargs="+", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=1.5, help="of each run of `cost`")
     parser.add_argument("--short-connections", type=int, default=SHORT_CONNECTIONS, help="for `records`")
     parser.add_argument("--json", type=Path, help="replace the measured rows in this file")
     options = parser.parse_args()
