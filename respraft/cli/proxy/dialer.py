@@ -14,7 +14,9 @@ import logging
 import os
 import socket
 import ssl
+from collections import defaultdict
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -25,9 +27,14 @@ from respraft.net.client import CONNECT_S, Server, ServerFailed, handshake_failu
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import set_tcp_options
 from respraft.net.resolver import NAMES_MAX, RESOLVER, Resolver
+from respraft.proxy.stream import Stream
 
 IDLE_S: Final = 60
 """TCP keepalive. A blocked client is silent, and some NAT gateways forget a connection after four minutes."""
+
+HANDSHAKES_MAX: Final = 64
+"""TLS handshakes with one node at a time. After a failover, thousands at once would all end late, time out,
+and begin again."""
 
 _log: Final = logging.getLogger("respraft.proxy")
 
@@ -69,6 +76,17 @@ def tls_of(arguments: argparse.Namespace, given: Sequence[Server]) -> Tls | None
     return Tls(arguments, given) if asks_for_tls(arguments) or any(each.tls for each in given) else None
 
 
+@dataclass(slots=True)
+class _Queue:
+    """The connections to one address that are in their handshake, or wait for it."""
+
+    turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(HANDSHAKES_MAX))
+    size: int = 0
+    successes: int = 0
+    failure: Exception | None = None
+    """Of the last attempt during which no other has succeeded. Those that have waited behind it fail too."""
+
+
 class Dialer:
     """Opens connections on the running event loop."""
 
@@ -87,6 +105,7 @@ class Dialer:
         self._timeout_s = timeout_s
         self._loop = asyncio.get_running_loop()
         self._limited_log = LimitedLog(self._loop.time, _log)
+        self._queues: defaultdict[str, _Queue] = defaultdict(_Queue)
         self._tasks: set[asyncio.Task[None]] = set()
 
     def connect(self, address: str, protocol: asyncio.Protocol) -> None:
@@ -97,11 +116,34 @@ class Dialer:
 
     async def _connect(self, address: str, protocol: asyncio.Protocol) -> None:
         try:
-            await self._try_addresses(*parse_address(address), protocol)
+            await (self._try_addresses if self._tls is None else self._try_in_turn)(address, protocol)
         except (OSError, ConfigError, ServerFailed) as error:
             protocol.connection_lost(error)
 
-    async def _try_addresses(self, host: str, port: int, protocol: asyncio.Protocol) -> None:
+    async def _try_in_turn(self, address: str, protocol: asyncio.Protocol) -> None:
+        queue = self._queues[address]
+        queue.size += 1
+        earlier = queue.failure
+        try:
+            async with queue.turns:
+                if queue.failure is not earlier or (isinstance(protocol, Stream) and protocol.is_closed):
+                    protocol.connection_lost(queue.failure)
+                    return
+                successes = queue.successes
+                try:
+                    await self._try_addresses(address, protocol)
+                except (OSError, ServerFailed) as error:
+                    if queue.successes == successes:
+                        queue.failure = error
+                    raise
+                queue.successes += 1
+        finally:
+            queue.size -= 1
+            if not queue.size:
+                del self._queues[address]
+
+    async def _try_addresses(self, address: str, protocol: asyncio.Protocol) -> None:
+        host, port = parse_address(address)
         failure: Exception | None = None
         for numeric in await self._resolver.resolve(host):
             try:

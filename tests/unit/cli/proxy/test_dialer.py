@@ -9,7 +9,7 @@ import pytest
 import uvloop
 
 from respraft.cli.connection_options import add_tls_options
-from respraft.cli.proxy.dialer import Dialer, Tls
+from respraft.cli.proxy.dialer import HANDSHAKES_MAX, Dialer, Tls
 from respraft.net.resolver import Resolver
 from tests.integration.ports import LOOPBACK
 
@@ -41,6 +41,12 @@ def dialled(address: str, tls: Tls | None = None, own=(), **options) -> str:
     return first[0]
 
 
+def tls_for(name: str) -> Tls:
+    parser = argparse.ArgumentParser()
+    add_tls_options(parser.add_argument)
+    return Tls(parser.parse_args(["--sni", name]), [])
+
+
 @pytest.fixture
 def port() -> Iterator[int]:
     """It takes one connection, and answers nothing."""
@@ -67,10 +73,24 @@ def test_a_silent_host_times_out(port: int) -> None:
 
 @pytest.mark.parametrize("name", ["node.test", ".no..name"])
 def test_a_handshake_that_cannot_end_fails(port: int, name: str) -> None:
-    parser = argparse.ArgumentParser()
-    add_tls_options(parser.add_argument)
-    tls = Tls(parser.parse_args(["--sni", name]), [])
-    assert "TLS handshake" in dialled(f"{LOOPBACK}:{port}", tls, timeout_s=0.3)
+    assert "TLS handshake" in dialled(f"{LOOPBACK}:{port}", tls_for(name), timeout_s=0.3)
+
+
+def test_handshakes_take_turns_and_those_that_wait_for_a_hung_node_fail_together() -> None:
+    async def dial() -> None:
+        dialer = Dialer(tls_for("node.test"), (), timeout_s=0.5)
+        outcomes = [Outcome() for _ in range(10 * HANDSHAKES_MAX)]
+        for each in outcomes:
+            dialer.connect(f"{LOOPBACK}:{server.getsockname()[1]}", each)
+        assert "None" not in [await each.events.get() for each in outcomes]
+
+    with socket.create_server((LOOPBACK, 0), backlog=2 * HANDSHAKES_MAX) as server:
+        uvloop.run(dial())
+        server.setblocking(False)
+        for _ in range(HANDSHAKES_MAX):
+            server.accept()[0].close()
+        with pytest.raises(BlockingIOError):
+            server.accept()
 
 
 def test_an_announced_address_may_be_malformed_or_that_of_the_proxy(port: int) -> None:
