@@ -73,6 +73,12 @@ class Firewall:
                     stack.enter_context(_dropping(f"{side} {port} -m connmark --mark {dialer.group} {match}"))
             yield
 
+    @contextmanager
+    def dropping_clients(self, node: NodeProcess) -> Iterator[None]:
+        """Drop all packets between a node and its clients."""
+        with _dropping(f"--dport {node.client_port}"), _dropping(f"--sport {node.client_port}"):
+            yield
+
 
 @contextmanager
 def _dropping(match: str) -> Iterator[None]:
