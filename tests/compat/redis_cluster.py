@@ -15,12 +15,10 @@ class Remote(RedisServer):
 
     def __init__(self, port):
         self.port = port
-        self._socket = self.connect()
-        self._replies = self._socket.makefile("rb")
+        self._open()
 
     def __exit__(self, *_):
-        self._replies.close()
-        self._socket.close()
+        self._disconnect()
 
     def connect(self):
         return socket.create_connection((LOOPBACK, self.port), wire.TIMEOUT_S)

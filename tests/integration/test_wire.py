@@ -1,14 +1,16 @@
-"""Conversations of several clients have the same replies as with Redis 7.4."""
+"""Conversations of several clients have the same replies as with Redis 7.4, also with --proxy."""
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import Any
+from functools import partial
+from typing import Any, TypeAlias
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.compat.proxied.exceptions import without_subscribers
 from tests.integration import wire
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
@@ -18,35 +20,50 @@ from tests.unit.commands.lines.words import KEY
 from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 from tests.unit.commands.test_differential import TIMED_MS, UNORDERED
 
+Connect: TypeAlias = Callable[[], socket.socket]
+
 
 @pytest.fixture(scope="module")
-def redis(shared_cluster: Cluster) -> Iterator[RedisServer]:
-    shared_cluster.wait_for_features()
+def redis() -> Iterator[RedisServer]:
     with reference(REFERENCE) as server:
         yield server
 
 
+@pytest.fixture(scope="module")
+def port(shared_cluster: Cluster) -> int:
+    return shared_cluster.wait_for_features().nodes[1].client_port
+
+
+@pytest.fixture
+def connect(request: pytest.FixtureRequest, proxied) -> Connect:
+    """Connects to a node, or to the proxy of --proxy."""
+    if proxied:
+        return proxied.connect
+    return partial(socket.create_connection, (LOOPBACK, request.getfixturevalue("port")))
+
+
 @pytest.mark.requires_tool(REFERENCE)
 @pytest.mark.parametrize("lines", wire.blocks())
-def test_replies_are_those_of_redis(shared_cluster: Cluster, redis: RedisServer, lines: list[str]) -> None:
-    def connect() -> socket.socket:
-        return socket.create_connection((LOOPBACK, shared_cluster.nodes[1].client_port))
+def test_replies_are_those_of_redis(connect: Connect, redis: RedisServer, proxied, lines: list[str]) -> None:
+    compare_conversation(redis, connect, lines, proxied)
 
+
+def compare_conversation(redis: RedisServer, connect: Connect, lines: list[str], proxied) -> None:
     for one in (redis.connect, connect):
         assert [reply for _, reply in wire.replies(["X FLUSHALL"], one)] == [b"OK"]
     for (line, theirs), (_, ours) in zip(
         wire.replies(lines, redis.connect), wire.replies(lines, connect), strict=True
     ):
-        assert ours == theirs, line
+        if proxied and proxied.relays:
+            assert without_subscribers(lines, line, ours) == without_subscribers(lines, line, theirs), line
+        else:
+            assert ours == theirs, line
 
 
 @pytest.mark.requires_tool(REFERENCE)
 def test_json_and_search_are_added_to_the_categories_and_modules_of_redis(
-    shared_cluster: Cluster, redis: RedisServer
+    connect: Connect, redis: RedisServer
 ) -> None:
-    def connect() -> socket.socket:
-        return socket.create_connection((LOOPBACK, shared_cluster.nodes[1].client_port))
-
     [(_, theirs)] = wire.replies(["A ACL CAT"], redis.connect)
     (_, categories), (_, modules) = wire.replies(["A ACL CAT", "A MODULE LIST"], connect)
     assert categories == [*theirs, b"json", b"search"]
@@ -61,7 +78,7 @@ def test_json_and_search_are_added_to_the_categories_and_modules_of_redis(
 @given(data=st.data())
 @settings(max_examples=20, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 def test_random_pipelines_get_the_replies_of_redis(
-    shared_cluster: Cluster, redis: RedisServer, family: str, data: st.DataObject
+    connect: Connect, redis: RedisServer, family: str, data: st.DataObject
 ) -> None:
     """A node runs the commands of a pipeline together if they are alike. So they are sorted here."""
     lines = list(filter(_is_comparable, data.draw(st.lists(FAMILIES[family], min_size=4, max_size=60))))
@@ -75,10 +92,7 @@ def test_random_pipelines_get_the_replies_of_redis(
             pipeline.append([b"WATCH", data.draw(KEY)])
         inside = part if kind in ("transaction", "watching") else []
         pipeline += part if kind == "plain" else [[b"MULTI"], *inside, [b"EXEC"]]
-    with (
-        socket.create_connection((LOOPBACK, shared_cluster.nodes[1].client_port)) as here,
-        redis.connect() as there,
-    ):
+    with connect() as here, redis.connect() as there:
         ours, theirs = wire.Connection(here), wire.Connection(there)
         ours.send_all(pipeline)
         theirs.send_all(pipeline)

@@ -47,12 +47,8 @@ class RedisServer:
         for line in self._process.stdout:
             if "ready to accept connections" in line.lower():
                 break
-        self._socket = socket.socket(socket.AF_UNIX)
-        self._socket.connect(str(path))
-        self._replies = self._socket.makefile("rb")
         self._path = path
-        self._subscriber: hiredis.Reader | None = None
-        self._subscription = socket.socket(socket.AF_UNIX)
+        self._open()
 
     def __enter__(self) -> Self:
         return self
@@ -60,17 +56,18 @@ class RedisServer:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._replies.close()
-        self._socket.close()
-        self._subscription.close()
+        self._disconnect()
         self._process.kill()
         self._process.communicate()
 
     def run(self, args: list[bytes]) -> bytes:
         """Send one command and return its whole reply."""
-        words = b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in args)
-        self._socket.sendall(b"*%d\r\n%b" % (len(args), words))
-        return self._reply()
+        return self.run_all([args])[0]
+
+    def run_all(self, commands: list[list[bytes]]) -> list[bytes]:
+        """Send a pipeline and return its replies."""
+        self._socket.sendall(b"".join(hiredis.pack_command(tuple(args)) for args in commands))
+        return [self._reply() for _ in commands]
 
     def connect(self) -> socket.socket:
         """Return another connection."""
@@ -82,7 +79,7 @@ class RedisServer:
         """Return the keyspace notifications since the last call, in order. The first call subscribes."""
         if self._subscriber is None:
             self.run([b"CONFIG", b"SET", b"notify-keyspace-events", b"EA"])
-            self._subscription.connect(str(self._path))
+            self._subscription = self.connect()
             self._subscriber = hiredis.Reader()
             self._subscription.sendall(b"PSUBSCRIBE __keyevent@*\r\n")
         # The reply to PING comes behind the events of all earlier commands.
@@ -91,7 +88,9 @@ class RedisServer:
         while True:
             message = self._subscriber.gets()
             if message is False:
-                self._subscriber.feed(self._subscription.recv(1 << 16))
+                data = self._subscription.recv(1 << 16)
+                assert data, "the subscription is closed"
+                self._subscriber.feed(data)
             elif message[0] == b"pmessage":
                 database, _, event = message[2].removeprefix(b"__keyevent@").partition(b"__:")
                 events.append((int(database), event.decode(), message[3]))
@@ -103,8 +102,20 @@ class RedisServer:
         info = self.run([b"INFO", b"server"]).decode()
         return info.partition("redis_version:")[2].partition("\r\n")[0]
 
+    def _open(self) -> None:
+        self._socket = self.connect()
+        self._replies = self._socket.makefile("rb")
+        self._subscriber: hiredis.Reader | None = None
+
+    def _disconnect(self) -> None:
+        self._replies.close()
+        self._socket.close()
+        if self._subscriber is not None:
+            self._subscription.close()
+
     def _reply(self) -> bytes:
         line = self._replies.readline()
+        assert line, "the connection is closed"
         kind, length = line[:1], line[1:-2]
         if kind in b"$=" and length != b"-1":
             return line + self._replies.read(int(length) + 2)

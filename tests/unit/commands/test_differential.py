@@ -7,6 +7,8 @@ and sequences that hypothesis makes up, always the same ones.
 What Redis 7.0 lacks is compared with a server that has it. Those scripts are in a directory that has the
 name of the server's program, such as `differential/redis-server-8.8/`.
 
+With --proxy, a real cluster takes the place of the state machine: see `tests/compat/proxied/`.
+
 What depends on the clock is compared within CLOCK_TOLERANCE_MS, what comes in no order as a sorted list.
 """
 
@@ -154,9 +156,9 @@ def frozen() -> Iterator[RedisServer]:
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
 @pytest.mark.parametrize("lines", blocks_in("*.txt"))
 def test_the_listed_sequences_get_the_replies_of_redis(
-    redis: RedisServer, lines: list[str], protocol: int
+    redis: RedisServer, proxied, lines: list[str], protocol: int
 ) -> None:
-    compare(redis, [_words(line) for line in lines], protocol)
+    compare(redis, [_words(line) for line in lines], protocol, proxied=proxied)
 
 
 @pytest.mark.requires_tool(FROZEN)
@@ -167,8 +169,10 @@ def test_the_listed_sequences_get_the_replies_of_redis_7_0_at_level_2(frozen, li
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
 @pytest.mark.parametrize(("program", "lines"), blocks_of_newer_servers())
-def test_what_is_newer_than_redis_7_0_replies_as_the_server_that_has_it(newer, program, lines, protocol):
-    compare(newer(program), [_words(line) for line in lines], protocol)
+def test_what_is_newer_than_redis_7_0_replies_as_the_server_that_has_it(
+    newer, proxied, program, lines, protocol
+):
+    compare(newer(program), [_words(line) for line in lines], protocol, proxied=proxied)
 
 
 @pytest.mark.slow
@@ -176,11 +180,11 @@ def test_what_is_newer_than_redis_7_0_replies_as_the_server_that_has_it(newer, p
 @given(data=st.data())
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 def test_random_sequences_get_the_replies_of_redis(
-    redis: RedisServer, family: str, data: st.DataObject
+    redis: RedisServer, proxied, family: str, data: st.DataObject
 ) -> None:
     lines = st.lists(st.one_of(FAMILIES[family], FAMILIES[family], STRINGS), min_size=1, max_size=40)
     drawn = [args for args in data.draw(lines) if family != "hyperloglog" or args[0] not in ON_BYTES]
-    compare(redis, [*drawn, *STATE], data.draw(st.sampled_from([RESP2, RESP3])))
+    compare(redis, [*drawn, *STATE], data.draw(st.sampled_from([RESP2, RESP3])), proxied=proxied)
 
 
 @pytest.mark.slow
@@ -218,10 +222,11 @@ def test_random_sequences_on_rows_get_the_replies_of_redis(
 
 
 @pytest.fixture
-def default_settings(redis: RedisServer) -> Iterator[None]:
-    """Give Redis its default settings back behind the test."""
+def default_settings(redis: RedisServer, proxied) -> Iterator[None]:
+    """Give the servers their default settings back behind the test."""
     yield
-    redis.run(DEFAULT_SETTINGS)
+    for server in filter(None, (redis, proxied)):
+        server.run(DEFAULT_SETTINGS)
 
 
 @pytest.mark.slow
@@ -240,7 +245,7 @@ def default_settings(redis: RedisServer) -> Iterator[None]:
 @given(data=st.data())
 @settings(max_examples=80, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 def test_random_sequences_with_other_settings_get_the_replies_of_redis(
-    redis: RedisServer, family: str, prefix: str, data: st.DataObject
+    redis: RedisServer, proxied, family: str, prefix: str, data: st.DataObject
 ) -> None:
     """A setting counts from the next write on."""
     names = [name.encode() for name in DEFAULTS if name.startswith(prefix)]
@@ -253,21 +258,25 @@ def test_random_sequences_with_other_settings_get_the_replies_of_redis(
     # The form of a string depends on what was done to it in Redis, and on its value here.
     encodings = [[b"OBJECT", b"ENCODING", key] for key in KEY_NAMES if family != "hyperloglog"]
     first = data.draw(change)
-    compare(redis, [DEFAULT_SETTINGS, first, *data.draw(lines), *encodings, *STATE])
+    compare(redis, [DEFAULT_SETTINGS, first, *data.draw(lines), *encodings, *STATE], proxied=proxied)
 
 
 @pytest.mark.slow
 @pytest.mark.requires_tool("valkey-server")
 @given(lines=st.lists(FIELD_EXPIRY_OF_VALKEY, min_size=1, max_size=40))
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_random_field_expiry_commands_get_the_replies_of_valkey(newer, lines: list[list[bytes]]) -> None:
+def test_random_field_expiry_commands_get_the_replies_of_valkey(
+    newer, proxied, lines: list[list[bytes]]
+) -> None:
     """At level 3, only those do that Redis 7.4 lacks."""
     valkey = newer("valkey-server")
     compare(valkey, [args for args in (*lines, *STATE) if b"NOVALUES" not in args], level=FROZEN_LEVEL)
-    compare(valkey, [*[args for args in lines if args[0] in (b"HSET", *ONLY_IN_VALKEY)], *STATE])
+    compare(
+        valkey, [*[args for args in lines if args[0] in (b"HSET", *ONLY_IN_VALKEY)], *STATE], proxied=proxied
+    )
 
 
-def test_hyperloglogs_become_dense_as_in_redis(redis: RedisServer) -> None:
+def test_hyperloglogs_become_dense_as_in_redis(redis: RedisServer, proxied) -> None:
     adds = [
         [b"PFADD", b"%d" % (start % 3), *map(b"%d".__mod__, range(start * 97, start * 97 + 500))]
         for start in range(60)
@@ -276,46 +285,63 @@ def test_hyperloglogs_become_dense_as_in_redis(redis: RedisServer) -> None:
     shown = [
         [*words, key] for key in (b"0", b"1", b"2", b"all") for words in ([b"GET"], [b"PFDEBUG", b"GETREG"])
     ]
-    compare(redis, [*adds, *counts, *shown])
+    compare(redis, [*adds, *counts, *shown], proxied=proxied)
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_stream_nodes_end_where_those_of_redis_do(redis: RedisServer, seed: int) -> None:
+def test_stream_nodes_end_where_those_of_redis_do(redis: RedisServer, proxied, seed: int) -> None:
     """Nodes of streams end where those of Redis do: trimming with ~ shows it."""
-    compare(redis, large_stream(seed, 1500))
+    compare(redis, large_stream(seed, 1500), proxied=proxied)
 
 
 @pytest.mark.parametrize("spec", DATA_COMMANDS, ids=_spec_name)
-def test_every_number_of_arguments_gets_the_reply_of_redis(redis: RedisServer, spec: Definition) -> None:
+def test_every_number_of_arguments_gets_the_reply_of_redis(
+    redis: RedisServer, proxied, spec: Definition
+) -> None:
     """Whatever the number of arguments, the reply is the same, mostly that it is the wrong number."""
     word = b"0.001" if spec.name in TIMEOUT_IS_LAST else b"1"
     for count in range(8):
-        compare(redis, [[spec.name, *[word] * count]])
+        compare(redis, [[spec.name, *[word] * count]], proxied=proxied)
 
 
 def compare(
-    redis: RedisServer, commands: list[list[bytes]], protocol: int = RESP2, *, level: int = FEATURE_LEVEL
+    redis: RedisServer,
+    commands: list[list[bytes]],
+    protocol: int = RESP2,
+    *,
+    level: int = FEATURE_LEVEL,
+    proxied=None,
 ) -> None:
     """Run the same commands on both sides, from nothing, and hold each reply against the other."""
-    redis.run([b"HELLO", b"%d" % protocol])
-    redis.run([b"FLUSHALL"])
-    redis.run([b"SELECT", b"0"])
-    redis.key_events()
+    for server in filter(None, (redis, proxied)):
+        server.run_all([[b"HELLO", b"%d" % protocol], [b"FLUSHALL"], [b"SELECT", b"0"]])
+        server.key_events()
     keyspace = Keyspace(now_ms=int(time.time() * 1000))
     keyspace.machine.use_level(level)
-    database = 0
+    database, proxied_replies = 0, _replies_of(proxied, commands)
     for args in commands:
         theirs = _run_in_redis(redis, args)
         if args[0].upper() == b"SET" and len(args) > 4:  # Redis keeps a key of the past until it looks at it.
             redis.run([b"EXISTS", args[1]])
-        if args[0] == b"SELECT" and len(args) == 2:  # The connection's, hence not for the machine.
+        if proxied:
+            _assert_same(args, next(proxied_replies), theirs)
+        elif args[0] == b"SELECT" and len(args) == 2:  # The connection's, hence not for the machine.
             database = int(args[1]) if theirs == b"+OK\r\n" else database
-            continue
-        ours = encode(_run(keyspace, args, database), protocol)
-        _assert_same(args, ours, theirs)
+        else:
+            _assert_same(args, encode(_run(keyspace, args, database), protocol), theirs)
     # Redis removes expired keys at moments of its own.
     their_events = [event for event in redis.key_events() if event[1] != "expired"]
-    assert [event for event in key_events(keyspace) if event[1] != "expired"] == their_events
+    our_events = proxied.key_events() if proxied else key_events(keyspace)
+    assert our_events is None or [event for event in our_events if event[1] != "expired"] == their_events
+
+
+def _replies_of(server: RedisServer, commands: list[list[bytes]]) -> Iterator[bytes]:
+    """Run one command at a time, but a final STATE as a pipeline, which saves most of the round trips."""
+    has_state = commands[-len(STATE) :] == STATE
+    for args in commands[: -len(STATE)] if has_state else commands:
+        yield _run_in_redis(server, args)
+    if has_state:
+        yield from server.run_all(STATE)
 
 
 def _run_in_redis(redis: RedisServer, args: list[bytes]) -> bytes:

@@ -92,20 +92,25 @@ def ours() -> Interpreter:
 
 
 @pytest.mark.parametrize("lines", LINES)
-def test_listed_calls_reply_as_in_redis(redis: RedisServer, ours: Interpreter, lines: list[str]) -> None:
-    compare(redis, ours, lines)
+def test_listed_calls_reply_as_in_redis(
+    redis: RedisServer, ours: Interpreter, proxied, lines: list[str]
+) -> None:
+    compare(redis, ours, proxied, lines)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("function", CALLS)
 @given(data=st.data())
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_made_up_calls(redis: RedisServer, ours: Interpreter, function: str, data: st.DataObject) -> None:
-    compare(redis, ours, data.draw(st.lists(CALLS[function], min_size=1, max_size=6)))
+def test_made_up_calls(
+    redis: RedisServer, ours: Interpreter, proxied, function: str, data: st.DataObject
+) -> None:
+    compare(redis, ours, proxied, data.draw(st.lists(CALLS[function], min_size=1, max_size=6)))
 
 
-def compare(redis: RedisServer, ours: Interpreter, lines: list[str]) -> None:
+def compare(redis: RedisServer, ours: Interpreter, proxied, lines: list[str]) -> None:
     """Run each line on both sides."""
     for line in lines:
-        reply = encode(run(ours, RUN, arguments=[line.encode()]), RESP2)
-        assert reply == redis.run([b"EVAL", RUN, b"0", line.encode()]), line
+        args = [b"EVAL", RUN, b"0", line.encode()]
+        reply = proxied.run(args) if proxied else encode(run(ours, RUN, arguments=args[3:]), RESP2)
+        assert reply == redis.run(args), line
