@@ -198,6 +198,10 @@ class Proxied(Protocol):
         """Take the command that stands for its own from now on."""
         ...
 
+    def is_acknowledged(self) -> bool:
+        """Tell whether the proxy has that command."""
+        ...
+
 
 class Owner(Protocol):
     """What blocked clients need from the server."""

@@ -127,11 +127,16 @@ class BlockedClients:
         self._barriers_left = BARRIERS_AT_ONCE  # If it is lower, `_allow_barrier` is going to run.
 
     def __len__(self) -> int:
-        return sum([blocked.confirmed for blocked in self._by_client.values()])
+        return sum([self._counts(blocked) for blocked in self._by_client.values()])
 
     def __contains__(self, client: object) -> bool:
         blocked = self._by_client.get(client)
-        return blocked is not None and blocked.confirmed
+        return blocked is not None and self._counts(blocked)
+
+    def _counts(self, blocked: BlockedClient) -> bool:
+        """Whoever sees an XREAD blocked may rely on its `$`, so its proxy must have the ids."""
+        proxied = self.proxied.get(blocked.client)
+        return blocked.confirmed and (proxied is None or proxied.is_acknowledged())
 
     def is_idle(self, client: Client) -> bool:
         """Tell whether a client waits, and has no try under way."""

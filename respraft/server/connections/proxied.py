@@ -496,8 +496,12 @@ class ProxiedConnection(ClientConnection):
     def waits_with(self, args: Command) -> None:
         self._may_have_changed = True
         self._carry(msgspec.structs.replace(self._state, instead=args))
-        self._link.flags |= wire.FRAME
+        self._link.checkpoint(self._link.answered)
+        self._link.flags |= wire.WANTS_ACK
         self._flush_soon()
+
+    def is_acknowledged(self) -> bool:
+        return self._link.is_acknowledged
 
     # -- Answers -------------------------------------------------------------------------------------
 

@@ -17,8 +17,6 @@ class Switchboard:
     def __init__(self, ports):
         self.cuts = NEVER
         self.lost = set()
-        self.has_state = threading.Event()
-        """A frame with a connection's state has passed."""
         self._ports = ports
         self._links = set()
         self._is_open = asyncio.Event()
@@ -89,8 +87,6 @@ class Switchboard:
             writer.write(
                 wire.TO_PROXY.pack(flags, len(output + tail), len(tail), answered, *rest) + output + tail
             )
-            if news.state is not None:
-                self.has_state.set()
             if self.cuts == AFTER and is_new:
                 self.lost.add((hello.connection, answered))
                 return

@@ -189,10 +189,10 @@ def test_the_timeout_of_a_blocked_client_does_not_begin_again(at):
 
 def test_the_dollar_of_xread_keeps_its_meaning(at):
     at.direct.xadd("s", {"a": 1}, "1-1")
-    at.board.has_state.clear()
+    eventually(lambda: at.total("blocked_clients") == 0)
     client = at.connect()
     client.send("XREAD BLOCK 0 STREAMS s $")
-    assert at.board.has_state.wait(60)
+    eventually(lambda: at.total("blocked_clients") == 1)
     at.board.hold()
     at.direct.xadd("s", {"a": 2}, "2-1")
     at.board.release()
@@ -301,19 +301,29 @@ def frame(kind, body):
     return wire.TO_NODE.pack(kind, len(body), 0, wire.NUMBER_MAX, 0) + body
 
 
-def test_writes_that_wait_for_a_hung_proxy_hold_up_nobody(at):
+def hung_link(at, commands):
+    """Send commands to node 1 as a proxy that acknowledges nothing."""
     port = at.cluster.nodes[1].client_port
-    probe = at.socket(port)
+    probe, link = at.socket(port), at.socket(port)
     probe.sendall(wire.GREETING + frame(wire.PROBE, bytes(16)))
     history = wire.decode_status(probe.recv(1000)[wire.TO_PROXY.size :]).history
-    commands = b"SELECT 0\r\nMULTI\r\n" + b"INCR n\r\n" * 1000 + b"EXEC\r\n"
-    for number in range(IN_FLIGHT_COMMANDS_MAX // 1000 + 2):
-        hello = wire.Hello(bytes(16), b"%16d" % number, 1, history, True, False, False, 0, 0, 0, b"", None)
-        link = at.socket(port)
-        link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(wire.DATA, commands))
-        while b"+OK" not in link.recv(1000):
-            pass
-    assert ask(at.connect(port=port), " | ".join(["INCR n"] * 200))[-1] == 200
+    hello = wire.Hello(bytes(16), b"%16d" % link.fileno(), 1, history, True, False, False, 0, 0, 0, b"", None)
+    link.sendall(wire.GREETING + frame(wire.HELLO, wire.encode(hello)) + frame(wire.DATA, commands))
+    return link
+
+
+def test_writes_that_wait_for_a_hung_proxy_hold_up_nobody(at):
+    for _ in range(IN_FLIGHT_COMMANDS_MAX // 1000 + 2):
+        link = hung_link(at, b"SELECT 0\r\nMULTI\r\n" + b"INCR n\r\n" * 1000 + b"EXEC\r\n")
+        eventually(lambda link=link: b"+OK" in link.recv(1000))
+    assert ask(at.connect(port=at.cluster.nodes[1].client_port), " | ".join(["INCR n"] * 200))[-1] == 200
+
+
+def test_xread_counts_as_blocked_only_when_the_proxy_has_its_ids(at):
+    eventually(lambda: at.total("blocked_clients") == 0)
+    link = hung_link(at, b"XREAD BLOCK 0 STREAMS s $\r\n")
+    eventually(lambda: b"XREAD" in link.recv(1000))
+    assert at.total("blocked_clients") == 0
 
 
 def test_a_stopping_proxy_awaits_a_long_read(at):
