@@ -69,6 +69,8 @@ class _Changing(socket.socket):
         super().close()
 
     def _may_change(self, lines: list[str]) -> bool:
+        if lines == ["INFO clients"]:  # It waits for clients to block, which each change would put off.
+            return False
         unanswered = self._queued + lines
         is_queuing = _has(["MULTI"], unanswered) and not _has(["EXEC", "DISCARD"], lines[-1:])
         self._queued = unanswered if is_queuing else []
