@@ -262,8 +262,9 @@ class Connection(asyncio.Protocol):
         self._regulate()
 
     def on_lost(self, reason: str) -> None:
-        if reason.startswith("-") and not self._resumes:  # The node has not taken the link.
-            self._ever_sent = 0
+        if reason.startswith("-") and not self._worked:  # The node has not taken the link of a new client.
+            if not self._resumes:  # Otherwise an earlier link has ended without a word, and is in doubt.
+                self._ever_sent = 0
             if self.node in self._avoided:
                 self.close(Cause.REFUSED, reason[1:])
                 return

@@ -90,8 +90,9 @@ def test_a_full_node_refuses_only_the_new_client(make_cluster):
     with ProxyProcess(addresses_of(cluster)) as proxy, ExitStack() as stack:
         clients = [stack.enter_context(proxy.client(password="secret")) for _ in range(6)]
         ids = [client.client_id() for client in clients[:5]]
-        with pytest.raises(redis.ConnectionError, match="max number of clients"):
+        with pytest.raises(redis.ConnectionError):  # A reset can overtake the error of the node.
             clients[5].ping()
+        eventually(lambda: "closed a connection (refused)" in proxy.log())
         assert [client.client_id() for client in clients[:5]] == ids
 
 
