@@ -1,9 +1,13 @@
-"""Which node a proxy uses, with a simulated clock and nodes that only answer probes."""
+"""Which node a proxy uses, with a simulated clock and nodes that answer probes, but no commands."""
 
 import heapq
 from itertools import count
+from unittest.mock import Mock
+
+import pytest
 
 from respraft.proxy import wire
+from respraft.proxy.connection import BUSY_S, HEAVY_BYTES
 from respraft.proxy.host import Limits
 from respraft.proxy.nodes import RETURN_S
 from respraft.proxy.proxy import Proxy
@@ -46,14 +50,21 @@ class Transport:
     def __init__(self, network, node, protocol):
         self._network, self._node, self._protocol = network, node, protocol
 
-    def write(self, _question):
-        network = self._network
+    def write(self, data):
+        network, kind = self._network, data.removeprefix(wire.GREETING)[0]
+        if kind == wire.HELLO:
+            self._answer(wire.TO_PROXY.pack(wire.FRAME, 0, 0, 0, 0, 0, wire.NUMBER_MAX, 0))
+        if kind != wire.PROBE:
+            return
         fields = {"history": 7, "leader": 1, "is_ready": True, **network.fields[self._node]}
         members = list(map(str, network.fields))
         body = wire.encode(
             wire.Status(self._node, revision=0, is_open=True, refusal="", members=members, **fields)
         )
-        frame = wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body
+        self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body)
+
+    def _answer(self, frame):
+        network = self._network
         network.call_later(network.round_trips_s[self._node], lambda: self._protocol.data_received(frame))
 
     def abort(self):
@@ -98,3 +109,15 @@ def test_a_node_that_was_only_busy_has_not_died():
     assert (network.used_after(2.5), node.failures) == (None, 1)
     network.round_trips_s[1] = 0.0001
     assert (network.used_after(2), node.failures) == (1, 0)
+
+
+@pytest.mark.parametrize(("size", "node"), [(HEAVY_BYTES - 1, "2"), (HEAVY_BYTES, "1")])
+def test_a_heavy_command_stays_longer_on_a_silent_node(size, node):
+    network = Network(0.0001, 0.0001)
+    connection = network.proxy.accept()
+    connection.connection_made(Mock())
+    assert network.used_after(1) == 1
+    connection.data_received(bytes(size))
+    network.round_trips_s[1] = 1000
+    assert (network.used_after(2), connection.node.address) == (2, node)
+    assert (network.used_after(BUSY_S), connection.node.address) == (2, "2")
