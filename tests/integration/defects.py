@@ -61,6 +61,11 @@ def update(self, key, record, *rest, sound=Index.update):
         strike(key)
     return sound(self, key, record, *rest)
 Index.update = update
+
+def build(self, steps, *, tries, sound=Index._build):
+    if self._data.get(b"unbuilt") is None:
+        sound(self, steps, tries=tries)
+Index._build = build
 '''
 
 

@@ -112,3 +112,21 @@ def test_an_open_transaction_and_a_blocked_client_outlive_two_nodes(make_cluster
                 cluster.kill(proxy.node_in_use(cluster))
         client.send("EXEC")
         assert [client.read(), blocked.read()] == [[1], [b"q", b"job"]]
+
+
+def test_a_search_that_waits_for_its_index_outlives_a_stopping_node(make_cluster, tmp_path, monkeypatch):
+    plant(tmp_path, monkeypatch)
+    cluster = make_cluster(settings={"client": {"park_ms": 20_000}}).start()
+    with (
+        ProxyProcess(addresses_of(cluster)) as proxy,
+        proxy.client() as other,
+        socket.create_connection((LOOPBACK, proxy.wait_usable(3).port)) as stream,
+    ):
+        client = Connection(stream)
+        client.send("HSET doc t a | SET unbuilt 1 | FT.CREATE i SCHEMA t TAG")
+        assert [client.read() for _ in range(3)] == [1, b"OK", b"OK"]
+        client.send("FT.SEARCH i * NOCONTENT")
+        eventually(lambda: "ft.search" in [each["cmd"] for each in other.client_list()])
+        cluster.stop(proxy.node_in_use(cluster))
+        other.delete("unbuilt")
+        assert client.read() == [1, b"doc"]
