@@ -17,6 +17,7 @@ from typing import Final
 
 from benchmarks.machine import end_servers_on_sigterm
 from tests.chaos.firewall import ALL, Firewall, Unavailable
+from tests.compat.applications import node_packages
 from tests.compat.applications.recipes.application import NAMES, Application
 from tests.compat.applications.recipes.route import ROUTES, Route, route_to
 from tests.compat.applications.trial import Trial
@@ -157,6 +158,7 @@ def main() -> int:
     parser.add_argument("--keep", action="store_true", help="keep the logs, as after a failure")
     options = parser.parse_args()
     end_servers_on_sigterm()
+    node_packages.install()  # The firewall moves this process into a network without a way out.
     try:
         firewall = Firewall()
     except Unavailable as error:
