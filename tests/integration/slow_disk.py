@@ -11,7 +11,7 @@ SOURCE = Path(__file__).with_suffix(".c")
 def slow_disk(directory: Path, read_ms: float, sync_ms: float) -> dict[str, str]:
     """Build a library in `directory`, and return the environment of a process whose disk is slow.
 
-    A read that misses the page cache takes `read_ms` longer, whatever its size, and each fsync or fdatasync takes
+    A read that misses the page cache takes `read_ms` longer, whatever its size, and each sync takes
     `sync_ms` longer. Calls of different threads overlap. Nothing misses on a tmpfs.
     """
     read_us, sync_us = round(read_ms * 1000), round(sync_ms * 1000)
