@@ -718,7 +718,7 @@ class StorageConfig:
     compare_interval_s: int = limit(60 * 60, 0, 365 * 24 * 60 * 60)
     """Seconds between two consistency checks, which compare all data on all nodes. A node whose data differs
     from that of the majority stops serving clients until it has copied the data of the leader. For a check,
-    each node reads all its data, and uses at most a twentieth of one processor. The leader's setting counts.
+    each node reads all its data, and uses about a twentieth of one processor. The leader's setting counts.
     0: never.
     """
 

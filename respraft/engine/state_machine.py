@@ -613,9 +613,9 @@ class KeyspaceMachine:
         """See `Flusher.wants_flush`."""
         return self._keyspace.flusher.wants_flush()
 
-    def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
-        """Begin to read all rows of the committed state, on any thread."""
-        return self._keyspace.flusher.begin_scan()
+    def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
+        """Begin to read the committed rows from `low` on, on any thread."""
+        return self._keyspace.flusher.begin_scan(low)
 
     def restore(self, state: StateStore) -> None:
         """Go over to another store. Changes that are not written yet are dropped."""

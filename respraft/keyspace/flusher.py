@@ -156,10 +156,10 @@ class Flusher:
         """
         return self._hand_over().result
 
-    def begin_scan(self) -> "Future[Iterator[tuple[bytes, bytes]]]":
-        """Begin to read all rows of the committed state. Later changes do not change the result."""
+    def begin_scan(self, low: bytes = b"") -> "Future[Iterator[tuple[bytes, bytes]]]":
+        """Begin to read the committed rows from `low` on. Later changes do not change the result."""
         self._hand_over()
-        return self._store.begin_scan()
+        return self._store.begin_scan(low)
 
     def copy_changes(self) -> Callable[[], Step]:
         """Copy the buffered changes, between two commands. With them, a copy of the store has this state.

@@ -62,7 +62,7 @@ from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.rejoin import check_copy, give_up_copy
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import STATES, StateDirectories
-from respraft.storage.state_interface import StateStore
+from respraft.storage.state_interface import StateStore, StoreSize
 from respraft.storage.state_thread import ThreadedStateStore
 
 WATCH_S: Final = 0.2
@@ -300,6 +300,10 @@ class ConsensusNode(Generic[M]):
     def dead_bytes(self) -> int:
         """See `StateStore.dead_bytes`."""
         return self._store.dead_bytes()
+
+    def state_size(self) -> StoreSize:
+        """See `StateStore.size`."""
+        return self._store.size()
 
     @property
     def cluster_id(self) -> str:

@@ -21,6 +21,7 @@ from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
     ABANDON_PAYLOAD,
     COMPARE_PAYLOAD,
+    CONTINUE_PREFIX,
     KIND_LEVEL,
     KIND_OFFSET,
     KIND_OPEN,
@@ -28,6 +29,7 @@ from respraft.replica.payload import (
     KIND_VERDICT,
     UnknownPayload,
     has_commands,
+    is_comparison,
     is_skipped,
     newest_offset,
     parse_commands,
@@ -107,9 +109,9 @@ class Applier:
         self.decoded: dict[Index, _Decoded] = {}
         """Batches of other nodes, by index. This node has decoded them as the leader before it appended
         them."""
-        self.compare: Callable[[Index], None] | None = None
-        """Called with the index of each entry after which all nodes compare their states. The state machine
-        has applied the entries up to it, and no more."""
+        self.compare: Callable[[Index, bytes], None] | None = None
+        """Called with the index of each entry after which all nodes compare their states, and the key at
+        which they begin. The state machine has applied the entries up to it, and no more."""
         self._note_long_reads = note_long_reads
         self.fingerprints: Final = Fingerprints(VERSION)
         self.clock_step = 0, 0
@@ -165,13 +167,13 @@ class Applier:
         Returns:
             The answers for this node's clients, and the effects of all entries.
         """
-        if self.level == self._level_max and COMPARE_PAYLOAD not in [entry.payload for entry in entries]:
+        if self.level == self._level_max and not any(is_comparison(entry.payload) for entry in entries):
             return self._apply_run(entries, now_ms, samples)
         answers: list[Answer] = []
         effects: list[Effect] = []
         start = 0
         for end, entry in enumerate(entries, 1):
-            compares = entry.payload == COMPARE_PAYLOAD
+            compares = is_comparison(entry.payload)
             if compares or entry.payload.startswith(_LEVEL) or end == len(entries):
                 more_answers, more_effects = self._apply_run(entries[start:end], now_ms, samples)
                 answers += more_answers
@@ -180,7 +182,7 @@ class Applier:
                 if self.index < entry.index:
                     break
             if compares and self.compare is not None:
-                self.compare(entry.index)
+                self.compare(entry.index, entry.payload[len(CONTINUE_PREFIX) :])
         return answers, effects
 
     def _apply_run(

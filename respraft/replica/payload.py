@@ -3,6 +3,7 @@
     BATCH   kind u8 = 1 | session u64 | sequence u64 | form u8 | body
     OPEN    kind u8 = 2 | node id u64 | nonce u64
     TIME    kind u8 = 3 | 0 u64, 1 to compare states, or 2 to abandon a history | 0 u64
+            kind u8 = 3 | 3 u64 | 0 u64 | the key of the row at which a comparison continues
     LEVEL   kind u8 = 4 | feature level u64 | 0 u64
     LONG    kind u8 = 5 | as BATCH, with one command (`gate.py`)
     VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
@@ -86,6 +87,15 @@ COMPARE_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 1, 0)
 
 ABANDON_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 2, 0)
 """For an entry that ends an abandoned history (`abandonment.py`). Older releases only advance the time."""
+
+CONTINUE_PREFIX: Final = _HEADER.pack(KIND_TIME, 3, 0)
+"""With a key, for an entry after which all nodes compare the next part of their states. Older releases only
+advance the time."""
+
+
+def is_comparison(payload: bytes) -> bool:
+    """Tell whether all nodes compare a part of their states after this entry."""
+    return payload == COMPARE_PAYLOAD or payload.startswith(CONTINUE_PREFIX)
 
 
 class UnknownPayload(Exception):

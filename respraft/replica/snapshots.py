@@ -19,7 +19,7 @@ from respraft.raft.message import Entry, Index, InstallSnapshot, NodeId, Snapsho
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
 from respraft.replica.compaction import Compaction
-from respraft.replica.payload import COMPARE_PAYLOAD
+from respraft.replica.payload import COMPARE_PAYLOAD, CONTINUE_PREFIX
 from respraft.replica.state_machine import Machine
 from respraft.replica.status import ReplicaCounters
 
@@ -120,14 +120,14 @@ class Snapshots:
 
     # Comparing
 
-    def compare(self, call: Callable[[Index], None]) -> None:
+    def compare(self, call: Callable[[Index, bytes], None]) -> None:
         """Call a function whenever all nodes compare their states; see `Applier.compare`."""
         self._applier.compare = call
 
-    def propose_comparison(self) -> None:
-        """Let all nodes compare their states soon, if this node leads."""
+    def propose_comparison(self, low: bytes = b"") -> None:
+        """Let all nodes compare their states soon, from the row `low` on, if this node leads."""
         if self._core.takes_proposals:
-            self._core.propose(COMPARE_PAYLOAD)
+            self._core.propose(CONTINUE_PREFIX + low if low else COMPARE_PAYLOAD)
 
     def keep_state(self) -> None:
         """Continue with this state: no other node can send a right one, or it has become right."""

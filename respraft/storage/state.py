@@ -56,7 +56,7 @@ from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, in_pieces
 from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
-from respraft.storage.state_interface import StateStore
+from respraft.storage.state_interface import StateStore, StoreSize
 from respraft.storage.state_walk import Walker, uncached
 
 MEMTABLES: Final = 2
@@ -133,7 +133,7 @@ class RocksStateStore(StateStore):
         self._write_buffer_bytes = write_buffer_bytes
         self.flush_number = 0
         """The number of the flush that is under way, or 0. Any thread may read it."""
-        self._flushes = 0
+        self._flushes = self._written_rows = self._written_bytes = 0
         self._half_way = False  # A step is being written in pieces, or failed on the way.
         self._write_options = WriteOptions()
         # A property, although the type stubs declare a method.
@@ -214,9 +214,9 @@ class RocksStateStore(StateStore):
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
         return self._walker.walk(low, high, reverse=reverse, values=False)
 
-    def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
+    def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
         begun: Future[Iterator[tuple[bytes, bytes]]] = Future()
-        begun.set_result(self._walker.scan())
+        begun.set_result(self._walker.scan(low))
         return begun
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
@@ -271,6 +271,8 @@ class RocksStateStore(StateStore):
             self.flush()
 
     def _write_step(self, step: Step) -> None:
+        self._written_rows += step.count
+        self._written_bytes += step.size
         memory = MEMTABLE_OVERHEAD_BYTES * step.count + step.size
         small = step.count <= PUTS_AT_ONCE and step.size <= BYTES_AT_ONCE
         if small or memory > self._write_buffer_bytes // 2:
@@ -345,6 +347,14 @@ class RocksStateStore(StateStore):
             path.unlink()
         except Exception as error:
             raise StorageFailed(f"cannot add {path} to the state database: {error}") from error
+
+    def size(self) -> StoreSize:
+        def total(*names: str) -> int:
+            return sum([self._database.property_int_value(f"rocksdb.{name}") or 0 for name in names])
+
+        live = total("live-sst-files-size", "live-blob-file-size")
+        pinned = max(0, total("total-sst-files-size", "total-blob-file-size") - live)
+        return StoreSize(total("estimate-num-keys"), live, pinned, self._written_rows, self._written_bytes)
 
     def dead_bytes(self) -> int:
         return self.reclaimer.dead_bytes

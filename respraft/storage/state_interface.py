@@ -8,7 +8,7 @@ what a crash removes from the store, and the node applies it again.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from respraft.storage.state_batches import Step
 
@@ -17,6 +17,18 @@ END: Final = b"\xff"
 
 KEY_OF_CONVERSION: Final = b"mconvert"
 """A row that exists while the rows of the first release are to be converted (`keyspace/first_release.py`)."""
+
+
+class StoreSize(NamedTuple):
+    """Estimates, which differ between nodes."""
+
+    rows: int = 0
+    file_bytes: int = 0
+    pinned_bytes: int = 0
+    """Further files, which compactions have replaced and iterators still use."""
+    written_rows: int = 0
+    written_bytes: int = 0
+    """Since the store was opened, before compression."""
 
 
 class StateStore(Protocol):
@@ -57,14 +69,14 @@ class StateStore(Protocol):
         """Yield the keys of `iterate`."""
         ...
 
-    def begin_scan(self) -> "Future[Iterator[tuple[bytes, bytes]]]":
-        """Begin to read all rows as they are after all changes that were begun earlier, and no later ones.
+    def begin_scan(self, low: bytes = b"") -> "Future[Iterator[tuple[bytes, bytes]]]":
+        """Begin to read the rows from `low` on, with all changes that were begun earlier, and no later ones.
 
         The rows do not take the place of others in a cache. Any thread may use the iterator, also after
-        `close`.
+        `close`. It pins all files of the store until it is dropped.
         """
         begun: Future[Iterator[tuple[bytes, bytes]]] = Future()
-        begun.set_result(self.iterate(b"", END))
+        begun.set_result(self.iterate(low, END))
         return begun
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
@@ -95,6 +107,10 @@ class StateStore(Protocol):
         done: Future[None] = Future()
         done.set_result(None)
         return done
+
+    def size(self) -> StoreSize:
+        """Return the size of the store, without reading from the disk."""
+        return StoreSize()
 
     def dead_bytes(self) -> int:
         """Return about how many bytes of deleted and overwritten rows the store's files still have."""

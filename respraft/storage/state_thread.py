@@ -21,7 +21,7 @@ from respraft.storage.pacing import end_rests_until
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
-from respraft.storage.state_interface import StateStore
+from respraft.storage.state_interface import StateStore, StoreSize
 
 _Result = TypeVar("_Result")
 
@@ -70,8 +70,8 @@ class ThreadedStateStore(StateStore):
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
         return self._store.keys(low, high, reverse=reverse)
 
-    def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
-        return self._submit(lambda: self._store.begin_scan().result())
+    def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
+        return self._submit(lambda: self._store.begin_scan(low).result())
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
         self.changes += 1
@@ -93,6 +93,9 @@ class ThreadedStateStore(StateStore):
         assert isinstance(store, RocksStateStore), "only RocksDB has table files"
         self.changes += 1
         self._submit(lambda: store.ingest(path, cleared, samples)).result()
+
+    def size(self) -> StoreSize:
+        return self._store.size()
 
     def dead_bytes(self) -> int:
         return self._store.dead_bytes()

@@ -129,10 +129,10 @@ class Walker:
                 yield row if values else row[0]
                 high = row[0]
 
-    def scan(self) -> Iterator[Row]:
-        """Yield all rows as they are during this call. They take the place of none in the cache."""
+    def scan(self, low: bytes = b"") -> Iterator[Row]:
+        """Yield the rows from `low` on as they are during this call. They stay out of the cache."""
         place = self._open(None, END, uncached(ReadOptions()))
-        place.seek(b"")
+        place.seek(low)
         return _rows(place)
 
     def _search(self, low: bytes, high: bytes, *, reverse: bool, values: bool) -> Row | None:

@@ -139,7 +139,7 @@ def notices(data: bytes) -> None:
 
 async def _take_bus_message(data: bytes) -> None:
     standin = cast(Any, Standin(NOTIFIED.nodes[1], Path()))
-    comparing = ConsistencyCheck(standin, send=_to_nobody, scan=Future)
+    comparing = ConsistencyCheck(standin, send=_to_nobody, scan=lambda _: Future())
     copies = ReplicaWaits(
         asyncio.get_running_loop(), send=_to_nobody, applied_index=lambda: 7, guaranteed=lambda: 1
     )

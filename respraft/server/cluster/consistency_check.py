@@ -1,10 +1,15 @@
 """Compares the state of all nodes in the background, and replaces a state that is wrong.
 
     leader      proposes a log entry, every `storage.compare_interval_s`
-    each node   applies the entry, and takes all rows of its state as they are after it
+    each node   applies the entry, and takes the first *part* of its rows as they are after it
                 computes a digest of them on a thread, slowly (`Digests`)
                 tells the digest to the other nodes
                 judges when it has enough digests (`judge`)
+    leader      proposes an entry with the key at which the next part begins, until no row is left
+
+An iterator pins all files of the state, so each part has its own. The rows alone decide where a part ends.
+Each node knows that key, so a new leader continues the check. A node *hurries* through its part if it pins
+much, if the leader is at the next part already, or if writes add rows faster than the check reads them.
 
 All nodes execute the same entries, so their rows are the same. Causes of a difference are a flipped bit in
 memory or on the disk, a changed file, or a defect of respraft.
@@ -20,8 +25,10 @@ import contextlib
 import logging
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import Future
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Annotated, Any, Final
 
@@ -37,8 +44,10 @@ from respraft.raft.message import NOBODY, Index, NodeId
 from respraft.server.cluster.members import voters_of
 from respraft.server.runtime.bus import Send, decoded
 from respraft.server.stats import metrics
+from respraft.server.stats.disk import free_bytes_of
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong, unmark_wrong
+from respraft.storage.state_interface import StoreSize
 
 ROWS_AT_ONCE: Final = 256
 BYTES_AT_ONCE: Final = 1 << 20
@@ -48,6 +57,17 @@ waits during this time, because Python runs one thread at a time."""
 PAUSE: Final = 19
 """Length of a pause, as a multiple of the step before it. With 19, the thread uses a twentieth of the time of
 one processor and of the disk."""
+
+HURRIED_PAUSE: Final = 1
+"""The same in a hurry. The leader makes up for it before the next part, while nothing is pinned."""
+
+PART_WEIGHT: Final = 128 << 20
+ROW_WEIGHT: Final = 256
+"""A row weighs its bytes and so many more. A part is about a second of work, also on a cloud disk."""
+
+PINNED_SHARE: Final = 10
+PINNED_BYTES_MIN: Final = 16 << 20
+"""A part pins much if that is a tenth of the state or of the free space, and at least so many bytes."""
 
 DIGEST_BYTES: Final = 16
 
@@ -68,75 +88,127 @@ WANTED: Final = b""
 _log: Final = logging.getLogger("respraft.server")
 
 
+@dataclass(slots=True)
+class _Part:
+    index: Index
+    rows: Future[Iterator[tuple[bytes, bytes]]] | None  # The thread takes them.
+    hurried: threading.Event = field(default_factory=threading.Event)
+
+
 class Digests:
-    """Computes the digest of one state at a time, on a thread that uses little processor time."""
+    """Computes the digest of one part at a time, on a thread that uses little processor time."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, computed: Callable[[Index, bytes], None], pause: int = PAUSE
+        self,
+        loop: asyncio.AbstractEventLoop,
+        computed: Callable[[Index, bytes, bytes], None],
+        pause: int = PAUSE,
+        part_weight: int = PART_WEIGHT,
     ) -> None:
-        """Begin without a thread. `computed` gets each digest on the loop."""
+        """Begin without a thread. `computed` gets each digest on the loop, and the next part's key or b""."""
         self._loop = loop
         self._computed = computed
         self._pause = pause
+        self._part_weight = part_weight
+        self._parts: deque[_Part] = deque()
         self._thread: threading.Thread | None = None
         self._closing = threading.Event()
+        self.rested_s = 0.0
+        """The monotonic time at which the last part would have ended without a hurry."""
+        self.weight = 0
+        """Of all rows that were read."""
 
     @property
-    def busy(self) -> bool:
-        """Whether a digest is being computed."""
-        return self._thread is not None
+    def pending(self) -> int:
+        """The number of parts that have no digest yet."""
+        return len(self._parts)
 
     def begin(self, index: Index, rows: Future[Iterator[tuple[bytes, bytes]]]) -> None:
-        """Compute the digest of a state. `index` is its last entry."""
-        assert self._thread is None, "one state at a time"
-        self._thread = threading.Thread(
-            target=self._run, args=(index, rows), name="respraft-digest", daemon=True
-        )
-        self._thread.start()
+        """Compute the digest of the first part of `rows`, after entry `index`. An earlier part hurries."""
+        self.hurry()
+        self._parts.append(_Part(index, rows))
+        if len(self._parts) == 1:
+            self._start()
+
+    def hurry(self) -> None:
+        """End the pending parts soon."""
+        for part in self._parts:
+            part.hurried.set()
 
     def close(self) -> None:
         """End the thread, and report nothing more."""
         self._closing.set()
+        self.hurry()
         if self._thread is not None:
             self._thread.join()
+        self._parts.clear()
 
-    def _run(self, index: Index, rows: Future[Iterator[tuple[bytes, bytes]]]) -> None:
+    def _start(self) -> None:
+        self._thread = threading.Thread(
+            target=self._run, args=(self._parts[0],), name="respraft-digest", daemon=True
+        )
+        self._thread.start()
+
+    def _run(self, part: _Part) -> None:
         try:
-            digest = self._digest(rows.result())
+            digest, following = self._digest(part)
         except StorageFailed:
-            digest = UNREADABLE
-        if not self._closing.is_set():
-            with contextlib.suppress(RuntimeError):  # The event loop is closed.
-                self._loop.call_soon_threadsafe(self._done, index, digest)
+            digest, following = UNREADABLE, b""
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            self._loop.call_soon_threadsafe(self._done, digest, following)
 
-    def _done(self, index: Index, digest: bytes) -> None:
-        self._thread = None
+    def _done(self, digest: bytes, following: bytes) -> None:
         if not self._closing.is_set():
-            self._computed(index, digest)
+            index = self._parts.popleft().index
+            if self._parts:
+                self._start()
+            self._computed(index, digest, following)
 
-    def _digest(self, rows: Iterator[tuple[bytes, bytes]]) -> bytes:
-        digest = blake2b(digest_size=DIGEST_BYTES)
-        more = True
-        while more and not self._closing.is_set():
+    def _digest(self, part: _Part) -> tuple[bytes, bytes]:
+        assert part.rows is not None, "a part is read once"
+        rows, part.rows = part.rows.result(), None
+        digest, end = blake2b(digest_size=DIGEST_BYTES), self.weight + self._part_weight
+        self.rested_s, last = time.monotonic(), b""
+        while self.weight < end and not self._closing.is_set():
             begin_s = time.perf_counter()
-            more = _add(digest, rows)
-            self._closing.wait(self._pause * (time.perf_counter() - begin_s))
-        return digest.digest()
+            weight, last = _add(digest, rows)
+            if not weight:
+                return digest.digest(), b""
+            self.weight += weight
+            took_s = time.perf_counter() - begin_s
+            self.rested_s += (1 + self._pause) * took_s
+            if part.hurried.wait(self._pause * took_s):
+                self._closing.wait(HURRIED_PAUSE * took_s)
+        return digest.digest(), last + b"\0"
 
 
-def _add(digest: blake2b, rows: Iterator[tuple[bytes, bytes]]) -> bool:
-    """Add the next rows to a digest. Return False if there are no more."""
-    parts: list[bytes] = []
+def _add(digest: blake2b, rows: Iterator[tuple[bytes, bytes]]) -> tuple[int, bytes]:
+    """Add the next rows to a digest. Return their weight, which is 0 at the end, and the last key."""
+    pieces: list[bytes] = []
     size = 0
     for key, value in rows:
         # No log entry writes the format. And the release before an upgrade may have worded a stored reply.
         if key != KEY_OF_FORMAT and not key.startswith(ROWS_PREFIX):
-            parts += b"%d %d " % (len(key), len(value)), key, value
-            size += len(value)
-        if len(parts) >= 3 * ROWS_AT_ONCE or size >= BYTES_AT_ONCE:
+            pieces += b"%d %d " % (len(key), len(value)), key, value
+            size += len(key) + len(value)
+        if len(pieces) >= 3 * ROWS_AT_ONCE or size >= BYTES_AT_ONCE:
             break
-    digest.update(b"".join(parts))
-    return bool(parts)
+    digest.update(b"".join(pieces))
+    return size + len(pieces) // 3 * ROW_WEIGHT, pieces[-2] if pieces else b""
+
+
+def pins_much(size: StoreSize, free_bytes: int) -> bool:
+    """Tell whether a part should end soon, so that the space of its files comes back."""
+    return size.pinned_bytes >= max(PINNED_BYTES_MIN, min(size.file_bytes, free_bytes) // PINNED_SHARE)
+
+
+def is_outrun(first: StoreSize, now: StoreSize, weight: int) -> bool:
+    """Tell whether a check has read more than the state had at first, and writes can be the reason.
+
+    It may be following the end of a busy stream, which it would never pass at its normal speed.
+    """
+    written = now.written_bytes - first.written_bytes + ROW_WEIGHT * (now.written_rows - first.written_rows)
+    return 0 < weight - first.file_bytes - ROW_WEIGHT * first.rows < 2 * written
 
 
 class Digest(msgspec.Struct, array_like=True, frozen=True):
@@ -204,28 +276,38 @@ class ConsistencyCheck(BusReceiver):
         node: ConsensusNode[Any],
         *,
         send: Send,
-        scan: Callable[[], Future[Iterator[tuple[bytes, bytes]]]],
+        scan: Callable[[bytes], Future[Iterator[tuple[bytes, bytes]]]],
+        part_weight: int = PART_WEIGHT,
     ) -> None:
         """Compare whenever an entry asks for it. `run` does the rest.
 
         Args:
             node: This node.
             send: Sends a bus message.
-            scan: Begins to read all rows of the state.
+            scan: Begins to read the rows of the state from a key on.
+            part_weight: The same on all nodes of a version.
         """
         self._node = node
         self._send_to = send
         self._scan = scan
         self._loop = asyncio.get_running_loop()
-        self._compared_s = self._loop.time()  # When the last comparison began.
-        self._digests = Digests(self._loop, self._computed)
+        self._compared_s = self._loop.time()  # When the last check began.
+        self._digests = Digests(self._loop, self._computed, part_weight=part_weight)
+        self._began: Index = 0  # The first entry of that check. 0: this process has not applied it.
+        self._at_first: tuple[StoreSize, int] | None = None  # The state and `Digests.weight` at that time.
+        self._low = b""  # Where the check continues, unless this is empty.
+        self._reading: Index = 0  # The entry of the part that begins there.
+        self._ends: dict[Index, Index] = {}  # For unjudged last parts: the first entry of their check.
+        self._checks: dict[Index, Index] = {}  # The same for parts without a digest.
+        self._different: Index = -1  # The newest part with a difference.
+        self._undecided: Index = 0  # The newest part without a majority.
         self._received: dict[Index, dict[NodeId, bytes]] = {}  # Only comparisons with a digest of this node.
         self._early: dict[NodeId, dict[Index, bytes]] = {}  # Digests that other nodes had before this one.
         self._reported: dict[Index, set[NodeId]] = {}  # Nodes whose difference is in the log.
         self._judged: Index = 0  # The newest comparison that needs no more digests.
         self._connected: set[NodeId] = set()
         self.undecided = False
-        """The last comparison has found different states, and no majority has the same one."""
+        """A part differs, and no majority has the same one. Only a whole later check resets this."""
         node.replica.snapshots.compare(self._compare)
 
     async def run(self) -> None:
@@ -234,6 +316,7 @@ class ConsistencyCheck(BusReceiver):
         transfers = 0
         while True:
             self._keep_only_state()
+            self._hurry_if_needed()
             state = self._node.replica.status()
             if not state.state_is_wrong:
                 transfers = 0
@@ -315,23 +398,56 @@ class ConsistencyCheck(BusReceiver):
         if self._node.replica.gate.is_closed or self._node.replica.suspects.entry is not None:
             return  # The entry would wait, and more would follow it.
         interval_s = self._node.config.storage.compare_interval_s
-        if interval_s and not self._digests.busy and self._loop.time() - self._compared_s >= interval_s:
+        if not interval_s or self._digests.pending:
+            return
+        is_due = bool(self._low) or self._loop.time() - self._compared_s >= interval_s
+        if is_due and (time.monotonic() >= self._digests.rested_s or self._is_outrun()):
             self._node.driver.wake()
-            self._node.replica.snapshots.propose_comparison()
+            self._node.replica.snapshots.propose_comparison(self._low)
 
-    def _compare(self, index: Index) -> None:
-        """Compute the digest of the present state. `index` is its last entry."""
-        self._compared_s = self._loop.time()
-        if not self._digests.busy:  # Otherwise this node is slow, and leaves out one comparison.
-            self._digests.begin(index, self._scan())
+    def _hurry_if_needed(self) -> None:
+        if not self._digests.pending:
+            return
+        config = self._node.config
+        room = free_bytes_of(config.node.data_dir) - config.storage.free_bytes_min
+        if self._is_replaced(self._reading) or pins_much(self._node.state_size(), room) or self._is_outrun():
+            self._digests.hurry()
+
+    def _is_outrun(self) -> bool:
+        if not self._low or self._at_first is None:
+            return False
+        size, weight = self._at_first
+        return is_outrun(size, self._node.state_size(), self._digests.weight - weight)
+
+    def _compare(self, index: Index, low: bytes) -> None:
+        """Compute the digest of the part that begins at `low`. `index` is the last entry of the state."""
+        pending = self._digests.pending
+        if pending and low == self._low:
+            return  # The leader has repeated its entry, or this node is slow and leaves out one check.
+        if not low:
+            self._compared_s, self._began = self._loop.time(), index
+        if not low or self._at_first is None or self._is_replaced(self._reading):
+            self._at_first = self._node.state_size(), self._digests.weight
+        self._low, self._reading = low, index
+        # A node that catches up has no time for parts that the others have judged long ago.
+        if not pending or (pending == 1 and self._node.replica.readiness.is_ready):
+            self._checks[index] = self._began
+            self._digests.begin(index, self._scan(low))
+            if self._is_outrun():
+                self._digests.hurry()
 
     def _is_replaced(self, index: Index) -> bool:
         """Return whether another state has replaced the one that this node had after entry `index`."""
         return index <= self._node.replica.snapshots.installed_index
 
-    def _computed(self, index: Index, digest: bytes) -> None:
+    def _computed(self, index: Index, digest: bytes, following: bytes = b"") -> None:
+        began = self._checks.pop(index, index)
         if self._is_replaced(index):
             return
+        if index == self._reading:
+            self._low = following
+        if not following:
+            self._ends[index] = began
         node_id = self._node.node_id
         data = _encode(Digest(version.VERSION, index, digest))
         configuration = self._node.replica.status().raft.configuration
@@ -362,6 +478,7 @@ class ConsistencyCheck(BusReceiver):
             if forgotten:
                 del self._received[index]
                 self._reported.pop(index, None)
+                self._ends.pop(index, None)
 
     def _judge(self, index: Index) -> None:
         self._conclude(index, judge(self._received[index], voters_of(self._node)))
@@ -379,11 +496,16 @@ class ConsistencyCheck(BusReceiver):
         reported.update(news)
         if news:
             metrics.STATES_DIFFERENT.inc()
-        elif verdict.complete and not reported:
+            self._different = max(self._different, index)
+        began = self._ends.pop(index, -1) if verdict.complete else -1
+        if began > self._different:
             metrics.STATES_SAME.inc()
-            reported.add(self._node.node_id)
         if verdict.complete and index >= self._judged:
-            self._judged, self.undecided = index, verdict.undecided
+            self._judged = index
+            if verdict.undecided:
+                self._undecided, self.undecided = index, True
+            elif began > self._undecided:
+                self.undecided = False
         for node_id in news:
             self._report(node_id, index)
 

@@ -23,7 +23,7 @@ T = TypeVar("T")
 class Topic(bytes, Enum):
     SUBSCRIBERS = b"s"
     APPLIED_INDEX = b"p"
-    DIGESTS = b"d"
+    DIGESTS = b"D"  # Older releases send digests of whole states, with "d".
     FINGERPRINTS = b"f"
     FANOUT = b"q"
     COMMIT_HINTS = b"i"

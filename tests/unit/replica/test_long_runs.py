@@ -31,7 +31,7 @@ def catch_up(setup, commands):
         cluster.advance(20)
     leader.replica.snapshots.propose_comparison()
     compared = []
-    node.replica.snapshots.compare(lambda index: compared.append(index == node.replica.applied_index))
+    node.replica.snapshots.compare(lambda index, _: compared.append(index == node.replica.applied_index))
     cluster.settle()
     cluster.lose = lambda sent: False
     cluster.until(lambda: node.replica.applied_index == leader.replica.applied_index)

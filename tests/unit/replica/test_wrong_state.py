@@ -105,13 +105,13 @@ def test_all_nodes_compare_their_states_after_the_same_entry() -> None:
     seen: list[tuple[Index, bytes]] = []
     for node in cluster.live():
 
-        def note(index: Index, node: Node = node) -> None:
-            seen.append((index, node.machine.digest()))
+        def note(index: Index, low: bytes, node: Node = node) -> None:
+            seen.append((index, low + node.machine.digest()))
 
         node.replica.snapshots.compare(note)
     for number in range(3):
         cluster.submit(1, f"before {number}", ["INCR counter"])
-        cluster.leader().replica.snapshots.propose_comparison()
+        cluster.leader().replica.snapshots.propose_comparison(b"k" * number)
         cluster.submit(2, f"after {number}", ["INCR counter"])
     cluster.settle()
     cluster.advance(50)

@@ -69,13 +69,13 @@ def test_a_leader_without_other_voters_has_no_successor() -> None:
 
 def digest_of(rows: Iterator[tuple[bytes, bytes]]) -> bytes:
     async def compute() -> bytes:
-        done: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
+        done: asyncio.Future[tuple[int, bytes, bytes]] = asyncio.get_running_loop().create_future()
         digests = Digests(asyncio.get_running_loop(), lambda *result: done.set_result(result), pause=0)
         future: Future[Iterator[tuple[bytes, bytes]]] = Future()
         digests.begin(7, future)
         future.set_result(rows)
-        index, digest = await done
-        assert (index, digests.busy) == (7, False)
+        index, digest, following = await done
+        assert (index, digests.pending, following) == (7, 0, b"")
         digests.close()
         return digest
 

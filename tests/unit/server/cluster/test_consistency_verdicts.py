@@ -29,7 +29,7 @@ def comparing(tmp_path: Path) -> Iterator[ConsistencyCheck]:
 
     async def create() -> ConsistencyCheck:
         node = cast(Any, Standin(Cluster().nodes[1], tmp_path))
-        return ConsistencyCheck(node, send=lambda _peer, _notice: None, scan=Future)
+        return ConsistencyCheck(node, send=lambda _peer, _notice: None, scan=lambda _: Future())
 
     comparing = asyncio.run(create())
     for peer in (2, 3):
@@ -112,3 +112,24 @@ def test_a_node_whose_disk_fails_is_not_said_to_have_other_data(comparing, caplo
     comparing._computed(7, RIGHT)
     [line] = caplog.messages
     assert line.startswith("node 2 cannot read its data for the comparison after entry 7")
+
+
+def test_only_a_whole_check_ends_the_report_of_different_data(comparing):
+    def part(index, digests, following):
+        comparing._computed(index, RIGHT, following)
+        for peer, digest in enumerate(digests, 2):
+            comparing.on_bus_message(peer, notice(index, digest))
+
+    part(7, (WRONG, UNREADABLE), b"b")
+    part(8, (RIGHT, RIGHT), b"c")
+    assert comparing.undecided
+    part(9, (RIGHT, RIGHT), b"")
+    assert not comparing.undecided
+
+
+def test_a_node_that_is_ahead_of_the_others_learns_that_it_is_wrong(comparing, caplog):
+    comparing._computed(7, WRONG, b"b")
+    comparing._computed(8, RIGHT)
+    for peer in (2, 3):
+        comparing.on_bus_message(peer, notice(7, RIGHT))
+    assert "the data of this node differs" in caplog.text

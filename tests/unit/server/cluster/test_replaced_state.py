@@ -9,11 +9,13 @@ from typing import Any, cast
 
 import msgspec
 
+from respraft.config import StorageConfig
 from respraft.replica.answer import Refusal
 from respraft.replica.conf_change import AddMember, RemoveMember
 from respraft.resp.replies import OK
 from respraft.server.cluster.consistency_check import ConsistencyCheck, Digest
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong
+from respraft.storage.state_interface import StoreSize
 from tests.unit.replica.cluster import Cluster, Node
 from tests.unit.replica.test_membership import member
 
@@ -26,7 +28,8 @@ class Standin:
         self.replica = node.replica
         self.driver = SimpleNamespace(wake=lambda: None)
         self.states = SimpleNamespace(installing=False, send=lambda _peer: None)
-        self.config = SimpleNamespace(node=SimpleNamespace(data_dir=data_dir))
+        self.config = SimpleNamespace(node=SimpleNamespace(data_dir=data_dir), storage=StorageConfig())
+        self.state_size = StoreSize
 
 
 def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> None:
@@ -36,7 +39,7 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
     told: list[Digest] = []
     scans: list[Future[Iterator[tuple[bytes, bytes]]]] = []
 
-    def scan() -> Future[Iterator[tuple[bytes, bytes]]]:
+    def scan(_low: bytes) -> Future[Iterator[tuple[bytes, bytes]]]:
         scans.append(Future())
         return scans[-1]
 
@@ -79,7 +82,7 @@ def test_the_only_voter_keeps_its_state_because_no_other_node_can_lead(tmp_path:
 
     async def run() -> None:
         standin = cast(Any, Standin(node, tmp_path))
-        ConsistencyCheck(standin, send=lambda _peer, _notice: None, scan=Future)._remember()
+        ConsistencyCheck(standin, send=lambda _peer, _notice: None, scan=lambda _: Future())._remember()
 
     asyncio.run(run())
     assert not node.replica.status().state_is_wrong
@@ -98,7 +101,7 @@ def test_a_node_that_becomes_the_only_voter_keeps_its_wrong_state(tmp_path: Path
 
     async def run() -> None:
         comparing = ConsistencyCheck(
-            cast(Any, Standin(node, tmp_path)), send=lambda _peer, _notice: None, scan=Future
+            cast(Any, Standin(node, tmp_path)), send=lambda _peer, _notice: None, scan=lambda _: Future()
         )
         task = asyncio.create_task(comparing.run())
         await asyncio.sleep(0)
