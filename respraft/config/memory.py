@@ -53,6 +53,9 @@ LOG_BUFFER_SHARE: Final = 32
 LOG_CACHE_SHARE: Final = 128
 """A memtable of the log, and the block cache of the log, take at most these parts of a small memory."""
 
+INDEX_SHARE: Final = 4
+"""Indexes and filters of the state take at most this part of what the processes and the caches leave."""
+
 _ROWS: Final = ("storage", "row_cache_bytes")
 _CACHES: Final = (
     ("storage", "state_write_buffer_bytes"),
@@ -104,6 +107,12 @@ def default_bytes(host: int, nodes: int = 1) -> int:
 def vector_bytes(memory: int) -> int:
     """Return what cached vectors may take of the memory that is otherwise left for workers."""
     return max(0, min(memory, WORKING_BYTES) - PROCESSES_BYTES) // 4
+
+
+def index_bytes(config: Config) -> int:
+    """Return by how much the block cache of a `fitted` configuration may grow, for indexes and filters."""
+    caches = sum(_value(config, key) for key in _CACHES)
+    return max(0, config.node.memory_bytes - PROCESSES_BYTES - caches) // INDEX_SHARE
 
 
 def is_small(memory: int) -> bool:

@@ -703,8 +703,8 @@ class StorageConfig:
     """
 
     block_cache_bytes: int = limit(36 * MIB, MIB, 1024 * GIB)
-    """Memory for RocksDB's block cache. Raise it if the host has free memory. Indexes and filters take about
-    2.5 bytes of memory for each key on disk in addition.
+    """Memory for RocksDB's block cache. Raise it if the host has free memory. Indexes and filters get
+    memory in addition, within `node.memory_bytes`.
     """
 
     free_bytes_min: int = limit(128 * MIB, 0, 1024 * GIB)

@@ -25,6 +25,7 @@ from typing import Final, Generic, NoReturn, TypeVar
 
 from respraft.config import SECRETS_MAX, Config
 from respraft.config.file_watch import Poll
+from respraft.config.memory import index_bytes
 from respraft.config.secrets import SecretFile
 from respraft.net.certificates import certificates_of
 from respraft.node.disk_probe import DiskProbes
@@ -434,6 +435,7 @@ class ConsensusNode(Generic[M]):
             write_buffer_bytes=2 * storage.state_write_buffer_bytes,  # Twice the size: see `write_down`.
             block_cache_bytes=storage.block_cache_bytes,
             memory_bytes=self.config.node.memory_bytes,
+            index_bytes_max=index_bytes(self.config),
         )
         try:
             check_format(store, path, self.log_store if number == self.log_store.state_number() else None)

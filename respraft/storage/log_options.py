@@ -10,11 +10,11 @@
 
 from typing import Final
 
-from rocksdict import BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options
+from rocksdict import Cache, DBCompressionType, DBRecoveryMode, Options
 
 from respraft.config.memory import LOG_BUFFER_SHARE, LOG_CACHE_SHARE, files_to_compact, is_small
 from respraft.config.open_files import shares
-from respraft.storage.rocksdb import limit_open_files, limit_own_files
+from respraft.storage.rocksdb import limit_open_files, limit_own_files, partitioned_tables
 
 WRITE_BUFFER_BYTES: Final = 32 << 20
 """Entries in memory before RocksDB writes them to a file."""
@@ -30,6 +30,9 @@ LEVEL_0_FILES_COMPACT: Final = 8
 
 LEVEL_0_FILES_STOP: Final = 1 << 20
 """So high that waiting compactions never slow down a write."""
+
+CACHE_BYTES: Final = 8 << 20
+"""For blocks and indexes, however long the log is. Entries are read in order, so few are in use at once."""
 
 BACKGROUND_JOBS: Final = 2
 """One flush and one compaction."""
@@ -55,8 +58,6 @@ def log_options(memory_bytes: int = 0) -> Options:
     limit_open_files(options, shares().log)
     options.set_skip_stats_update_on_db_open(True)
     limit_own_files(options)
-    if is_small(memory_bytes):
-        tables = BlockBasedOptions()
-        tables.set_block_cache(Cache(memory_bytes // LOG_CACHE_SHARE))
-        options.set_block_based_table_factory(tables)
+    cache_bytes = memory_bytes // LOG_CACHE_SHARE if is_small(memory_bytes) else CACHE_BYTES
+    options.set_block_based_table_factory(partitioned_tables(Cache.new_hyper_clock_cache(cache_bytes, 0)))
     return options

@@ -9,8 +9,8 @@ files, so the cost includes the live values of all files that are older than the
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
-from itertools import accumulate
+from collections.abc import Container, Iterable, Sequence
+from itertools import accumulate, dropwhile, takewhile
 from typing import Final, NamedTuple
 
 from respraft.storage.dead_rows import Span
@@ -153,6 +153,21 @@ def plan_to_empty(
     span, _ = _referring(blobs[:count], files)
     cost = tables + sizes[-1] - sum(each.garbage for each in oldest)
     return ReclaimPlan([span], [], cost, min(1.0, (count + 0.5) / len(blobs)))  # RocksDB rounds down.
+
+
+def plan_to_rewrite(files: Sequence[TableFile], numbers: Container[int], room: int) -> Span | None:
+    """Return the next range to compact, until the table files with these numbers are gone.
+
+    It begins in the last level, where a file has the narrowest range. None: there are none, or no room.
+    """
+    level = max((file.level for file in files if file.number in numbers), default=None)
+    neighbours = sorted(file for file in files if file.level == level)
+    from_first = dropwhile(lambda file: file.number not in numbers, neighbours)
+    run = list(takewhile(lambda file: file.number in numbers, from_first))
+    if not run or room < min(sum(file.size for file in files), 4 * MOVED_BYTES_MAX):
+        return None
+    count = 1 + bisect_right(list(accumulate([file.size for file in run])), 2 * MOVED_BYTES_MAX)
+    return Span(run[0].low, max(file.high for file in run[:count]), 0)
 
 
 def _referring(oldest: Sequence[BlobFile], files: Sequence[TableFile]) -> tuple[Span, int]:

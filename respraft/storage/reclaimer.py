@@ -7,6 +7,7 @@ RocksDB compacts only when enough new files have gathered. An idle node would ke
 
 These compactions turn dead rows with large values into garbage in blob files (`state_blobs.py`). A further
 compaction frees the garbage (`plan_for_blobs`). The same kind merges blob files that are small and many.
+Table files of earlier releases are rewritten if their indexes do not fit into the cache (`state_cache.py`).
 
 The file lets a node continue after a restart, and travels with a snapshot. It is not synced, because only
 disk space depends on it. A state without it is compacted once if it has any deletion.
@@ -24,7 +25,7 @@ import shutil
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Final
 from zlib import crc32
@@ -41,11 +42,13 @@ from respraft.storage.reclaim_plan import (
     TableFile,
     plan_for_blobs,
     plan_to_empty,
+    plan_to_rewrite,
     weight,
 )
 from respraft.storage.rocksdb import compact
 from respraft.storage.state_batches import PUTS_AT_ONCE
 from respraft.storage.state_blobs import blob_bytes, blob_count, blob_files, garbage_bytes, moving_options
+from respraft.storage.state_cache import BlockCache
 from respraft.storage.state_interface import END
 from respraft.storage.state_walk import has_given_up, hasty, uncached
 
@@ -91,6 +94,9 @@ WEIGHED_ROWS_MAX: Final = 20_000
 WEIGHED_BYTES_MAX: Final = 8 << 20
 """So much of the ranges that a change deletes is read. Larger ranges count as all files that they touch."""
 
+_VERSION: Final = "rocksdb.current-super-version-number"
+"""Changes with each flush, ingestion and compaction."""
+
 _MEMTABLE_ROWS: Final = "rocksdb.num-entries-active-mem-table"
 
 _log: Final = logging.getLogger("respraft.storage")
@@ -99,7 +105,7 @@ _log: Final = logging.getLogger("respraft.storage")
 class Reclaimer:
     """Any thread may call its methods."""
 
-    def __init__(self, database: Rdict, path: Path, write_options: WriteOptions) -> None:
+    def __init__(self, database: Rdict, path: Path, write_options: WriteOptions, blocks: BlockCache) -> None:
         """Load what is known about the database in `path`. Nothing is compacted before `start`."""
         self.flushing: Final = threading.RLock()
         """Held during each flush, and from the first piece of a step to its flush."""
@@ -108,6 +114,8 @@ class Reclaimer:
         self._database = database
         self._path = path
         self._write_options = write_options
+        self._blocks = blocks
+        self._listed: tuple[int | None, list[TableFile]] = -1, []
         self._lock = threading.Lock()  # For the two lists.
         self._saving = threading.Lock()
         self._waiting = self._load()
@@ -171,9 +179,10 @@ class Reclaimer:
         """Note the dead rows of a change that was written."""
         self._is_idle = False
         spans = spans_of(samples, self._begins_run) + ranges
+        files = self._files()
         if not spans:
             return
-        regions = Regions(self._files())
+        regions = Regions(files)
         with self._lock:
             if weight(spans) > weight(self._waiting) / 10:
                 self._grown_s = time.monotonic()
@@ -196,7 +205,7 @@ class Reclaimer:
         has_compacted = is_rested and self._drop_dead_rows(now_s)
         has_moved = not self._stopped.is_set() and self._free_garbage(now_s, is_rested=is_rested)
         if is_rested and not has_moved and not self._stopped.is_set():
-            has_moved = self._merge_blob_files()
+            has_moved = self._merge_blob_files() or self._partition_files()
         if is_rested and (has_compacted or has_moved):
             took_s = time.monotonic() - begin_s
             self._rested_s = now_s + took_s + min(max(REST_S_MIN, REST * took_s), REST_S_MAX)
@@ -208,9 +217,7 @@ class Reclaimer:
             return False
         try:
             for span in plan.ranges:
-                compaction = self._begin(span.low, span.high)
-                if compaction is not None:
-                    compaction.result()
+                self._compact(span)
                 if self._stopped.is_set():
                     return True
                 with self._lock:
@@ -248,6 +255,15 @@ class Reclaimer:
             return False
         return self._empty_blob_files(plan_to_empty(blobs, len(blobs), files, self._room()))
 
+    def _partition_files(self) -> bool:
+        files = self._files()
+        if not self._blocks.to_partition or _is_behind(files):
+            return False
+        span = plan_to_rewrite(files, self._blocks.to_partition, self._room())
+        if span is not None:
+            self._compact(span)
+        return span is not None
+
     def _room(self) -> int:
         return shutil.disk_usage(self._path).free - FREE_BYTES_MIN
 
@@ -256,9 +272,7 @@ class Reclaimer:
             return False
         try:
             self._move_values(plan.blob_share)
-            compaction = self._begin(plan.ranges[0].low, plan.ranges[0].high)
-            if compaction is not None:
-                compaction.result()
+            self._compact(plan.ranges[0])
         finally:
             self._move_values(0)
         self._garbage = garbage_bytes(self._database)
@@ -317,12 +331,12 @@ class Reclaimer:
         self._spare_s = max(self._spare_s, now_s - SPARE_EVERY_S * SPARE_IN_A_ROW) + SPARE_EVERY_S
         return plan
 
-    def _begin(self, low: bytes, high: bytes) -> Future[None] | None:
-        """Begin a compaction, and wait until it is past its flush. None: `stop` was called."""
-        database = self._database
+    def _compact(self, span: Span) -> None:
+        """Compact a range, unless `stop` was called. Writes wait until it is past its flush."""
+        database, low, high = self._database, span.low, span.high
         with self.flushing, self.writing:
             if self._stopped.is_set():
-                return None
+                return
             absent = low + b"\0"
             while database.get(absent) is not None:
                 absent += b"\0"
@@ -330,7 +344,7 @@ class Reclaimer:
             compaction = self._threads.submit(compact, database, low, max(high, absent))
             while not compaction.done() and database.property_int_value(_MEMTABLE_ROWS):
                 wait([compaction], 0.001)
-        return compaction
+        compaction.result()
 
     def _begins_run(self, sample: Sample) -> bool | None:
         options, high = uncached(hasty()), sample.high + b"\0"
@@ -340,7 +354,11 @@ class Reclaimer:
         return None if place.valid() and len(place.value()) >= BULKY_BYTES else has_given_up(place)
 
     def _files(self) -> list[TableFile]:
-        return [
+        """Return the table files. If they have changed, list them anew and fit the cache to them."""
+        version, listed = self._database.property_int_value(_VERSION), self._listed
+        if version == listed[0]:
+            return listed[1]
+        files = [
             TableFile(
                 file["level"],
                 file["start_key"] or b"",
@@ -350,6 +368,9 @@ class Reclaimer:
             )
             for file in self._database.live_files()
         ]
+        self._blocks.fit([file.number for file in files])
+        self._listed = version, files
+        return files
 
     def _size_with_blobs(self, low: bytes, high: bytes) -> int:
         """Return the size of the table files that a range touches, with an equal share of the blob files."""

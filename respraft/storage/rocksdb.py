@@ -7,7 +7,17 @@ from pathlib import Path
 from typing import Final
 
 import anycrc
-from rocksdict import AccessType, BottommostLevelCompaction, CompactOptions, Options, Rdict, ReadOptions
+from rocksdict import (
+    AccessType,
+    BlockBasedIndexType,
+    BlockBasedOptions,
+    BottommostLevelCompaction,
+    Cache,
+    CompactOptions,
+    Options,
+    Rdict,
+    ReadOptions,
+)
 
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_blobs import blob_bytes
@@ -20,6 +30,19 @@ INFO_LOG_BYTES_MAX: Final = 256 << 10
 
 MANIFEST_BYTES_MAX: Final = 4 << 20
 """RocksDB begins a new MANIFEST at this size."""
+
+PARTITION_BYTES: Final = 8 << 10
+"""Indexes and filters are read and cached in parts of about this size."""
+
+INDEX_RESTART_INTERVAL: Final = 4
+"""One of so many entries of an index is whole, and the others are differences. That halves its size."""
+
+PARTITIONED: Final = {
+    "block_based_table_factory": "{cache_index_and_filter_blocks=true;index_type=kTwoLevelIndexSearch;"
+    f"partition_filters=true;metadata_block_size={PARTITION_BYTES};"
+    f"index_block_restart_interval={INDEX_RESTART_INTERVAL}}}"
+}
+"""What `partitioned_tables` sets, for a database that is open."""
 
 BLOCK_BYTES: Final = 32 * 1024
 
@@ -92,6 +115,18 @@ def limit_open_files(options: Options, count: int) -> None:
     """Let a database keep about `count` files open."""
     options.set_max_open_files(count)
     options.set_table_cache_num_shard_bits(2)  # Each shard keeps at least one file, and the default is 64.
+
+
+def partitioned_tables(cache: Cache) -> BlockBasedOptions:
+    """Return options for table files whose indexes and filters take no memory outside of `cache`."""
+    tables = BlockBasedOptions()
+    tables.set_block_cache(cache)
+    tables.set_cache_index_and_filter_blocks(True)
+    tables.set_index_type(BlockBasedIndexType.two_level_index_search())
+    tables.set_partition_filters(True)
+    tables.set_metadata_block_size(PARTITION_BYTES)
+    tables.set_index_block_restart_interval(INDEX_RESTART_INTERVAL)
+    return tables
 
 
 def is_damaged(path: Path, options: Options) -> bool:

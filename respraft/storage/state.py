@@ -12,7 +12,8 @@ How it is tuned:
   then crashes before the last piece, the next start finds the mark of an incomplete step
   (`state_batches.py`), and is refused.
 * Without a bloom filter, a get of a missing key searches the whole skip list, and the first SET of every key
-  is such a get. So the memtable has a filter over whole keys. Files have filters as well.
+  is such a get. So the memtable has a filter over whole keys. Files have filters as well
+  (`state_cache.py`).
 * Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many. Until
   then, iterations jump over them (`state_walk.py`).
 * From feature level 3 on, large values go to blob files (`state_blobs.py`).
@@ -53,9 +54,16 @@ from respraft.storage.directory import make_directory, sync_directory, sync_file
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.pacing import give_way
 from respraft.storage.reclaimer import Reclaimer
-from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
+from respraft.storage.rocksdb import (
+    find_recycled_record,
+    limit_open_files,
+    limit_own_files,
+    open_database,
+    partitioned_tables,
+)
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, in_pieces
 from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
+from respraft.storage.state_cache import BlockCache
 from respraft.storage.state_interface import StateStore, StoreSize
 from respraft.storage.state_walk import Walker, uncached
 
@@ -86,6 +94,9 @@ BLOOM_BITS: Final = 10
 
 BLOCK_BYTES: Final = 4 << 10
 """Approximate size of a read. This is RocksDB's default."""
+
+TOOL_INDEX_BYTES: Final = 256 << 20
+"""Memory for indexes and filters in a program that is not a node."""
 
 MEMTABLE_BLOOM_BYTES: Final = 160 << 10
 """Size of a memtable's filter, enough for 130,000 keys."""
@@ -119,8 +130,12 @@ class RocksStateStore(StateStore):
         block_cache_bytes: int,
         read_only: bool = False,
         memory_bytes: int = 0,
+        index_bytes_max: int = TOOL_INDEX_BYTES,
     ) -> None:
         """Open the database in the directory `path`, or create it. `read_only` is for a checkpoint.
+
+        Indexes and filters take up to `index_bytes_max` besides the block cache. With `read_only`, the
+        unpartitioned ones of the files in use stay in memory instead.
 
         Raises:
             StorageFailed: The database cannot be opened.
@@ -138,14 +153,15 @@ class RocksStateStore(StateStore):
         self._write_options = WriteOptions()
         # A property, although the type stubs declare a method.
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
-        options = state_options(write_buffer_bytes, block_cache_bytes, memory_bytes)
-        if read_only:
-            options.set_advise_random_on_open(False)  # Long commands read much, so the kernel reads ahead.
-            options.set_skip_stats_update_on_db_open(True)
-            options.set_max_file_opening_threads(1)
+        self.blocks: Final = BlockCache(path, block_cache_bytes, 0 if read_only else index_bytes_max)
         try:
             if not read_only:
                 make_directory(path)
+                # This also loads the inodes. RocksDB looks at each, while rocksdict holds the GIL.
+                self.blocks.fit([int(file.stem) for file in path.glob("*.sst") if file.stem.isdecimal()])
+            options = _options(
+                write_buffer_bytes, self.blocks.table_options(), memory_bytes, read_only=read_only
+            )
             self._database = open_database(path, options, AccessType.read_only(False) if read_only else None)
             if not read_only:  # rocksdict has no method for this option.
                 self._database.set_options({"uncache_aggressiveness": str(UNCACHE_EFFORT)})
@@ -168,7 +184,7 @@ class RocksStateStore(StateStore):
         elif not read_only:
             with contextlib.suppress(OSError):  # Only disk space depends on it.
                 self._ingested.unlink()
-        self.reclaimer: Final = Reclaimer(self._database, path, self._write_options)
+        self.reclaimer: Final = Reclaimer(self._database, path, self._write_options, self.blocks)
         """A node starts it."""
 
     def _continue_with_blobs(self, path: Path) -> None:
@@ -367,6 +383,7 @@ class RocksStateStore(StateStore):
         try:
             with self.reclaimer.flushing:
                 self._database.flush(wait=True)
+                self.blocks.adapt(self._database)
         except Exception as error:
             raise StorageFailed(f"cannot flush the state database: {error}") from error
         finally:
@@ -413,8 +430,16 @@ def _damaged(problem: str) -> StartRefused:
     )
 
 
-def state_options(write_buffer_bytes: int, block_cache_bytes: int, memory_bytes: int = 0) -> Options:
-    """Return new options for the database of a state. `memory_bytes` is the node's limit, or 0."""
+def state_options(write_buffer_bytes: int, block_cache_bytes: int) -> Options:
+    """Return new options for the database of a state that no `RocksStateStore` has opened."""
+    tables = partitioned_tables(Cache.new_hyper_clock_cache(block_cache_bytes, 0))
+    return _options(write_buffer_bytes, tables, 0, read_only=False)
+
+
+def _options(
+    write_buffer_bytes: int, tables: BlockBasedOptions, memory_bytes: int, *, read_only: bool
+) -> Options:
+    """`memory_bytes` is the node's limit, or 0."""
     options = Options(raw_mode=True)
     options.create_if_missing(True)
     options.set_write_buffer_size(write_buffer_bytes)
@@ -436,13 +461,12 @@ def state_options(write_buffer_bytes: int, block_cache_bytes: int, memory_bytes:
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
     limit_open_files(options, shares().state)
     limit_own_files(options)
-    tables = BlockBasedOptions()
-    # RocksDB's default cache has shards of half a MiB, and keeps no block that is larger than a shard.
-    tables.set_block_cache(Cache.new_hyper_clock_cache(block_cache_bytes, BLOCK_BYTES))
     tables.set_block_size(BLOCK_BYTES)
     tables.set_bloom_filter(BLOOM_BITS, False)
-    # The index and the filter of a file stay in memory while the file is open. They take 2.5 bytes per key.
-    # In the cache they would be blocks of up to 0.7 MB. If one does not fit, every get reads it again.
-    tables.set_cache_index_and_filter_blocks(False)
+    tables.set_pin_l0_filter_and_index_blocks_in_cache(not read_only)  # Each lookup asks all flushed files.
+    if read_only:
+        options.set_advise_random_on_open(False)  # Long commands read much, so the kernel reads ahead.
+        options.set_skip_stats_update_on_db_open(True)
+        options.set_max_file_opening_threads(1)
     options.set_block_based_table_factory(tables)
     return options
