@@ -25,6 +25,7 @@ from respraft.server.stats.disk import free_bytes_of
 from respraft.server.stats.errorstats import LASTING
 from respraft.server.stats.histograms import Buckets
 from respraft.server.stats.node_view import HOST_PROBLEMS, NodeView
+from respraft.server.stats.pins import all_pinned_bytes
 from respraft.server.stats.status import Counters, long_commands_of, size_of
 
 _OTHER: Final = "other"
@@ -238,6 +239,7 @@ class Collector:
         metrics.DISK_BYTES_RAFT.set(size_of(data_dir / "raft"))
         metrics.DISK_BYTES_STATE.set(size_of(data_dir / "state"))
         metrics.DISK_DEAD_BYTES.set(self._server.node.dead_bytes)
+        metrics.DISK_PINNED_BYTES.set(all_pinned_bytes(server.node))
         metrics.DISK_FREE_BYTES.set(free_bytes_of(data_dir))
         states = server.node.states.counters
         self._raise(metrics.SNAPSHOTS_SENT, states.sent)

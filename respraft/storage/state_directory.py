@@ -41,6 +41,10 @@ class StateDirectories:
         numbered = [path for parent in parents for path in _numbered(parent)]
         return list(dict.fromkeys([table.parent for path in numbered for table in path.rglob("*.sst")]))
 
+    def checkpoints(self) -> list[Path]:
+        """Return the copies of the state for other nodes, backups and workers."""
+        return _numbered(self._checkpoints) + [path / STATES for path in _numbered(self._workers)]
+
     def clean(self, current: int) -> list[Path]:
         """Remove and return all directories except that of state `current`."""
         left_over = [path for path in _numbered(self._states) if path != self.path(current)]

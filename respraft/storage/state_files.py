@@ -6,6 +6,7 @@ has checked every byte and made it durable.
 
 import contextlib
 import os
+from collections.abc import Iterable
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -37,6 +38,29 @@ class StateFiles:
         """Return up to `size` bytes of a file. There are fewer at its end."""
         with (self.path / name).open("rb") as file:
             return os.pread(file.fileno(), size, offset)
+
+
+def pinned_bytes(checkpoints: Iterable[Path], state: Path) -> int:
+    """Return the size of the files of checkpoints that are no hard links to files of the state.
+
+    Only these files need a system call each. Any file or directory may be deleted meanwhile.
+    """
+    files = {file.inode(): file for path in checkpoints for file in _with_rows(path)}
+    for file in _with_rows(state) if files else ():
+        files.pop(file.inode(), None)
+    total = 0
+    for file in files.values():
+        with contextlib.suppress(OSError):
+            total += file.stat().st_size
+    return total
+
+
+def _with_rows(directory: Path) -> list[os.DirEntry[str]]:
+    try:
+        with os.scandir(directory) as files:
+            return [file for file in files if file.name.endswith((".sst", ".blob"))]
+    except OSError:
+        return []
 
 
 class ArrivingState:

@@ -27,7 +27,7 @@ from respraft.config.memory import resident_bytes
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import hurry_until
 from respraft.storage.state_batches import Step
-from respraft.storage.state_directory import WORKERS
+from respraft.storage.state_directory import STATES, WORKERS
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from respraft.watchdog.process import SAMPLE_S, Sample, busy_s, sample_of_process
@@ -59,7 +59,7 @@ class _Checkpoint:
         self.store: Final = store
         self.changes: Final = store.changes
         self.directory: Final = directory
-        self.path: Final = directory / "state"
+        self.path: Final = directory / STATES
         self.table_file: Final = directory / "changes.sst"
         self.users = 0
         self.made: Future[None]

@@ -63,6 +63,7 @@ from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
+from respraft.server.stats.pins import Pin, make_room
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import Rejoin, set_aside_removed
 from respraft.storage.state_interface import StateStore
@@ -336,6 +337,10 @@ async def _start(
     undo.push_async_callback(http.close)
     with naming_address("http.listen", config.http.listen):
         await http.start(config.http, node.certificates)
+
+    def pins() -> list[Pin]:
+        return [*server.backups.pins(), *(backups.pins if backups else ())]
+
     disk = DiskWatch(
         config.node.data_dir,
         config.storage,
@@ -344,6 +349,7 @@ async def _start(
         reported=node.machine.reported_disks,
         is_gone=partial(is_gone, node.replica),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
+        make_room=lambda room: make_room(pins(), node.states.path, room),
     )
     watching = asyncio.create_task(disk.run())
     undo.callback(watching.cancel)

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -37,6 +37,7 @@ from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.server.cluster.archiver import DEADLINE_S, Archiver, Confirmed
 from respraft.server.stats import metrics
 from respraft.server.stats.node_view import BackupStatus
+from respraft.server.stats.pins import Pin
 from respraft.server.stats.status import DETAIL_CHARACTERS_MAX
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_files import StateFiles, read_row
@@ -89,6 +90,8 @@ class BackupSchedule:
         self._share: Share | None = None
         self._looked_s = self._moved_s = self._rested_s = -math.inf
         self._matched_s = time.monotonic()  # When the newest backup last had the slots of the group.
+        self.pins: list[Pin] = []
+        """The backup that is being written."""
 
     async def run(self) -> None:
         """Make backups and archive, until the task is cancelled."""
@@ -259,7 +262,7 @@ class BackupSchedule:
                     pack(file, manifest, self._reader(files, stopped))
                 return place
 
-            return await self._outside.call(write)
+            return await self._unless_aborted(files, write)
         except asyncio.CancelledError:
             stopped.set()
             self._outside.join(STOP_S)
@@ -267,6 +270,20 @@ class BackupSchedule:
         finally:
             stopped.set()
             node.states.remove_snapshot(files)
+
+    async def _unless_aborted(self, files: StateFiles, write: Callable[[], Place]) -> Place:
+        """Write a backup. An abort does not wait for the thread, whose mount may hang."""
+        aborted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        writing = asyncio.create_task(self._outside.call(write))
+        self.pins = [Pin(files.path, aborted.set_result)]
+        try:
+            await asyncio.wait([writing, aborted], return_when=asyncio.FIRST_COMPLETED)
+            if writing.done():
+                return writing.result()
+            raise SnapshotFailed(aborted.result())
+        finally:
+            self.pins = []
+            writing.cancel()
 
     def _reader(self, files: StateFiles, stopped: threading.Event) -> Callable[[str, int, int], bytes]:
         """Return what reads a snapshot on the thread, at the speed of one for another node."""

@@ -8,13 +8,15 @@
 The client asks for one part after the other. So a slow client needs no memory here, and the client decides
 about the speed. Files are read on a thread.
 
-A connection has one snapshot at a time. The snapshot ends with the connection.
+A connection has one snapshot at a time. The snapshot ends with the connection, or when the disk is short of
+the space that it pins.
 """
 
 import asyncio
 import logging
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final, Protocol
 from zlib import crc32
 
@@ -24,6 +26,8 @@ from respraft.raft.message import Index
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.stats import metrics
+from respraft.server.stats.pins import Pin
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_files import StateFiles
 
@@ -50,6 +54,7 @@ class BackupSource:
     def __init__(self, snapshots: Snapshots) -> None:
         self._snapshots = snapshots
         self._taken: dict[object, asyncio.Task[tuple[Offer, StateFiles]]] = {}  # By client.
+        self._aborted: dict[object, str] = {}  # Why a client has lost its snapshot.
         self._tasks: set[asyncio.Task[None]] = set()
 
     def begin(self, client: object) -> Reply:
@@ -83,12 +88,16 @@ class BackupSource:
                 raise ReplyError(
                     "ERR", f"a part must begin in the file, and have 1 to {PART_BYTES_MAX} bytes"
                 )
-            return await asyncio.to_thread(_part, files, name, offset, size)
+            try:
+                return await asyncio.to_thread(_part, files, name, offset, size)
+            finally:
+                self._check_aborted(client)
 
         return self._later(read)
 
     def end(self, client: object) -> None:
         """Remove the snapshot of a client, if it has one."""
+        self._aborted.pop(client, None)
         taken = self._taken.pop(client, None)
         if taken is not None:
             # A snapshot that is still being taken cannot be cancelled: its files are removed when it is done.
@@ -99,7 +108,26 @@ class BackupSource:
         for client in list(self._taken):
             self.end(client)
 
+    def pins(self) -> list[Pin]:
+        """Return the snapshots that have files."""
+        return [
+            Pin(taken.result()[1].path, partial(self._abort, client))
+            for client, taken in self._taken.items()
+            if taken.done() and not taken.cancelled() and taken.exception() is None
+        ]
+
+    def _abort(self, client: object, reason: str) -> None:
+        self.end(client)
+        self._aborted[client] = reason
+        metrics.BACKUPS_FAILED.inc()
+        _log.error("ended a backup that a client was downloading, because %s", reason)
+
+    def _check_aborted(self, client: object) -> None:
+        if client in self._aborted:
+            raise ReplyError("ERR", f"the node has ended this backup, because {self._aborted[client]}")
+
     async def _of(self, client: object) -> tuple[Offer, StateFiles]:
+        self._check_aborted(client)
         taken = self._taken.get(client)
         if taken is None:
             raise ReplyError("ERR", "this connection has no snapshot. Send RAFT.BACKUP BEGIN first")

@@ -2,7 +2,7 @@
 
 Below `storage.free_bytes_warn`, the log has a warning. Below `storage.free_bytes_min`, the node tells all
 nodes that they must execute no more commands that add data (`engine/disk_full.py`). If the disk becomes slow
-or fast again, the log has a line.
+or fast again, the log has a line. Backups and transfers give up the space that they pin first (`pins.py`).
 
 The leader ends the report of a node that has been gone for `GONE_S`. If that node returns with a full disk,
 it finds its report missing, and repeats it.
@@ -48,6 +48,7 @@ class DiskWatch:
         is_gone: Callable[[int], bool],
         submit: Callable[[Bundle], Refusal | None],
         write_ms: Callable[[], float],
+        make_room: Callable[[int], None] = lambda _room: None,
         free_bytes: Callable[[Path], int] | None = None,
     ) -> None:
         """Begin with enough room.
@@ -60,6 +61,7 @@ class DiskWatch:
             is_gone: Returns whether this node leads, and a node takes no part in the cluster.
             submit: Brings a command into the log.
             write_ms: Returns how long most of the last writes to the log have taken.
+            make_room: Gets the free space above `storage.free_bytes_min`.
             free_bytes: Returns the free space of the disk with a path.
         """
         self._path = path
@@ -71,6 +73,7 @@ class DiskWatch:
         self._submit = submit
         self._write_ms = write_ms
         self._free_bytes = free_bytes or free_bytes_of
+        self._make_room = make_room
         self._slow = False
         self._waits = False  # For the answer to a command.
         self._was_refused = False
@@ -88,6 +91,7 @@ class DiskWatch:
         """Compare the free space and the time for writes with the limits."""
         self._check_speed()
         free, least = self._free_bytes(self._path), self._config.free_bytes_min
+        self._make_room(free - least)
         if free < self._config.free_bytes_warn and not self._warned:
             self._warned = True
             _log.warning(

@@ -279,7 +279,7 @@ SNAPSHOT_RECEIVED_BYTES: Final = _counter(
 BACKUPS: Final = _counter(
     "respraft_backups_total",
     "Backups that this node has made by itself (backup.directory). 'failed': the log says why, and the node "
-    "tries again.",
+    "tries again. A download that the node has ended for a short disk also counts as 'failed'.",
     ["outcome"],  # completed | failed
 )
 BACKUPS_COMPLETED: Final = BACKUPS.labels("completed")
@@ -350,6 +350,11 @@ DISK_DEAD_BYTES: Final = _gauge(
     "respraft_disk_dead_bytes",
     "Estimated size of deleted and overwritten data that the state's files still have, before compression. "
     "The node frees it by itself.",
+)
+DISK_PINNED_BYTES: Final = _gauge(
+    "respraft_disk_pinned_bytes",
+    "Size of the files that the state no longer needs, but that a consistency check, a backup, a snapshot "
+    "transfer or a long command still uses.",
 )
 DISK_STALLED: Final = _gauge(
     "respraft_disk_stalled",

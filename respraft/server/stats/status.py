@@ -5,6 +5,7 @@ nothing.
 """
 
 import contextlib
+import os
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
@@ -384,7 +385,8 @@ def _becoming(configuration: Configuration, member: Member) -> str:
 def size_of(directory: Path) -> int:
     """Return the size of all files below `directory`. RocksDB may delete some of them meanwhile."""
     total = 0
-    for path in directory.rglob("*"):
-        with contextlib.suppress(OSError):
-            total += path.stat().st_size
+    with contextlib.suppress(OSError), os.scandir(directory) as files:
+        for file in files:
+            with contextlib.suppress(OSError):
+                total += size_of(Path(file)) if file.is_dir(follow_symlinks=False) else file.stat().st_size
     return total
