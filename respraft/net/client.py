@@ -302,7 +302,9 @@ class Connection:
 
     def _has_data(self, wait_s: float) -> bool:
         pending = isinstance(self._socket, ssl.SSLSocket) and self._socket.pending() > 0
-        return pending or bool(select.select([self._socket], [], [], wait_s)[0])
+        poll = select.poll()  # `select` takes no descriptor above 1023.
+        poll.register(self._socket, select.POLLIN)
+        return pending or bool(poll.poll(1000 * wait_s))
 
     def _broken(self, error: OSError) -> ServerFailed:
         reason = (

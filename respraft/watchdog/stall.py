@@ -81,17 +81,18 @@ def ask(places: Sequence[Place], wait_s: float) -> Stall | None:
     """Return the stall of a node. None: it has none, or its watchdog cannot be reached in time."""
     token = os.urandom(_TOKEN_BYTES)  # A host with several addresses may reply from another one.
     with contextlib.ExitStack() as stack:
-        sockets = []
+        sockets, poll = {}, select.poll()  # `select` takes no descriptor above 1023.
         for family, address in places:
             with contextlib.suppress(OSError):
                 asking = stack.enter_context(_socket(family))
                 if family == socket.AF_UNIX:
                     asking.bind("")  # The kernel chooses a name.
                 asking.sendto(_REQUEST.pack(token, _QUESTION), address)
-                sockets.append(asking)
-        for asking in select.select(sockets, [], [], wait_s)[0]:
+                sockets[asking.fileno()] = asking
+                poll.register(asking, select.POLLIN)
+        for descriptor, _ in poll.poll(1000 * wait_s):
             with contextlib.suppress(OSError, struct.error):
-                echo, seconds, limit_s, record = _REPLY.unpack(asking.recv(_REPLY.size + 1))
+                echo, seconds, limit_s, record = _REPLY.unpack(sockets[descriptor].recv(_REPLY.size + 1))
                 if echo == token and (step := step_in(record)) is not None:
                     return Stall(step, seconds, limit_s)
     return None
