@@ -37,6 +37,7 @@ from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
 from respraft.config.loader import naming_origins
 from respraft.config.memory import fitted, host_bytes, shortage
+from respraft.config.open_files import raise_limit
 from respraft.config.printing import effective, example
 from respraft.config.secrets import others_can_read
 from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
@@ -79,6 +80,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if "look" in arguments:
             return inspection.run(arguments)
         if "run" in arguments:
+            raise_limit()  # These tools open states.
             return data.run(arguments)
         return _cluster(arguments)
     except ConfigError as error:

@@ -1,7 +1,8 @@
 """The limit on open files of this process, and how a node divides it.
 
 Each user of file descriptors has a bound that follows the limit, and clients get the rest. So no number of
-connections can take the descriptors that storage and peers need.
+connections can take the descriptors that storage and peers need. The state also gets some of what
+`client.max_clients` leaves, because it should have all its files open.
 """
 
 import contextlib
@@ -41,12 +42,17 @@ class Shares:
 
     @property
     def state(self) -> int:
-        """Open files of the state. Each keeps its index and filter in memory: 1.3 MB for a file of 64 MiB."""
+        """Open files of the state, however many clients there are."""
         return self._part(8, 32, 512)
 
     @property
+    def tool(self) -> int:
+        """Open files of a state in a process without clients, such as a worker."""
+        return self.limit // 2
+
+    @property
     def log(self) -> int:
-        """Open files of the log."""
+        """Open files of the log. It is read in order, so a long one needs no more."""
         return self._part(32, 20, 128)
 
     @property
@@ -69,6 +75,14 @@ class Shares:
             ports.append(config.client)
         return self.limit - reserved - self.handshakes * sum(each.tls != OFF for each in ports)
 
+    def more_state(self, config: Config) -> int:
+        """Return what the state takes of `clients`, in a node that starts with this configuration.
+
+        It leaves a quarter of the limit, for CONFIG SET maxclients or the program around the node.
+        """
+        quarter = self.limit // 4
+        return max(0, min(self.clients(config) - config.client.max_clients - quarter, quarter))
+
     def _part(self, divisor: int, least: int, most: int) -> int:
         return max(least, min(self.limit // divisor, most))
 
@@ -79,7 +93,7 @@ def shares() -> Shares:
 
 
 def raise_limit() -> None:
-    """Raise the soft limit to the hard limit. Only for a process that is nothing but a node."""
+    """Raise the soft limit to the hard limit. Only for a process that is not the user's program."""
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if _bounded(hard) > shares().limit:
         with contextlib.suppress(OSError, ValueError):  # A sandbox forbids it. The shares follow the limit.
@@ -108,6 +122,15 @@ def with_room_for_clients(config: Config, within: Shares, spare: int = 0) -> tup
         f"only {within.limit} files, and storage and peers need some of them. {REMEDY}"
     )
     return replace(config, client=replace(config.client, max_clients=room)), warning
+
+
+def too_many_files(count: int, open_max: int) -> str:
+    """Return the warning for a state that cannot keep all its files open."""
+    return (
+        f"the state has {count} files, but only {open_max} can stay open, so reads become slow. This process "
+        f"may open {shares().limit} files, and clients get theirs first. {REMEDY}, or lower "
+        "client.max_clients. Then restart the node"
+    )
 
 
 def _bounded(limit: int) -> int:

@@ -26,6 +26,7 @@ from typing import Final, Generic, NoReturn, TypeVar
 from respraft.config import SECRETS_MAX, Config
 from respraft.config.file_watch import Poll
 from respraft.config.memory import index_bytes
+from respraft.config.open_files import shares
 from respraft.config.secrets import SecretFile
 from respraft.net.certificates import certificates_of
 from respraft.node.disk_probe import DiskProbes
@@ -436,6 +437,7 @@ class ConsensusNode(Generic[M]):
             block_cache_bytes=storage.block_cache_bytes,
             memory_bytes=self.config.node.memory_bytes,
             index_bytes_max=index_bytes(self.config),
+            open_files=shares().state + shares().more_state(self.config),
         )
         try:
             check_format(store, path, self.log_store if number == self.log_store.state_number() else None)

@@ -120,7 +120,7 @@ class Server:
         """
         self.node = node
         self.replica = node.replica
-        self.config = node.config
+        self.config = self.config_at_start = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
         self.stop = stop

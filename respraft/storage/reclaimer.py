@@ -33,6 +33,7 @@ from zlib import crc32
 import msgspec
 from rocksdict import Rdict, WriteOptions
 
+from respraft.config.open_files import too_many_files
 from respraft.storage.dead_rows import BULKY_BYTES, ROW_BYTES, Sample, Span, spans_of
 from respraft.storage.pacing import give_way
 from respraft.storage.reclaim_plan import (
@@ -105,7 +106,9 @@ _log: Final = logging.getLogger("respraft.storage")
 class Reclaimer:
     """Any thread may call its methods."""
 
-    def __init__(self, database: Rdict, path: Path, write_options: WriteOptions, blocks: BlockCache) -> None:
+    def __init__(
+        self, database: Rdict, path: Path, write_options: WriteOptions, blocks: BlockCache, open_files: int
+    ) -> None:
         """Load what is known about the database in `path`. Nothing is compacted before `start`."""
         self.flushing: Final = threading.RLock()
         """Held during each flush, and from the first piece of a step to its flush."""
@@ -115,6 +118,7 @@ class Reclaimer:
         self._path = path
         self._write_options = write_options
         self._blocks = blocks
+        self._open_files = self._warn_above = open_files
         self._listed: tuple[int | None, list[TableFile]] = -1, []
         self._lock = threading.Lock()  # For the two lists.
         self._saving = threading.Lock()
@@ -201,6 +205,7 @@ class Reclaimer:
     def reclaim(self, now_s: float) -> bool:
         """Make the compactions that are due at a monotonic time. Return whether there were any."""
         begin_s = time.monotonic()
+        self._check_open_files()
         is_rested = now_s >= self._rested_s or self._is_idle
         has_compacted = is_rested and self._drop_dead_rows(now_s)
         has_moved = not self._stopped.is_set() and self._free_garbage(now_s, is_rested=is_rested)
@@ -210,6 +215,12 @@ class Reclaimer:
             took_s = time.monotonic() - begin_s
             self._rested_s = now_s + took_s + min(max(REST_S_MIN, REST * took_s), REST_S_MAX)
         return has_compacted or has_moved
+
+    def _check_open_files(self) -> None:
+        count = len(self._files()) + blob_count(self._database)
+        if count > self._warn_above:
+            self._warn_above = 2 * count
+            _log.warning("%s", too_many_files(count, self._open_files))
 
     def _drop_dead_rows(self, now_s: float) -> bool:
         plan = self._take_plan(now_s)

@@ -131,11 +131,12 @@ class RocksStateStore(StateStore):
         read_only: bool = False,
         memory_bytes: int = 0,
         index_bytes_max: int = TOOL_INDEX_BYTES,
+        open_files: int = 0,
     ) -> None:
         """Open the database in the directory `path`, or create it. `read_only` is for a checkpoint.
 
         Indexes and filters take up to `index_bytes_max` besides the block cache. With `read_only`, the
-        unpartitioned ones of the files in use stay in memory instead.
+        unpartitioned ones of the files in use stay in memory instead. `open_files` is 0 outside of a node.
 
         Raises:
             StorageFailed: The database cannot be opened.
@@ -153,6 +154,7 @@ class RocksStateStore(StateStore):
         self._write_options = WriteOptions()
         # A property, although the type stubs declare a method.
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
+        open_files = open_files or shares().tool
         self.blocks: Final = BlockCache(path, block_cache_bytes, 0 if read_only else index_bytes_max)
         try:
             if not read_only:
@@ -162,6 +164,7 @@ class RocksStateStore(StateStore):
             options = _options(
                 write_buffer_bytes, self.blocks.table_options(), memory_bytes, read_only=read_only
             )
+            limit_open_files(options, open_files)
             self._database = open_database(path, options, AccessType.read_only(False) if read_only else None)
             if not read_only:  # rocksdict has no method for this option.
                 self._database.set_options({"uncache_aggressiveness": str(UNCACHE_EFFORT)})
@@ -184,7 +187,7 @@ class RocksStateStore(StateStore):
         elif not read_only:
             with contextlib.suppress(OSError):  # Only disk space depends on it.
                 self._ingested.unlink()
-        self.reclaimer: Final = Reclaimer(self._database, path, self._write_options, self.blocks)
+        self.reclaimer: Final = Reclaimer(self._database, path, self._write_options, self.blocks, open_files)
         """A node starts it."""
 
     def _continue_with_blobs(self, path: Path) -> None:

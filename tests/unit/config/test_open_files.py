@@ -2,6 +2,7 @@
 
 import errno
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -22,6 +23,25 @@ def test_clients_get_what_storage_and_peers_leave(limit):
     config, warning = with_room_for_clients(config_with(), shares)
     assert 0 < config.client.max_clients < limit - shares.state - shares.log - 2 * shares.strangers
     assert f"is lowered from 10000 to {config.client.max_clients}" in warning
+
+
+@pytest.mark.parametrize(
+    ("limit", "clients", "least"),
+    [
+        (1024, 10_000, 128),
+        (4096, 500, 1500),
+        (16_384, 10_000, 1850),
+        (65_536, 10_000, 16_896),
+        (65_536, 64_000, 512),
+    ],
+)
+def test_the_state_gets_descriptors_that_clients_leave(limit, clients, least):
+    shares, config = Shares(limit), config_with()
+    config, _ = with_room_for_clients(
+        replace(config, client=replace(config.client, max_clients=clients)), shares
+    )
+    assert shares.state + shares.more_state(config) >= least
+    assert shares.more_state(config) + config.client.max_clients <= shares.clients(config)
 
 
 def test_a_program_keeps_descriptors_for_itself():

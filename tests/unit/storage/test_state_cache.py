@@ -90,6 +90,18 @@ def test_filters_that_do_not_fit_are_partitioned_and_an_earlier_release_reads_th
         assert database.get(list(expected)) == list(expected.values())
 
 
+@pytest.mark.parametrize(("open_files", "is_enough"), [(32, False), (200, True)])
+def test_files_stay_open_or_the_node_warns_once(earlier: Path, caplog, open_files, is_enough) -> None:
+    options = earlier_options()
+    options.set_target_file_size_base(16 << 10)
+    with closing(open_database(earlier, options)) as database:
+        compact(database, b"", END)
+    with opened(earlier, open_files=open_files) as store:
+        assert (bytes_per_miss(store) < 200) == is_enough
+        assert not reclaim(store) and not reclaim(store)
+    assert caplog.text.count("LimitNOFILE") == (not is_enough)
+
+
 def test_a_damaged_or_missing_file_raises_nothing(earlier: Path) -> None:
     file = min(earlier.glob("*.sst"))
     with file.open("r+b", buffering=0) as writer:
