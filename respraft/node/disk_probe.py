@@ -81,11 +81,30 @@ class DiskProbes:
 
     def _wait_for_progress(self) -> None:
         """Wait until the present flush ends, or a file of the state changes."""
-        directory, flush = self._directories[STATE], self._flush()
-        files = _sizes_in(directory)
+        flush = self._flush()
+        files, is_still = self._sizes(flush, is_still=False), False
         while flush and not self._stopped.wait(FILES_LOOK_S):
-            if self._flush() != flush or _sizes_in(directory) != files:
+            if self._flush() != flush or self._sizes(flush, is_still=is_still) != files:
                 return
+            is_still = True
+
+    def _sizes(self, flush: int, *, is_still: bool) -> dict[str, int]:
+        """Return the size of each file of the state, or of fewer if the flush ends.
+
+        On a busy node, each of thousands of files takes a wait for the GIL. So the time counts for the probe
+        only when the files were seen to be still, or when a single call hangs.
+        """
+        sizes = {}
+        for state in self._directories[STATE].iterdir():
+            with contextlib.suppress(FileNotFoundError, NotADirectoryError), os.scandir(state) as files:
+                for file in files:
+                    if self._flush() != flush:
+                        break
+                    if not is_still:
+                        self._health.probe_began(STATE)
+                    with contextlib.suppress(FileNotFoundError):
+                        sizes[file.path] = file.stat().st_size
+        return sizes
 
 
 def _probe(descriptor: int, delays_s: deque[float]) -> int:
@@ -102,11 +121,3 @@ def _probe(descriptor: int, delays_s: deque[float]) -> int:
     os.fdatasync(descriptor)
     took_s = time.monotonic() - awake_s - 2 * sorted(delays_s)[len(delays_s) // 2]
     return max(0, int(took_s * 1e6))
-
-
-def _sizes_in(directory: Path) -> dict[Path, int]:
-    sizes = {}
-    for path in directory.glob("*/*"):
-        with contextlib.suppress(FileNotFoundError):
-            sizes[path] = path.stat().st_size
-    return sizes
