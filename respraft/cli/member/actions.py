@@ -6,7 +6,7 @@ that the members announce need not be reachable from here.
 
 import argparse
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
@@ -25,6 +25,9 @@ LINK_S: Final = 2.0
 """How long a removal waits for missing links. A node that has just started or joined may lack some."""
 
 POLL_S: Final = 0.1
+
+ABSENT_S: Final = 60.0
+"""How long `add` waits for a new member without a link. With one, it waits as long as the copy takes."""
 
 _LOOK: Final = "`respraft member list` shows"
 _REMEDIES: Final = (
@@ -89,7 +92,7 @@ def run(arguments: argparse.Namespace) -> int:
             case "list":
                 _list(status, as_json=arguments.json)
             case "add":
-                _add(connection, new, arguments.id, learner=arguments.learner)
+                _add(connection, status, new, arguments.id, learner=arguments.learner)
             case "promote":
                 _change(connection, f"promote node {arguments.id}", "RAFT.NODE", "PROMOTE", arguments.id)
                 say(f"Node {arguments.id} is a voter.")
@@ -113,6 +116,32 @@ def quorum_after_removal(members: Sequence[Member], node_id: int) -> tuple[int, 
     if down:
         reason += f", and there is no link to {' or '.join(down)}"
     return len(voters) - len(down) - quorum, reason
+
+
+def wait_for_new(
+    before: Sequence[Member],
+    members: Callable[[], Sequence[Member]],
+    address: str,
+    sleep: Callable[[float], object] = time.sleep,
+) -> int | None:
+    """Wait until a node that has joined has its role, and return its id. None: it is gone or unknown.
+
+    The node may announce another address than the one by which it was added.
+    """
+    known, present = {each.id for each in before if not each.becoming}, members()
+    new = [each for each in present if each.client == address and each.id not in known] or [
+        each for each in present if all(each.id != old.id for old in before)
+    ]
+    if len(new) != 1:
+        return None
+    node_id, absent_s = new[0].id, 0.0
+    say(f"Node {node_id} copies the data, also after Ctrl-C. `respraft status` shows the progress.")
+    while absent_s < ABSENT_S and (member := next((each for each in members() if each.id == node_id), None)):
+        if member.connected and not member.becoming:
+            return node_id
+        absent_s = 0.0 if member.connected else absent_s + LINK_S
+        sleep(LINK_S)
+    return None
 
 
 def _open(server: Server) -> tuple[Connection, dict[str, Any]]:
@@ -163,9 +192,13 @@ def _new_address(text: str) -> str:
     return server_at(url).address
 
 
-def _add(connection: Connection, new: str, node_id: int, *, learner: bool) -> None:
+def _add(connection: Connection, status: dict[str, Any], new: str, node_id: int, *, learner: bool) -> None:
+    def wait() -> list[Any] | None:
+        added = wait_for_new(_members(status), lambda: _members(raft_status(connection)), new)
+        return None if added is None else [added, status["cluster_id"]]
+
     role = ["LEARNER"] if learner else []
-    added, cluster_id = _change(connection, f"add {new}", "RAFT.NODE", "ADD", node_id, new, *role)
+    added, cluster_id = _change(connection, f"add {new}", "RAFT.NODE", "ADD", node_id, new, *role, wait=wait)
     kind = "learner" if learner else "voter"
     say(f"Added {new} to cluster {text_of(cluster_id)} as node {added}, a {kind}.")
 
@@ -205,10 +238,12 @@ def _transfer(connection: Connection, status: dict[str, Any], node_id: int | Non
     say(f"Node {leader} leads." if leader else "Leadership was transferred.")
 
 
-def _change(connection: Connection, what: str, *command: str | int) -> Any:
-    """Send a command once, and return its reply. Raises Failed with a remedy."""
+def _change(connection: Connection, what: str, *command: str | int, wait: Callable[[], Any] = list) -> Any:
+    """Send a command once, and return its reply, or after TIMEOUT that of `wait`. Raises Failed."""
     try:
         reply = connection.ask(command)
+        if isinstance(reply, ServerError) and str(reply).startswith("TIMEOUT"):
+            reply = wait() or reply
     except (ServerFailed, KeyboardInterrupt) as error:
         raise Failed(f"{str(error) or 'stopped'}. The change may still happen: {_LOOK} it") from error
     if not isinstance(reply, ServerError):

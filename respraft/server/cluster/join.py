@@ -231,7 +231,8 @@ class Joining:
         try:
             await ask(address, *args, timeout_s=ADD_S, **self._login())
         except NoAnswer as error:
-            _log.warning("joining: %s; asking again", error)
+            if not any(int(each[b"id"]) == self._node.node_id for each in members_in(status)):
+                _log.warning("joining: %s; asking again", error)  # Otherwise it waits for the data.
             return False
         except ReplyError as error:
             # Another node that joins at the same time may have got the same free id.
