@@ -150,13 +150,16 @@ async def at_rest(tool: Tool, groups: Sequence[Group]) -> list[Group]:
     for group in groups:
         if group.about.map is not None:
             await tool.send(group.server, "PLAN", Plan(), outcome=REPEAT)
-    end_s = tool.now_s() + 4 * PATIENCE_S
+    end_s, reached = tool.now_s() + 4 * PATIENCE_S, list[object]()
     while tool.now_s() < end_s:
         groups = [group if group.about.map is None else await ask_again(tool, group) for group in groups]
         if not set(_wanted([group.about for group in groups])) <= {group.map.group for group in groups}:
             raise Failed("a group was added meanwhile. Repeat this command, and name it too")
         if not any(_still_changes(group, groups) for group in groups):
             return groups
+        before, reached = reached, [_progress(group) for group in groups]
+        if reached != before:
+            end_s = tool.now_s() + 4 * PATIENCE_S
         await addresses.tell(tool, groups)  # A move ends only if its groups reach each other.
         await tool.sleep(POLL_S)
     raise Failed("a move does not end. See `respraft shard status`, and repeat this command")
@@ -171,6 +174,12 @@ def _check_replaces(server: Server, number: int, about: Description) -> None:
             "node.sharded = true"
         )
     check_databases(about)
+
+
+def _progress(group: Group) -> object:
+    """Return what changes while a group builds its slot index, moves slots or purges keys."""
+    move = group.map.move
+    return group.map.unindexed, move, move is not None and move.phase is Phase.PURGING and group.about.keys
 
 
 def _still_changes(group: Group, groups: Sequence[Group]) -> bool:
