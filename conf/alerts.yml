@@ -87,14 +87,17 @@ groups:
           description: "`respraft status` and /servez of this node say why. Stop no other node meanwhile."
 
       - alert: RespraftMembershipChangeStuck
-        expr: max by (job, namespace, group) (respraft_membership_changing unless on (job, namespace, instance) respraft:removed) == 1
+        expr: >-
+          max by (job, namespace, group) (respraft_membership_changing unless on (job, namespace, instance) respraft:removed) == 1
+          unless on (job, namespace, group) (
+          respraft_snapshots_under_way > 0 unless ignoring (outcome) increase(respraft_snapshots_total{outcome="failed"}[15m]) > 0)
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: a membership change has been running for 10 minutes"
           description: >-
-            No other change is possible until it is complete. RAFT.NODE LIST shows which node has not caught up. Start
-            that node, or cancel the change with RAFT.NODE REMOVE.
+            No other change is possible until it is complete. RAFT.NODE LIST shows which node has not caught up. Wait if its
+            index approaches the leader's. Otherwise start that node, or cancel the change with RAFT.NODE REMOVE.
 
       - alert: RespraftManyLeaderChanges
         expr: max by (job, namespace, group) (increase(respraft_leader_changes_total[15m])) >= 4
@@ -191,7 +194,9 @@ groups:
             the cluster tolerates one failure fewer. Check the disk (dmesg, iostat). The node comes back by itself.
 
       - alert: RespraftDiskNearlyFull
-        expr: respraft_disk_free_bytes < 1073741824
+        expr: >-
+          respraft_disk_free_bytes < 1073741824
+          or respraft_disk_free_bytes < ignoring (part) respraft_disk_bytes{part="state"} / 10
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -241,7 +246,10 @@ groups:
             effect. `respraft status` says which.
 
       - alert: RespraftSnapshotFails
-        expr: increase(respraft_snapshots_total{outcome="failed"}[15m]) > 2
+        # With much data, one attempt takes an hour.
+        expr: >-
+          increase(respraft_snapshots_total{outcome="failed"}[15m]) > 2
+          or increase(respraft_snapshots_total{outcome="failed"}[6h]) > 2.5 and ignoring (outcome) respraft_snapshots_under_way > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: snapshot transfers to a lagging follower keep failing"
@@ -295,13 +303,16 @@ groups:
             Only this item is affected. RAFT.EVENTS names it. Set it again, or delete it.
 
       - alert: RespraftBackupFails
-        expr: increase(respraft_backups_total{outcome="failed"}[15m]) > 2
+        expr: >-
+          increase(respraft_backups_total{outcome="failed"}[15m]) > 2
+          or increase(respraft_backups_total{outcome="failed"}[6h]) > 2.5
+          unless ignoring (outcome) increase(respraft_backups_total{outcome="completed"}[6h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot make its backups"
           description: >-
-            The log of the node says why: the disk of backup.directory is full, or the node may not write there. The
-            node tries again each minute.
+            The log of the node says why: the disk of backup.directory or of the data is full, or the node may not write
+            there. The node tries again each minute.
 
       - alert: RespraftBackupTooOld
         expr: >-

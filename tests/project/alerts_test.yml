@@ -174,3 +174,25 @@ tests:
             exp_annotations:
               summary: a runs, but has served no clients for 2 minutes
               description: "`respraft status` and /servez of this node say why. Stop no other node meanwhile."
+
+  - name: with much data, a long copy is no alarm, but slow failures and a tenth of free space are
+    interval: 1m
+    input_series:
+      - {series: 'respraft_membership_changing{job="copies", instance="a"}', values: "1x200"}
+      - {series: 'respraft_snapshots_under_way{job="copies", instance="a"}', values: "1x200"}
+      - {series: 'respraft_backups_total{job="copies", instance="a", outcome="failed"}', values: "0x50 1x50 2x50 3x50"}
+      - {series: 'respraft_backups_total{job="copies", instance="a", outcome="completed"}', values: "0x190 1x10"}
+      - {series: 'respraft_membership_changing{job="stuck", instance="a"}', values: "1x200"}
+      - {series: 'respraft_snapshots_under_way{job="fails", instance="a"}', values: "1x200"}
+      - {series: 'respraft_snapshots_total{job="fails", instance="a", outcome="failed"}', values: "0x50 1x50 2x50 3x50"}
+      - {series: 'respraft_backups_total{job="fails", instance="a", outcome="failed"}', values: "0x50 1x50 2x50 3x50"}
+      - {series: 'respraft_disk_free_bytes{job="fails", instance="a"}', values: "9000000000x200"}
+      - {series: 'respraft_disk_bytes{job="fails", instance="a", part="state"}', values: "100000000000x200"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 200m
+        exp_samples:
+          - {labels: '{alertname="RespraftMembershipChangeStuck", job="stuck"}', value: 1}
+          - {labels: '{alertname="RespraftSnapshotFails", job="fails"}', value: 1}
+          - {labels: '{alertname="RespraftBackupFails", job="fails"}', value: 1}
+          - {labels: '{alertname="RespraftDiskNearlyFull", job="fails"}', value: 1}
