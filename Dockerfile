@@ -34,8 +34,9 @@ WORKDIR /data
 VOLUME /data
 EXPOSE 7001 7101 7201
 # /livez and not /readyz, because a node that waits for the other nodes must not be restarted. The check follows
-# the node's http.listen and http.tls, and ignores HTTP_PROXY.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
+# the node's http.listen and http.tls, and ignores HTTP_PROXY. A start checks the whole log, which may have gigabytes.
+# The start period ends with the first answer.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=1h --retries=3 \
     CMD ["python", "-m", "respraft.cli.health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["respraft"]
