@@ -20,6 +20,7 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace.pieces import ROW_BYTES
 from respraft.keyspace.slots import Slots
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
@@ -424,6 +425,11 @@ class Server:
         """Return `Description.revisions`."""
         keyspace = self._keyspace
         return None if keyspace is None else keyspace.revisions.for_repair(self.replica.log_time_ms)
+
+    def data_weight(self) -> int:
+        """Return `Description.weight`."""
+        size = self.node.state_size()
+        return size.rows + size.file_bytes // ROW_BYTES
 
     def has_indexes(self) -> bool:
         """Tell whether a database has a search index."""

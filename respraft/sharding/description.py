@@ -30,3 +30,5 @@ class Description(msgspec.Struct, frozen=True):
     """The groups that have asked, within CALLER_S, for the one that this replaces."""
     revisions: tuple[int, int] | None = None
     """`RevisionClock.ceiling` and `repair_gap`. None: its revisions follow the log index."""
+    weight: int = 0
+    """Of all its data, roughly, in the rows of `keyspace/pieces.py`."""

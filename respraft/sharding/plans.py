@@ -11,6 +11,7 @@ from respraft.exit_codes import Failed
 from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Plan, SlotRange
 from respraft.logs import plural
 from respraft.net.client import ServerFailed
+from respraft.sharding.mover import ROWS_A_MS
 from respraft.sharding.owners import newest_ranges
 from respraft.sharding.tool import (
     POLL_S,
@@ -29,6 +30,10 @@ STUCK_S: Final = 60.0
 
 ROUNDS_MAX: Final = 8
 """So often a plan is made anew, with other slots in place of those that were too large."""
+
+PAUSE_MS_MIN: Final = 500
+USUAL_SLOTS: Final = 4
+"""By default a slot stays if it takes longer than this time, and than so many average slots."""
 
 GOES_ON: Final = "The stored plan goes on. Repeat this command to watch it, or run `respraft shard cancel`"
 
@@ -125,14 +130,25 @@ def moves_of(groups: Mapping[int, Group], planner: Planner, fixed: Collection[in
     return moves
 
 
+def default_pause_ms(weight: int) -> int:
+    """Return the default of --max-pause, for the sum of `Description.weight` of all groups."""
+    return max(PAUSE_MS_MIN, USUAL_SLOTS * weight // SLOTS // ROWS_A_MS)
+
+
 async def carry_out(
-    tool: Tool, seed: Group, planner: Planner, pause_ms_max: int, show: Callable[[list[PlannedMove]], None]
+    tool: Tool,
+    seed: Group,
+    planner: Planner,
+    pause_ms_max: int | None,
+    show: Callable[[list[PlannedMove]], None],
 ) -> tuple[list[PlannedMove], list[int]]:
     """Move slots until the planner is content. Return all plans, and the slots that were too large."""
     done: list[PlannedMove] = []
     skipped: set[int] = set()
     groups = await all_groups(tool, seed)
     moves_of(groups, planner)  # Its errors come before a wait.
+    if pause_ms_max is None:
+        pause_ms_max = default_pause_ms(sum([group.about.weight for group in groups.values()]))
     refuse_replaced(groups.values())
     groups = await watch(tool, groups, "Finishing an earlier plan")
     for _ in range(ROUNDS_MAX):

@@ -168,7 +168,7 @@ def _remove(call: _Run) -> Document:
 
 def _move(call: _Run) -> Document:
     arguments = call.arguments
-    if not 0 <= arguments.max_pause <= PAUSE_S_MAX:
+    if not 0 <= (arguments.max_pause or 0) <= PAUSE_S_MAX:
         raise ConfigError(f"--max-pause is {arguments.max_pause:g}; it must be between 0 and {PAUSE_S_MAX}")
     planner: plans.Planner = plans.balanced
     if arguments.action == "move":
@@ -182,7 +182,8 @@ def _move(call: _Run) -> Document:
 
     seed, skipped = call.tool.first_group(), list[int]()
     if not call.is_dry:
-        pause_ms_max = max(1, round(1000 * arguments.max_pause)) if arguments.max_pause else 0
+        pause_s = arguments.max_pause
+        pause_ms_max = None if pause_s is None else max(int(pause_s > 0), round(1000 * pause_s))
         moves, skipped = finish(plans.carry_out(call.tool, seed, planner, pause_ms_max, show))
         call.say("Done." if moves else "No slot has to move.")
     elif moves := plans.moves_of(finish(all_groups(call.tool, seed)), planner):

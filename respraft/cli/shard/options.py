@@ -105,9 +105,9 @@ def _add_moves(actions: Any) -> None:
         parser.add_argument(
             "--max-pause",
             type=float,
-            default=0.5,
             metavar="SECONDS",
-            help="leave out a slot whose writes would wait longer; 0: none (default: %(default)s)",
+            help="leave out a slot whose writes would wait longer; 0: none (default: 0.5, or the time of "
+            "four average slots if that is more)",
         )
     cancel = add_tool(actions, "cancel", summary="drop the plans", description="Move no further slots.")
     add_address(cancel)

@@ -107,6 +107,7 @@ async def _describe(server: ServerView, *, is_current: bool) -> Reply:
         server.config.node.sharded or server.config.node.group > 0,
         server.groups.callers(),
         server.revisions_for_repair(),
+        server.data_weight(),
     )
     return msgspec.json.encode(description)
 

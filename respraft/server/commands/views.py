@@ -252,6 +252,10 @@ class ServerView(Protocol):
         """Return `Description.revisions`."""
         ...
 
+    def data_weight(self) -> int:
+        """Return `Description.weight`."""
+        ...
+
     def has_indexes(self) -> bool:
         """Tell whether a database has a search index."""
         ...

@@ -349,6 +349,9 @@ class FakeServer:
     def revisions_for_repair(self) -> None:
         return None
 
+    def data_weight(self) -> int:
+        return 0
+
     def has_indexes(self) -> bool:
         return False
 
