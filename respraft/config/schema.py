@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from respraft.config.buckets import bucket_and_key
 from respraft.config.values import (
+    AUTOMATIC,
     GIB,
     KIB,
     MIB,
@@ -643,22 +644,29 @@ class RaftConfig:
     compact_entries: int = limit(50_000, 1, 1_000_000_000)
     """The same limit as a number of entries. Replaying an entry has a fixed cost, however small it is."""
 
-    keep_bytes: int = limit(8 * MIB, 0, 64 * GIB)
-    """Size of the applied log that compaction keeps, so that a node that was away for a moment needs no
-    snapshot. While all members are connected, a log above 1 MiB keeps only the last 10 to 30 seconds.
+    keep_bytes: int = limit(AUTOMATIC, AUTOMATIC, 64 * GIB)
+    """Size of the applied log that compaction keeps, so that a member that was away needs no snapshot. -1:
+    what it has missed, while that is smaller than the data and the disk has room. While all members are
+    connected and keep up, a log above 1 MiB keeps only the last 10 to 30 seconds.
     """
 
-    keep_entries: int = limit(10_000, 0, 1_000_000_000)
-    """The same limit as a number of entries. The limit that keeps fewer entries counts."""
+    keep_entries: int = limit(AUTOMATIC, AUTOMATIC, 1_000_000_000)
+    """The same limit as a number of entries. The limit that keeps fewer entries counts. -1: only the size
+    counts."""
 
-    keep_bytes_max: int = limit(GIB, KIB, 1024 * GIB)
-    """Maximum size of the log that is kept for connected followers that are behind, or that receive a
-    snapshot. Above it, the log is compacted, and these followers need a new snapshot. The value must exceed
-    what is written while a snapshot is sent, or such a follower never catches up.
+    keep_bytes_max: int = limit(AUTOMATIC, AUTOMATIC, 1024 * GIB)
+    """Maximum size of the log that is kept for members that are behind or receive a snapshot, and for the
+    archive. -1: twice the size of the data, at least 1 GiB, plus all that is written during the snapshot. A
+    value must exceed the latter, or the snapshot fails. The log takes at most half of the spare disk space.
     """
 
     def __post_init__(self) -> None:
         check_ranges("raft", self)
+        if AUTOMATIC < self.keep_bytes_max < KIB:
+            raise ConfigError(
+                f"raft.keep_bytes_max is {self.keep_bytes_max}; it must be at least {KIB}, or {AUTOMATIC} "
+                "for a limit that follows the data and the disk"
+            )
         if self.read_mode not in READ_MODES:
             raise ConfigError(
                 f"raft.read_mode is {self.read_mode!r}; it must be {' or '.join(map(repr, READ_MODES))}"

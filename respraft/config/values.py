@@ -11,6 +11,9 @@ KIB: Final = 1 << 10
 MIB: Final = 1 << 20
 GIB: Final = 1 << 30
 
+AUTOMATIC: Final = -1
+"""As a limit for which 0 has another meaning: it follows from the data and the disk."""
+
 ALL_HOSTS: Final = "*"
 """As the host of an address to listen on: all addresses of IPv4 and of IPv6."""
 

@@ -18,6 +18,7 @@ import contextlib
 import logging
 import random
 import secrets
+import shutil
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -36,6 +37,7 @@ from respraft.node.housekeeping import Housekeeping, as_buffered
 from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
+from respraft.node.retention_log import RetentionLog
 from respraft.node.rivals import Rivals
 from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread
@@ -52,8 +54,10 @@ from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.bundle import Bundle
+from respraft.replica.compaction import margin_bytes
 from respraft.replica.conf_change import Action
 from respraft.replica.message import BusMessage
+from respraft.replica.retention import Disk, room_for_log
 from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory, lacks_hard_links
@@ -133,7 +137,8 @@ class ConsensusNode(Generic[M]):
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
         self.rivals: Final = Rivals(time.monotonic)
         self._announcer = StatusLog(config, clock=time.monotonic)
-        self._housekeeping = Housekeeping(config.raft.keep_bytes, time.monotonic())
+        self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
+        self._retention_log = RetentionLog(config.raft)
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
         self._credentials = self._polls()
         with contextlib.ExitStack() as opened:
@@ -233,6 +238,7 @@ class ConsensusNode(Generic[M]):
                 self.config.node.data_dir,
             )
         self.driver.start()
+        self._observe_disk()
         self._probes.start()
         self._watching = self._loop.create_task(self._watch(collect))
 
@@ -285,11 +291,14 @@ class ConsensusNode(Generic[M]):
             self.transfer_leadership(to, end)
             await end.reached.wait()
 
-    def compact(self, done: Callable[[], None]) -> None:
-        """Flush the state, remove the log entries that no node needs any more, then call `done`."""
+    def compact(self, done: Callable[[], None], *, for_absent: bool = False) -> None:
+        """Flush the state, remove the log entries that no connected node needs any more, then call `done`.
+
+        `for_absent` keeps what absent members need, and the margin.
+        """
         self.states.when_flushed(done)
         self.driver.wake()
-        self.replica.snapshots.want_flush()
+        self.replica.snapshots.want_flush(compact_all=not for_absent)
 
     # -- Membership ----------------------------------------------------------------------------------
 
@@ -541,6 +550,23 @@ class ConsensusNode(Generic[M]):
         await self.network.close()
         await self.states.close()
 
+    def _observe_disk(self) -> None:
+        """Let the sizes of state, log and disk decide how much log is kept."""
+        snapshots, log_bytes = self.replica.snapshots, self.log_store.status().size_bytes
+        room = snapshots.retention.disk.room_bytes
+        with contextlib.suppress(OSError):  # If the disk has failed, the next write fails as well.
+            free = shutil.disk_usage(self.config.node.data_dir).free
+            room = room_for_log(log_bytes, free, self.config.storage.free_bytes_min)
+        disk = Disk(self._store.size().file_bytes, log_bytes, room)
+        if snapshots.observe(disk):
+            self.driver.wake()
+        self._retention_log.check_settings(disk)
+        for loss in snapshots.retention.take_losses():
+            self._retention_log.lost(loss)
+            if loss.after_snapshot and self.replica.leading.active:
+                self.states.note_failure(loss.member, f"it could not catch up afterwards: {loss.reason}")
+        self.states.report_arrival()
+
     def _keep_house(self, status: ReplicaStatus, connected: Collection[NodeId]) -> None:
         housekeeping, snapshots, now_s = self._housekeeping, self.replica.snapshots, time.monotonic()
         if self.failure is not None or status.state_is_wrong:
@@ -557,7 +583,7 @@ class ConsensusNode(Generic[M]):
         members = {member.id for member in raft.configuration.members} if raft.configuration else set()
         silent = {peer.id for peer in raft.peers if peer.heard_ticks_ago > SILENT_TICKS}
         all_there = members <= {self.node_id, *connected} - silent
-        log_bytes = self.log_store.status().size_bytes
+        log_bytes = snapshots.retention.disk.log_bytes
         if index := housekeeping.unneeded_index(applied, log_bytes, now_s, all_there=all_there):
             self.driver.wake()
             snapshots.drop_margin(index)
@@ -580,6 +606,7 @@ class ConsensusNode(Generic[M]):
             connected = [peer.peer for peer in self.network.status().values() if peer.connected]
             status = self.replica.status()
             self._announcer.log_changes(status, connected)
+            self._observe_disk()
             self._keep_house(status, connected)
             self._follow_level()
             self._rollback_note.update()

@@ -11,8 +11,8 @@ never closed during a flush or a checkpoint.
 
 All peers that need a snapshot at the same time get the same one. It is removed after the last transfer.
 
-A failed transfer is logged. It is repeated as soon as the peer shows again that it needs a snapshot. A failed
-flush ends the node, like a failed log write.
+A transfer stops as soon as the log behind its snapshot is given up. A failed transfer is logged. It is
+repeated after a pause, if the peer still needs one. A failed flush ends the node, like a failed log write.
 """
 
 import asyncio
@@ -29,6 +29,7 @@ from typing import Any, Final
 import msgspec
 
 from respraft.node.interface import States, StatesOwner
+from respraft.node.transfers import Transfer, TransferStatus
 from respraft.peer.network import PeerNetwork
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotOwner, SnapshotTarget
 from respraft.peer.snapshot_transfer import Offer
@@ -51,9 +52,13 @@ UNSURE_S: Final = 1.0
 """Shorter limit if the report may never come. After a reconnect, the peer may have restarted and lost the
 snapshot. After an election, it may have reported to the previous leader."""
 
-
 RETRY_S: Final = 1.0
-"""Pause after a failed transfer, before the peer can get another snapshot."""
+RETRY_S_MAX: Final = 60.0
+"""Pause after a failed transfer, before the peer can get another snapshot. It doubles with each failure in a
+row, and ends early if the peer connects anew."""
+
+RECEIVING_S: Final = 2.0
+"""A snapshot of which nothing has arrived for so long does not keep other nodes from offering theirs."""
 
 INSTALL_LOOK_S: Final = 0.02
 """How often the node checks whether a peer has installed its snapshot."""
@@ -148,7 +153,7 @@ class StateThread(States, SnapshotOwner):
 
         Args:
             node_id: This node.
-            replica: For its status only. The driver passes on everything that the replica must know.
+            replica: For its status, and for the retention of the log. The driver passes on all else.
             machine: The state machine of the replica.
             store: The current state.
             number: The number of its directory, as the log has it.
@@ -181,6 +186,8 @@ class StateThread(States, SnapshotOwner):
         self._after_flush: list[Callable[[], None]] = []  # Called after the next flush.
         self._opened: dict[int, StateStore] = {}  # Received snapshots that are not installed yet, by number.
         self._sending: dict[NodeId, asyncio.Task[None]] = {}
+        self._transfers: dict[NodeId, Transfer] = {}  # The present or last one for each peer.
+        self._target: _Target | None = None  # Of the last snapshot that has begun to arrive.
         self._shared: _Snapshot | None = None  # For all peers that need one now.
         self._arrivals: set[asyncio.Task[None]] = set()
         self._stopped = False
@@ -199,6 +206,32 @@ class StateThread(States, SnapshotOwner):
     def installing(self) -> bool:
         """Whether a snapshot of another node has arrived and is not installed yet."""
         return bool(self._arrivals or self._opened)
+
+    def transfers(self) -> tuple[TransferStatus, ...]:
+        """Return the progress of the snapshots that this node sends."""
+        now_s = time.monotonic()
+        found = [self._transfers[peer].status(now_s) for peer in self.sending if peer in self._transfers]
+        return tuple(each for each in found if each.size_bytes or each.failure)
+
+    def abort_sending(self, reason: str) -> None:
+        """Let the running transfers fail, so that their snapshot is removed."""
+        for transfer in self._transfers.values():
+            transfer.obstacle = reason
+
+    def note_failure(self, peer: NodeId, reason: str) -> None:
+        """Count and log a snapshot that has not helped a peer."""
+        self.counters.failed += 1
+        self._transfers.setdefault(peer, Transfer(peer)).failed(reason, time.monotonic())
+        _log.error("sending a snapshot to node %d failed and will be tried again: %s", peer, reason)
+
+    def report_arrival(self) -> None:
+        """Tell the peers about the snapshot that this node receives, so that they keep the log behind it."""
+        target, health = self._target, self._replica.health
+        if target is None or target.is_discarded or (target.has_arrived and not self.installing):
+            health.snapshot_index, health.is_receiving = 0, False
+        else:
+            health.snapshot_index = target.index
+            health.is_receiving = target.has_arrived or time.monotonic() - target.written_s < RECEIVING_S
 
     def take_flush_seconds(self) -> list[float]:
         """Return the duration of each flush since the last call."""
@@ -300,10 +333,12 @@ class StateThread(States, SnapshotOwner):
         return None
 
     def snapshot_target(self, offer: Offer) -> SnapshotTarget:
-        return _Target(ArrivingState(self._directories, offer.files))
+        self._target = _Target(ArrivingState(self._directories, offer.files), offer.index)
+        return self._target
 
     def snapshot_arrived(self, peer: NodeId, offer: Offer, target: SnapshotTarget) -> None:
         assert isinstance(target, _Target), "`snapshot_target` has created it"
+        target.has_arrived = True
         self.counters.received += 1
         self.counters.received_bytes += offer.size
         task = self._loop.create_task(self._install(peer, offer, target.state))
@@ -314,12 +349,38 @@ class StateThread(States, SnapshotOwner):
 
     async def _send(self, peer: NodeId) -> None:
         """Send a snapshot to a peer, and wait until the peer has installed it."""
-        owner, network = self._owner, self._network()
+        owner, retention = self._owner, self._replica.snapshots.retention
         assert owner is not None, "`start` comes first"
-        begin_s = time.monotonic()
-        snapshot = self._snapshot_to_send()
+        transfer = self._transfers.setdefault(peer, Transfer(peer))
+        transfer.prepare(time.monotonic())
+        if retention.is_receiving(peer):  # From an earlier leader, whose snapshot is as good.
+            await asyncio.sleep(RETRY_S)
+        else:
+            snapshot = self._snapshot_to_send()
+            owner.snapshot_begun(peer, snapshot.index)
+            try:
+                await self._transfer(transfer, snapshot)
+                await self._until_installed(peer, snapshot.index)
+                self._check_log(peer)
+            except (SnapshotFailed, StorageFailed, OSError) as error:
+                retention.transfer_ended(peer)
+                self.note_failure(peer, str(error))
+                await self._pause(transfer)
+        transfer.end(time.monotonic())
+        self._sending.pop(peer, None)  # Before `snapshot_ended`, which may lead to the next `send`.
+        if not self._stopped:
+            owner.snapshot_ended(peer)
+
+    async def _transfer(self, transfer: Transfer, snapshot: "_Snapshot") -> None:
+        peer, begin_s = transfer.peer, time.monotonic()
+
+        def progress(position: int) -> None:
+            transfer.advance(position, time.monotonic())
+            self._check_log(peer)
+            if transfer.obstacle:
+                raise SnapshotFailed(transfer.obstacle)
+
         snapshot.users += 1
-        owner.snapshot_begun(peer, snapshot.index)
         try:
             offer, files = await asyncio.shield(snapshot.taken)
             _log.info(
@@ -328,20 +389,29 @@ class StateThread(States, SnapshotOwner):
                 peer,
                 offer.size,
             )
-            await network.send_snapshot(peer, offer, files.read)
-            self.counters.sent += 1
-            self.counters.sent_bytes += offer.size
-            _log.info("node %d has received the snapshot in %.1f s", peer, time.monotonic() - begin_s)
-            await self._until_installed(peer, snapshot.index)
-        except (SnapshotFailed, StorageFailed, OSError) as error:
-            self.counters.failed += 1
-            _log.error("sending a snapshot to node %d failed and will be tried again: %s", peer, error)
-            await asyncio.sleep(RETRY_S)
+            transfer.begin(offer.size, time.monotonic())
+            await self._network().send_snapshot(peer, offer, files.read, progress)
         finally:
             self._release(snapshot)
-        self._sending.pop(peer, None)  # Before `snapshot_ended`, which may lead to the next `send`.
-        if not self._stopped:
-            owner.snapshot_ended(peer)
+        transfer.advance(offer.size, time.monotonic())
+        self.counters.sent += 1
+        self.counters.sent_bytes += offer.size
+        _log.info("node %d has received the snapshot in %.1f s", peer, time.monotonic() - begin_s)
+
+    def _check_log(self, peer: NodeId) -> None:
+        if reason := self._replica.snapshots.obstacle(peer):
+            raise SnapshotFailed(
+                f"node {self._node_id} cannot keep what is written during the transfer, because {reason}, or "
+                "raise peer.snapshot_bytes_per_second"
+            )
+
+    async def _pause(self, transfer: Transfer) -> None:
+        network = self._network()
+        course = network.links_to(transfer.peer), self._replica.status().raft.term
+        for _ in range(min(1 << (transfer.failures - 1), int(RETRY_S_MAX / RETRY_S))):
+            await asyncio.sleep(RETRY_S)
+            if course != (network.links_to(transfer.peer), self._replica.status().raft.term):
+                return
 
     def _snapshot_to_send(self) -> "_Snapshot":
         """Return the snapshot that other peers are being sent if the log reaches back to it, or a new one."""
@@ -448,16 +518,21 @@ class StateThread(States, SnapshotOwner):
 class _Target(SnapshotTarget):
     """Passes the network's calls on to an `ArrivingState`."""
 
-    def __init__(self, state: ArrivingState) -> None:
+    def __init__(self, state: ArrivingState, index: Index) -> None:
         self.state = state
+        self.index = index
+        self.written_s = time.monotonic()
+        self.has_arrived = self.is_discarded = False
 
     def write(self, name: str, offset: int, data: bytes, last: bool) -> None:
         self.state.write(name, offset, data, last)
+        self.written_s = time.monotonic()
 
     def seal(self) -> None:
         self.state.seal()
 
     def discard(self) -> None:
+        self.is_discarded = True
         self.state.discard()
 
 

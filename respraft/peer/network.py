@@ -214,13 +214,20 @@ class PeerNetwork(Generic[M]):
             return False
         return peer.dialer.up.send(message)
 
-    async def send_snapshot(self, to: NodeId, offer: Offer, read: Callable[[str, int, int], bytes]) -> None:
+    async def send_snapshot(
+        self,
+        to: NodeId,
+        offer: Offer,
+        read: Callable[[str, int, int], bytes],
+        progress: Callable[[int], None] = lambda _: None,
+    ) -> None:
         """Send a snapshot to a peer, and return when it is durable there. May be cancelled at any time.
 
         Args:
             to: The peer. This node must be dialling it.
             offer: The files of the snapshot. An interrupted transfer of the same offer is continued.
             read: Reads a part of a file: name, offset, size. Called on a thread. May raise OSError.
+            progress: Is told again and again how many bytes have arrived. May raise SnapshotFailed.
 
         Raises:
             SnapshotFailed: The transfer has failed. The text says why.
@@ -229,7 +236,7 @@ class PeerNetwork(Generic[M]):
         if peer is None or not peer.address or self._snapshots is None:
             raise SnapshotFailed(f"this node has no address of node {to}")
         handshake = partial(self._new_dialing, to, FOR_SNAPSHOT)
-        await self._snapshots.send(_split(peer.address), offer, read, handshake)
+        await self._snapshots.send(_split(peer.address), offer, read, handshake, progress)
 
     async def identify(self, node_id: NodeId, address: str) -> None:
         """Check that node `node_id` answers at `address`. Existing links are not affected.

@@ -146,6 +146,7 @@ class SnapshotNetwork:
         offer: Offer,
         read: Callable[[str, int, int], bytes],
         new_handshake: Callable[[], Handshake],
+        progress: Callable[[int], None],
     ) -> None:
         """Send a snapshot to a peer, and return when it is durable there.
 
@@ -154,6 +155,7 @@ class SnapshotNetwork:
             offer: The files of the snapshot.
             read: Reads a part of a file: name, offset, size. Called on a thread.
             new_handshake: Creates this side of the handshake, for each connection.
+            progress: See `PeerNetwork.send_snapshot`.
 
         Raises:
             SnapshotFailed: The peer declines the snapshot, no connection makes progress, or a file cannot be
@@ -167,11 +169,12 @@ class SnapshotNetwork:
         fruitless = 0
         while True:
             before = sender.position
+            progress(before)
             link = SnapshotLink(handshake=new_handshake(), config=self._config)
             self._links.add(link)
             try:
                 await self._connect(link, address)
-                await _stream(link, sender, read)
+                await _stream(link, sender, read, progress)
                 return
             except (LinkLost, PeerProtocolError) as error:
                 fruitless = fruitless + 1 if sender.position == before else 0
@@ -318,7 +321,12 @@ class SnapshotNetwork:
         task.add_done_callback(self._tasks.discard)
 
 
-async def _stream(link: SnapshotLink, sender: SnapshotSender, read: Callable[[str, int, int], bytes]) -> None:
+async def _stream(
+    link: SnapshotLink,
+    sender: SnapshotSender,
+    read: Callable[[str, int, int], bytes],
+    progress: Callable[[int], None],
+) -> None:
     """Send the snapshot on one connection until it is complete."""
     loop = asyncio.get_running_loop()
     link.write(sender.start())
@@ -331,6 +339,7 @@ async def _stream(link: SnapshotLink, sender: SnapshotSender, read: Callable[[st
             return
         if link.ended:
             raise LinkLost(link.reason)
+        progress(sender.position)
         want = math.inf if link.full else sender.next_read(loop.time())
         if isinstance(want, Read):
             link.write(sender.chunk(await _read(read, want)))

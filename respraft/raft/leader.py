@@ -191,14 +191,14 @@ def snapshot_ended(state: RaftState, peer_id: NodeId) -> None:
         _begin_anew(peer)
 
 
-def needed_by_peers(state: RaftState) -> list[Index]:
+def needed_by_peers(state: RaftState) -> dict[NodeId, Index]:
     """Match indexes of the peers that were heard within an election timeout and get entries."""
     oldest_tick = state.ticks - state.election_ticks
-    return [
-        peer.match_index
-        for peer in state.peers.values()
+    return {
+        peer_id: peer.match_index
+        for peer_id, peer in state.peers.items()
         if peer.heard_tick > oldest_tick and not peer.snapshot
-    ]
+    }
 
 
 def _begin_anew(peer: Progress) -> None:

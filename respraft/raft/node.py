@@ -192,7 +192,7 @@ class RaftNode(RaftState):
         """
         election.peer_gone(self, peer)
 
-    def needed_by_peers(self) -> list[Index]:
+    def needed_by_peers(self) -> dict[NodeId, Index]:
         """On the leader: for each peer that answers, the index up to which it has the log.
 
         The peers need the entries after these indexes. Peers that get a snapshot are not included, because

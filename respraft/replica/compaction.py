@@ -1,35 +1,43 @@
-"""Log compaction: decides when the state is flushed, and how much of the log is removed afterwards.
+"""Log compaction: decides when the state is flushed, and how much of the log is due to be removed afterwards.
 
 Log entries are needed until the state on disk contains them. A flush writes the state to disk. It is due when
 enough has been applied since the last flush, in bytes or in entries. After the flush, the log is compacted up
-to the last entry that the flush has covered, but these entries stay:
-
-* some more (`keep_bytes`, `keep_entries`), so that a node that was away for a moment needs no snapshot;
-* entries that connected followers, running transfers and the archive need, up to `keep_bytes_max`. If more is
-  needed, the log is compacted anyway. These nodes then get a new snapshot, and the archive has a gap.
-
-So the size of the log is limited whatever the followers do.
+to the last entry that the flush has covered, but for a *margin* (`keep_bytes`, `keep_entries`), and but for
+the entries that somebody is known to need (`retention.py`).
 
 Bytes are counted before compression, because they decide how long a replay takes. `Compaction` remembers the
 sum of bytes at some entries only, which are called marks.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from respraft.config import RaftConfig
-from respraft.raft.message import Entry, Index, NodeId
+from respraft.config.values import AUTOMATIC
+from respraft.raft.message import Entry, Index
 from respraft.replica.payload import size_of
 
 ENTRY_BYTES: Final = 64
 """About what an entry takes on disk in addition to its payload."""
 
+MARGIN_BYTES: Final = 8 << 20
+MARGIN_ENTRIES: Final = 10_000
+"""The margin unless it is set. It covers what is not known yet, such as a snapshot that has just begun."""
+
 MARK_BYTES: Final = 256 << 10
 MARK_ENTRIES: Final = 1000
-"""A mark is set after this many bytes or entries. Compaction is as precise as that. A log of 1 GiB has some
-thousands of marks.
-"""
+"""A mark is set after this many bytes or entries. Compaction is as precise as that."""
+
+MARKS_MAX: Final = 8192
+"""In a log with more marks, the older ones move further apart."""
+
+INHERITED_MARKS: Final = 256
+
+
+def margin_bytes(config: RaftConfig) -> int:
+    """Return the size of the margin."""
+    return MARGIN_BYTES if config.keep_bytes == AUTOMATIC else config.keep_bytes
 
 
 class Compaction:
@@ -44,7 +52,6 @@ class Compaction:
         self._flushed_index = applied_index
         self._mark_indexes: list[Index] = [applied_index]
         self._mark_bytes: list[int] = [0]
-        self._transfers: dict[NodeId, Index] = {}
 
     def applied(self, entries: Sequence[Entry]) -> None:
         """Count entries that have been applied."""
@@ -57,6 +64,27 @@ class Compaction:
         ):
             self._mark_indexes.append(self._index)
             self._mark_bytes.append(self._bytes)
+            if len(self._mark_indexes) > MARKS_MAX:
+                self._thin_marks()
+
+    def inherit(self, base: Index, last_index: Index, log_bytes: int) -> None:
+        """Estimate the entries that an earlier process has applied, from the size of the log on disk."""
+        first, total = self._mark_indexes[0], self._mark_bytes[0]
+        if base < first:
+            indexes = list(range(base, first, 1 + (first - base) // INHERITED_MARKS))
+            self._mark_indexes[:0] = indexes
+            self._mark_bytes[:0] = [
+                total - log_bytes * (first - each) // (last_index - base) for each in indexes
+            ]
+
+    @property
+    def index(self) -> Index:
+        """The last applied entry."""
+        return self._index
+
+    def bytes_after(self, index: Index) -> int:
+        """Return about the size of the applied entries after `index`."""
+        return self._bytes - self._bytes_at(index) if index < self._index else 0
 
     @property
     def due(self) -> bool:
@@ -72,31 +100,17 @@ class Compaction:
         self._flushed_index = self._index
         return self._index
 
-    def transfer_begun(self, peer: NodeId, index: Index) -> None:
-        """Keep the log after `index` for `peer`, which is being sent a snapshot up to there."""
-        self._transfers[peer] = index
+    def before_margin(self, flushed_index: Index) -> Index:
+        """Return the last entry in front of the margin, if the state on disk ends at `flushed_index`."""
+        config = self._config
+        entries = MARGIN_ENTRIES if config.keep_entries == AUTOMATIC else config.keep_entries
+        far_enough = self._mark_before(self._bytes_at(flushed_index) - margin_bytes(config))
+        return min(flushed_index, max(flushed_index - entries, far_enough))
 
-    def transfer_ended(self, peer: NodeId) -> None:
-        """Note that the transfer to `peer` has ended."""
-        self._transfers.pop(peer, None)
-
-    def compactable_index(self, flushed_index: Index, needed: Iterable[Index], *, margin: bool) -> Index:
-        """Return the last entry that can be removed from the log now.
-
-        Args:
-            flushed_index: The last entry that the state on disk contains.
-            needed: The last entry of each connected follower. It needs the entries after it.
-            margin: Whether to keep some entries for nodes that are not connected.
-        """
-        index = flushed_index
-        if margin:
-            far_enough = self._mark_before(self._bytes_at(flushed_index) - self._config.keep_bytes)
-            index = min(index, max(flushed_index - self._config.keep_entries, far_enough))
-        for each in (*needed, *self._transfers.values()):
-            if each < index and self._bytes - self._bytes_at(each) <= self._config.keep_bytes_max:
-                index = each
-        self._forget_marks(index)
-        return index
+    def compacted(self, index: Index) -> None:
+        """Note that the entries up to `index` have left the log."""
+        drop = max(bisect_right(self._mark_indexes, index) - 1, 0)
+        del self._mark_indexes[:drop], self._mark_bytes[:drop]
 
     def _mark_before(self, total: int) -> Index:
         """Return the entry of the last mark whose sum of bytes is at most `total`."""
@@ -108,6 +122,12 @@ class Compaction:
         place = bisect_right(self._mark_indexes, index)
         return self._mark_bytes[max(place - 1, 0)]
 
-    def _forget_marks(self, index: Index) -> None:
-        drop = max(bisect_right(self._mark_indexes, index) - 1, 0)
-        del self._mark_indexes[:drop], self._mark_bytes[:drop]
+    def _thin_marks(self) -> None:
+        indexes, sums = self._mark_indexes, self._mark_bytes
+        gap, recent = (sums[-1] - sums[0]) // (MARKS_MAX // 4), len(sums) - MARKS_MAX // 4
+        kept = [0]
+        for place in range(1, len(sums)):
+            if place >= recent or sums[place] - sums[kept[-1]] > gap:
+                kept.append(place)
+        self._mark_indexes = [indexes[place] for place in kept]
+        self._mark_bytes = [sums[place] for place in kept]

@@ -27,7 +27,7 @@ import msgspec
 
 from respraft.compat import at_level
 from respraft.config import TICK_MS, ClientConfig
-from respraft.raft.message import NodeId
+from respraft.raft.message import Index, NodeId
 from respraft.raft.node import RaftNode
 from respraft.replica.feature_level import Peer
 from respraft.replica.message import HealthReport
@@ -89,6 +89,9 @@ class Health:
         """LOG or STATE while this node is stalled."""
         self.waited_ms = 0
         """For how long this node has been waiting for its disk."""
+        self.snapshot_index: Index = 0
+        self.is_receiving = False
+        """The node sets these two for its `HealthReport`."""
         self.refuses_reads = False
         self.refuses_writes = False
         self._core = core
@@ -149,7 +152,17 @@ class Health:
         writes_log = self.stall != LOG and waited[LOG] < DOUBT_MS
         can_lead = not problem and not loading and self.waited_ms < DOUBT_MS
         self._report(
-            HealthReport(core.node_id, problem, writes_log, can_lead, self._usual_us(), self._own.ready)
+            HealthReport(
+                core.node_id,
+                problem,
+                writes_log,
+                can_lead,
+                self._usual_us(),
+                self._own.ready,
+                min(core.log.commit_index, core.log.stable_index),
+                self.snapshot_index,
+                self.is_receiving,
+            )
         )
 
         blocked = self.stall == LOG or (self.stall == STATE and not applies)

@@ -100,6 +100,10 @@ class HealthReport(msgspec.Struct, tag=39, array_like=True, frozen=True):
     can_lead: bool
     write_us: Count  # How long a probe of its log's disk usually takes; 0: unknown.
     ready: bool = True  # See `readiness.py`. Releases before 0.4.0 do not tell.
+    # For `retention.py`. Releases before 0.6.0 do not tell.
+    log_index: Index | None = None  # Up to here, its log is committed and durable.
+    snapshot_index: Index = 0  # The snapshot of which it has a part; 0: none.
+    is_receiving: bool = False  # That snapshot makes progress.
 
 
 class BusMessage(msgspec.Struct, tag=37, array_like=True, frozen=True):

@@ -189,7 +189,6 @@ class Replica:
             applier=self._applier,
             counters=self.counters,
             wants_flush=wants_flush,
-            is_archived=config.backup.archive,
         )
         self.applied_log = AppliedLog(core, self._applier)
         self.gate = Gate(
@@ -399,6 +398,7 @@ class Replica:
             self.gate.on_report(message, self._now_ms)
         elif isinstance(message, HealthReport):
             self.health.on_report(message)
+            self.snapshots.retention.on_report(message)
         elif isinstance(message, SuspectReport):
             self.suspects.on_report(message, self._now_ms)
         else:
@@ -452,6 +452,8 @@ class Replica:
     def link_up(self, peer: PeerIdentity) -> None:
         """Note that this node is connected to `peer`."""
         self.membership.link_up(peer)
+        reports = at_level(peer.level).reports_health
+        self.snapshots.retention.link_changed(peer.node_id, is_up=True, reports=reports)
         self.suspects.link_up()
         self._proposer.link_restored(peer.node_id)
         self._barrier.link_restored(peer.node_id)
@@ -460,6 +462,7 @@ class Replica:
         """Note that the link to `peer` has ended. The last messages may be lost."""
         self.membership.link_down(peer)
         self.health.link_down(peer)
+        self.snapshots.retention.link_changed(peer, is_up=False)
         self._core.peer_unreachable(peer)
 
     def peer_gone(self, peer: NodeId) -> None:

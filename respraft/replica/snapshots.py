@@ -7,7 +7,7 @@
     the state is wrong ──> nothing is applied until a snapshot of another node has replaced it
 
 One flush runs at a time. It covers the entries that were applied when it began. `Compaction` decides when the
-state is flushed, and how far the log is compacted.
+state is flushed, and how much of the log is due to go. `Retention` decides how much of that stays.
 """
 
 import logging
@@ -20,6 +20,7 @@ from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
 from respraft.replica.compaction import Compaction
 from respraft.replica.payload import COMPARE_PAYLOAD, CONTINUE_PREFIX
+from respraft.replica.retention import Disk, Retention
 from respraft.replica.state_machine import Machine
 from respraft.replica.status import ReplicaCounters
 
@@ -27,7 +28,7 @@ _log: Final = logging.getLogger("respraft.replica")
 
 
 class Snapshots:
-    """The driver calls `want_flush`, `flushed`, `begun` and `ended`."""
+    """The driver calls `want_flush`, `flushed`, `begun` and `ended`. The node calls `observe`."""
 
     def __init__(
         self,
@@ -38,9 +39,8 @@ class Snapshots:
         applier: Applier,
         counters: ReplicaCounters,
         wants_flush: Callable[[], bool] | None = None,
-        is_archived: bool = False,
     ) -> None:
-        """Compact the log as far as the state on disk allows, unless the archive may still need it.
+        """Begin with the log as it is. The first `observe` compacts it.
 
         `wants_flush` is for a state machine that would else flush by itself, so that two flushes could meet.
         Such a flush leaves the log alone: it may come so often that an absent node would need a snapshot.
@@ -64,14 +64,14 @@ class Snapshots:
         self.installed_index: Index = 0
         """The last entry in the last snapshot that this process has installed; 0: none."""
         self._needed_by_archive: Callable[[], list[Index]] = list
-        if not is_archived:
-            self._compact_log(applier.index)
+        self.retention: Final = Retention(config, core.log.base.index)
+        self._due_index = self._compaction.before_margin(applier.index)  # It goes when nobody needs it.
 
     # Flushing
 
     def want_flush(self, *, compact_all: bool = True) -> None:
-        """Flush the state soon. `compact_all`: compact the log as far as no peer needs it, without a
-        margin."""
+        """Flush the state soon. `compact_all`: compact the log as far as no connected follower needs it,
+        without a margin."""
         self._wanted = True
         self._cut_wanted |= compact_all
 
@@ -105,7 +105,18 @@ class Snapshots:
     def drop_margin(self, index: Index) -> None:
         """Compact the log up to an entry, as far as the state on disk has it and no peer needs it."""
         if not self.state_is_wrong:
-            self._compact_log(min(index, self.durable.index), margin=False)
+            self._due_index = max(self._due_index, min(index, self.durable.index))
+            self._release(self._due_index, for_absent=True)
+
+    def observe(self, disk: Disk) -> bool:
+        """Take the present sizes, and compact what is no longer kept. Return whether that needs a turn."""
+        log = self._core.log
+        base = log.base.index
+        self.retention.disk = disk
+        self._compaction.inherit(base, log.last_index, disk.log_bytes)
+        if not self.state_is_wrong and self._core.installing is None:
+            self._release(self._due_index, for_absent=True)
+        return log.base.index > base
 
     def applied(self, entries: Sequence[Entry]) -> None:
         """Note that these entries have been applied."""
@@ -140,7 +151,12 @@ class Snapshots:
 
         Several peers may get the same snapshot. The log entries after `index` are kept, within a limit.
         """
-        self._compaction.transfer_begun(peer, index)
+        self.retention.transfer_begun(peer, index)
+
+    def obstacle(self, peer: NodeId) -> str:
+        """Return why `peer` could not continue from the snapshot that it is being sent, or ""."""
+        progress = self._core.peers.get(peer)
+        return self.retention.obstacle(peer) if progress is not None and progress.snapshot else ""
 
     def ended(self, peer: NodeId) -> None:
         """Note that the transfer to `peer` has ended, successfully or not.
@@ -148,7 +164,7 @@ class Snapshots:
         If the peer still needs a snapshot, the next turn may ask for one. So after a failure, the driver
         waits before it calls this.
         """
-        self._compaction.transfer_ended(peer)
+        self.retention.transfer_ended(peer)
         self._core.snapshot_ended(peer)
 
     # Installing
@@ -172,12 +188,24 @@ class Snapshots:
     def _applied_point(self) -> SnapshotPoint:
         return SnapshotPoint(self._applier.index, self._applier.term, self._applier.log_time_ms)
 
-    def _compact_log(self, flushed_index: Index, *, margin: bool = True) -> None:
-        core = self._core
-        index = self._compaction.compactable_index(
-            flushed_index,
-            [*core.needed_by_peers(), *self._needed_by_archive()],
-            margin=margin and not self._compact_all,
+    def _compact_log(self, flushed_index: Index) -> None:
+        self._due_index = max(self._due_index, self._compaction.before_margin(flushed_index))
+        self._release(
+            flushed_index if self._compact_all else self._due_index, for_absent=not self._compact_all
+        )
+
+    def _release(self, index: Index, *, for_absent: bool) -> None:
+        """Compact the log up to `index`, but for the entries that are needed."""
+        core, configuration = self._core, self._core.configuration
+        index = self.retention.compactable_index(
+            self._compaction,
+            core.log.base.index,
+            index,
+            members=() if configuration is None else configuration.peers_of(core.node_id),
+            followers=core.needed_by_peers(),
+            archive=self._needed_by_archive(),
+            for_absent=for_absent,
         )
         if index > core.log.base.index:
             core.compact_to(index)
+            self._compaction.compacted(index)

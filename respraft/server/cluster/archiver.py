@@ -23,7 +23,6 @@ from respraft.replica.compaction import ENTRY_BYTES
 from respraft.replica.payload import KIND_OFFSET, KIND_RULING, kind_of, newest_offset
 from respraft.server.cluster.skipping import emptied, skipped_indexes
 from respraft.server.stats import metrics
-from respraft.server.stats.disk import free_bytes_of
 
 INTERVAL_S: Final = 2.0
 """From one segment to the next. Object storage charges for each request."""
@@ -140,12 +139,7 @@ class Archiver:
                 await self._catch_up()
 
     def _needed(self) -> list[Index]:
-        """Return the entry behind which the log should stay, unless it has grown too large."""
-        config, log_bytes = self._node.config, self._node.log_store.status().size_bytes
-        room = free_bytes_of(config.node.data_dir) - 2 * config.storage.free_bytes_min
-        # `Compaction` has the exact limit, but counts only since the start of the process.
-        if log_bytes > min(room, 2 * max(config.raft.keep_bytes_max, config.raft.compact_bytes)):
-            return []
+        """Return the entry behind which the log should stay. `replica/retention.py` has the limit."""
         return [max(self._log.base_index, self.span.last.entry if self.span else 0)]
 
     async def _catch_up(self) -> None:

@@ -379,7 +379,7 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
         raise wrong_arity(name)
     match arguments[0].upper():
         case b"NOW":
-            return server.persistence.save()
+            return server.persistence.save(compact_all=True)
         case b"LIST":
             return [_snapshot(each) for each in server.stats.snapshots()]
         case _:

@@ -3,6 +3,7 @@
 from typing import Any
 
 from respraft.node.node import ConsensusNode
+from respraft.replica.retention import SMALL_STATE_BYTES
 from respraft.resp.replies import OK
 from respraft.server.runtime.deferred import Deferred
 
@@ -17,8 +18,11 @@ class Persistence:
         """When the state was last flushed, or the process began, in Unix seconds."""
         return self._node.states.flushed_s
 
-    def save(self) -> Deferred:
-        """Flush the state and compact the log. The reply is OK when that is done."""
+    def save(self, *, compact_all: bool = False) -> Deferred:
+        """Flush the state and compact the log. The reply is OK when that is done.
+
+        Scripts send BGSAVE regularly. So only `compact_all` may cost an absent member a large snapshot.
+        """
         reply = Deferred()
 
         def done() -> None:
@@ -26,7 +30,8 @@ class Persistence:
             reply.resolve(OK)
 
         self.saves_in_progress += 1
-        self._node.compact(done)
+        is_large = self._node.replica.snapshots.retention.disk.state_bytes > SMALL_STATE_BYTES
+        self._node.compact(done, for_absent=is_large and not compact_all)
         return reply
 
     def flush_soon(self) -> None:

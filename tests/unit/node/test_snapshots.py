@@ -9,9 +9,11 @@ from typing import Any, cast
 
 import pytest
 
+from respraft.config import RaftConfig
 from respraft.node.snapshots import StateThread
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, NodeId
+from respraft.replica.retention import Retention
 from respraft.storage import pacing
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import RocksStateStore
@@ -31,6 +33,8 @@ class Surroundings:
         self.offers: dict[NodeId, Offer] = {}
         self.arrived: dict[NodeId, asyncio.Event] = {}
         self.events: list[str] = []
+        retention = Retention(RaftConfig(), 0)
+        self.snapshots = SimpleNamespace(retention=retention, obstacle=retention.obstacle)
         self._store = store
         self._changed = asyncio.Event()
         self._loop = asyncio.get_running_loop()
@@ -66,7 +70,9 @@ class Surroundings:
         self.events.append("died")
         self._loop.call_soon_threadsafe(self._changed.set)
 
-    async def send_snapshot(self, to: NodeId, offer: Offer, read: Callable[[str, int, int], bytes]) -> None:
+    async def send_snapshot(
+        self, to: NodeId, offer: Offer, read: Callable[[str, int, int], bytes], progress
+    ) -> None:
         assert [len(read(name, 0, size)) for name, size in offer.files] == [size for _, size in offer.files]
         self.offers[to] = offer
         self.arrived[to] = asyncio.Event()

@@ -4,7 +4,7 @@ from typing import Any
 
 from respraft.config import RaftConfig
 from respraft.raft.message import KIND_NORMAL, Entry
-from respraft.replica.compaction import ENTRY_BYTES, MARK_ENTRIES, Compaction
+from respraft.replica.compaction import ENTRY_BYTES, MARK_ENTRIES, MARKS_MAX, Compaction
 from respraft.replica.payload import Body
 from tests.unit.replica.cluster import Cluster
 
@@ -44,29 +44,21 @@ def test_bytes_are_counted_before_compression() -> None:
 
 
 def test_a_margin_of_entries_or_bytes_is_kept_whichever_is_less() -> None:
-    by_entries = compaction(keep_entries=100)
-    assert by_entries.compactable_index(4000, [], margin=True) == 3900
-    kept = 4000 - compaction(keep_bytes=1 << 20).compactable_index(4000, [], margin=True)
+    assert compaction(keep_entries=100).before_margin(4000) == 3900
+    kept = 4000 - compaction(keep_bytes=1 << 20).before_margin(4000)
     assert (1 << 20) <= kept * (1000 + ENTRY_BYTES) < (1 << 20) + MARK_ENTRIES * 2000
-    assert compaction(keep_entries=100).compactable_index(4000, [], margin=False) == 4000
-    assert compaction(keep_entries=100_000).compactable_index(4000, [], margin=True) <= 0
+    assert compaction(keep_entries=100_000).before_margin(4000) <= 0
 
 
-def test_what_followers_and_transfers_need_is_kept_within_a_limit() -> None:
-    policy = compaction(keep_entries=0)
-    assert policy.compactable_index(4000, [3990, 3000], margin=True) == 3000
-    policy.transfer_begun(3, 2500)
-    assert policy.compactable_index(4000, [3990], margin=True) == 2500
-    policy.transfer_ended(3)
-    assert policy.compactable_index(4000, [3990], margin=True) == 3990
-    limited = compaction(keep_entries=0, keep_bytes_max=1 << 20)
-    limited.transfer_begun(3, 100)
-    assert limited.compactable_index(4000, [3990, 200], margin=True) == 3990
-
-
-def test_the_number_of_marks_is_limited() -> None:
-    policy = compaction(keep_entries=0)
-    policy.compactable_index(4000, [], margin=True)
+def test_a_log_of_100_gb_has_few_marks_and_is_still_measured_well() -> None:
+    policy, payload = Compaction(RaftConfig(), 0), bytes(10**6 - ENTRY_BYTES)
+    for index in range(1, 100_001):
+        policy.applied([Entry(index, 1, 0, KIND_NORMAL, payload)])
+    assert len(policy._mark_indexes) <= MARKS_MAX
+    for index in range(0, 100_000, 777):
+        assert 0 <= policy.bytes_after(index) - (100_000 - index) * 10**6 < 10**8
+    assert policy.before_margin(100_000) == 99_991
+    policy.compacted(100_000)
     assert len(policy._mark_indexes) == len(policy._mark_bytes) == 1
 
 

@@ -1,0 +1,149 @@
+"""For whom the log is kept, at the sizes of a large cluster. An entry has 1 MB."""
+
+import pytest
+
+from respraft.config import ConfigError, RaftConfig
+from respraft.node.retention_log import RetentionLog
+from respraft.raft.message import KIND_NORMAL, Entry
+from respraft.replica import retention
+from respraft.replica.compaction import ENTRY_BYTES, Compaction
+from respraft.replica.message import HealthReport
+from respraft.replica.retention import Disk, Loss, Retention, room_for_log
+
+MB, GB = 10**6, 10**9
+PAYLOAD = bytes(MB - ENTRY_BYTES)
+PEER = 3
+
+
+class Node:
+    """It has compacted 100 entries, and its peer has them."""
+
+    def __init__(self, state_gb, free_gb=1000, **settings):
+        self.config = RaftConfig(**settings)
+        self.state, self.space = int(state_gb * GB), free_gb * GB
+        self.base, self.members = 100, [PEER]
+        self.start(100)
+        self.hear(100)
+
+    def start(self, applied):
+        self.log, self.retention = Compaction(self.config, applied), Retention(self.config, self.base)
+        self.log.inherit(self.base, applied, (applied - self.base) * MB)
+
+    def hear(self, index, snapshot=0, ready=True):
+        self.retention.link_changed(PEER, is_up=True)
+        self.retention.on_report(HealthReport(PEER, "", True, True, 0, ready, index, snapshot))
+
+    def lose_link(self):
+        self.retention.link_changed(PEER, is_up=False)
+        return self
+
+    def write(self, count, matched=None, archive=()):
+        """Apply entries, compact, and return how many stay."""
+        for _ in range(count):
+            self.log.applied([Entry(self.log.index + 1, 1, 0, KIND_NORMAL, PAYLOAD)])
+        size = (self.log.index - self.base) * MB
+        self.retention.disk = Disk(self.state, size, room_for_log(size, self.space - size, 128 << 20))
+        followers = {} if matched is None else {PEER: matched}
+        self.base = self.retention.compactable_index(
+            self.log, self.base, self.log.index, members=self.members, followers=followers, archive=archive
+        )
+        self.log.compacted(self.base)
+        return self.log.index - self.base
+
+
+@pytest.mark.parametrize(
+    ("arguments", "kept", "reason"),
+    [
+        ({"state_gb": 5}, 4950, retention.CHEAPER),
+        ({"state_gb": 100, "free_gb": 4}, 1900, retention.NO_ROOM),
+        ({"state_gb": 100, "keep_bytes": 8 << 20}, 8, retention.ABOVE_MARGIN),
+        ({"state_gb": 100, "keep_entries": 50}, 50, retention.ABOVE_MARGIN),
+        ({"state_gb": 100, "keep_bytes_max": GB}, 1000, retention.ABOVE_MAX),
+    ],
+)
+def test_the_log_stays_for_an_absent_member_up_to_a_limit_and_is_then_given_up_once(arguments, kept, reason):
+    node = Node(**arguments).lose_link()
+    assert node.write(kept) == kept
+    assert node.write(100) == node.write(5) == 0
+    assert node.retention.take_losses() == [Loss(PEER, reason, after_snapshot=False)]
+
+
+def test_the_log_goes_as_the_member_catches_up_or_is_removed():
+    node = Node(100).lose_link()
+    assert node.write(3000) == 3000
+    node.hear(2100)
+    assert node.write(0) == 1000
+    node.members = []
+    assert node.write(0) == 0
+
+
+def test_a_restart_forgets_neither_the_absent_member_nor_the_size_of_the_log():
+    node = Node(5).lose_link()
+    node.write(4000)
+    node.start(node.log.index)
+    assert node.write(900) == 4900
+    assert node.write(200) == 0
+
+
+def test_a_member_of_an_older_release_holds_the_log_only_while_it_is_away_or_not_ready():
+    node = Node(100)
+    node.hear(None)
+    assert node.write(500) == 0
+    assert node.lose_link().write(500) == 500
+    node.hear(None, ready=False)
+    assert node.write(500) == 1000
+    node.hear(None)
+    assert node.write(0) == 0
+
+
+@pytest.mark.parametrize("leads", [True, False])
+def test_all_that_is_written_during_a_snapshot_stays_until_the_member_has_caught_up(leads):
+    node = Node(0.5)
+    node.hear(0, snapshot=0 if leads else 100)
+    if leads:
+        node.retention.transfer_begun(PEER, 100)
+    assert node.write(5000) == 5000
+    node.retention.transfer_ended(PEER)
+    node.hear(600)
+    assert node.write(200, matched=600 if leads else None) == 4700
+    assert node.write(2000, matched=600 if leads else None) == 0
+    assert node.retention.take_losses() == [Loss(PEER, retention.TOO_SLOW, after_snapshot=True)]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [({"free_gb": 2}, retention.NO_ROOM), ({"keep_bytes_max": GB}, retention.ABOVE_MAX)],
+)
+def test_a_transfer_learns_why_its_log_was_given_up(arguments, reason):
+    node = Node(100, **arguments)
+    node.retention.transfer_begun(PEER, 100)
+    assert (node.write(900), node.retention.obstacle(PEER)) == (900, "")
+    assert (node.write(200), node.retention.obstacle(PEER)) == (0, reason)
+
+
+def test_a_full_disk_still_sends_a_snapshot_if_little_is_written():
+    node = Node(100, free_gb=0)
+    node.retention.transfer_begun(PEER, 100)
+    assert node.write(5) == 5
+
+
+@pytest.mark.parametrize(("arguments", "kept"), [((2,), 3950), ((0.01,), 1000), ((100, 4), 1900)])
+def test_the_archive_has_the_limit_of_a_connected_follower(arguments, kept):
+    archiving, leading = Node(*arguments), Node(*arguments)
+    archiving.members = []
+    assert archiving.write(kept, archive=[100]) == leading.write(kept, matched=100) == kept
+    assert archiving.write(100, archive=[100]) == leading.write(100, matched=100) == 0
+
+
+def test_old_defaults_get_one_warning_when_the_data_has_outgrown_them(caplog):
+    old = RetentionLog(RaftConfig(keep_bytes=8 << 20, keep_entries=10_000, keep_bytes_max=1 << 30))
+    for size, keys in ((MB, []), (200 * MB, ["bytes", "entries"]), (5 * GB, ["bytes_max"]), (9 * GB, [])):
+        caplog.clear()
+        old.check_settings(Disk(size))
+        RetentionLog(RaftConfig()).check_settings(Disk(size))
+        assert [each.split()[0] for each in caplog.messages] == [f"raft.keep_{key}" for key in keys]
+
+
+def test_a_limit_of_zero_is_refused_with_the_automatic_value():
+    with pytest.raises(ConfigError, match="at least 1024, or -1"):
+        RaftConfig(keep_bytes_max=0)
