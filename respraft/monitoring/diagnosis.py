@@ -479,6 +479,24 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
         )
 
 
+def _snapshots(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
+        for each in node.transfers:
+            if each.size_bytes:
+                left = "" if each.left_ms is None else f", about {_age(each.left_ms)} left"
+                yield (
+                    f"Node {node.id} sends node {each.peer} a snapshot: {each.sent_bytes // MIB} of "
+                    f"{each.size_bytes // MIB} MiB ({100 * each.sent_bytes // each.size_bytes}%){left}."
+                )
+
+
+def _failed_snapshots(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
+        for each in node.transfers:
+            if each.failure:
+                yield f"A snapshot from node {node.id} for node {each.peer} has failed: {each.failure}."
+
+
 def _two_voters(cluster: Cluster) -> Iterator[str]:
     """This is no finding: a script that adds one node after the other may wait for exit code 0."""
     if len(cluster.voters) == 2:
@@ -764,6 +782,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _data),
     (Weight.WARNING, _hosts),
     (Weight.WARNING, lambda cluster: cluster.links),
+    (Weight.WARNING, _failed_snapshots),
     (Weight.WARNING, _absences),
     (Weight.WARNING, _cuts),
     (Weight.WARNING, _suspects),
@@ -772,6 +791,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _one_side),
     (Weight.WARNING, _late_backups),
     (Weight.WAITING, lambda cluster: _no_slots(cluster, is_planned=True)),
+    (Weight.NOTE, _snapshots),
     (Weight.NOTE, _after_bad_entry),
     (Weight.NOTE, _large_revisions),  # It never ends, so it must not change the exit code.
     (Weight.NOTE, _two_voters),

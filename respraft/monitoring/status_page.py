@@ -336,7 +336,8 @@ def _hidden(node: NodeView) -> NodeView:
         node = replace(node, backups=replace(node.backups, failure="its log says why"))
     if node.backups is not None and node.backups.empty_start:
         node = replace(node, backups=replace(node.backups, empty_start=note_name("HISTORY")))
-    return replace(node, address=_HIDDEN, link_failures=failures)
+    transfers = tuple(replace(each, failure=each.failure and "its log says why") for each in node.transfers)
+    return replace(node, address=_HIDDEN, link_failures=failures, transfers=transfers)
 
 
 class Visitors:

@@ -7,6 +7,7 @@ name and type, and a new field has a default that means "nothing is wrong". `Sta
 from dataclasses import dataclass
 from typing import Final
 
+from respraft.node.transfers import TransferStatus
 from respraft.replica.status import SuspectStatus
 from respraft.watchdog.stall import Stall
 
@@ -161,6 +162,8 @@ class NodeView:
     """Why a node with the same CA file refuses its certificate."""
     backups: BackupStatus | None = None
     """None: it makes none."""
+    transfers: tuple[TransferStatus, ...] = ()
+    """The snapshots that it sends."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

@@ -140,6 +140,7 @@ class Stats:
             rivals=self._node.rivals.present(),
             certificate_refusal=self._node.certificates.refusal if self._node.certificates else "",
             backups=self._backups() if self._backups else None,
+            transfers=self._node.states.transfers(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),
