@@ -35,6 +35,7 @@ def calm(faults: Faults) -> Faults:
     return replace(
         faults,
         loss=0.0,
+        full_disks=0.0,
         repeat=0.0,
         late_requests=0.0,
         newer_batches=0.0,

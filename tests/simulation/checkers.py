@@ -137,13 +137,13 @@ class TransfersCanBeFollowed:
     """While a leader sends a snapshot, it keeps the entries that the peer needs next, up to a size limit.
 
     The checker does not know exactly what a node may remove at this limit. So it only checks runs that stay
-    below the limit.
+    below the limit, and nodes whose disk was never full.
     """
 
     def __init__(self, committed: Sequence[Entry], keep_bytes_max: int) -> None:
         """`committed` is the committed log. It grows during the run."""
         self._committed = committed
-        self._keep_bytes_max = keep_bytes_max
+        self._keep_bytes_max = keep_bytes_max if keep_bytes_max > 0 else float("inf")
         self._counted = self._bytes = 0
 
     def cut(self, node: SimulatedNode, first_index: Index) -> None:
@@ -152,7 +152,7 @@ class TransfersCanBeFollowed:
             self._bytes += size_of(entry.payload) + ENTRY_BYTES
         self._counted = len(self._committed)
         for peer, index in node.states_thread.brought.items():
-            assert first_index <= index + 1 or self._bytes >= self._keep_bytes_max, (
+            assert first_index <= index + 1 or self._bytes >= self._keep_bytes_max or node.space.was_full, (
                 f"n{node.id} removes entries below {first_index}, but n{peer} gets a snapshot up to {index}"
             )
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import READ_MODES, TICK_MS, RaftConfig
+from respraft.config.values import AUTOMATIC
 from respraft.node.driver import REST_TICKS_MAX
 from respraft.raft.state import DISTANCE_MS_MIN
 
@@ -23,6 +24,8 @@ LEVELS: Final = (
     *[(first, FEATURE_LEVEL) for first in (1, 2, 3)],
 )
 """Choices for `Faults.levels`. Another number of them would move the seeds that find mutations."""
+
+LARGE_STATE: Final = 100 << 30
 
 WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "rejoins": 0.0,
@@ -53,6 +56,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "uneven": 0.0,
     "followed": 0.0,
     "holds": 0.0,
+    "state_bytes": 0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -147,6 +151,10 @@ class Faults:
 
     looks: float  # Share of turns after which the state is compared with other nodes'. This writes the state.
 
+    # Retention of the log (`space.py`).
+    state_bytes: int  # How large nodes take their state to be. 0: the settings have fixed limits.
+    full_disks: float  # Share of the time in which a disk has little or no room for the log.
+
     # Long commands (`long_commands.py`).
     long_writes: float  # Share of entries in which a write counts as too long, whatever its work is.
     long_reads: float  # Share of reads that count as too long.
@@ -240,7 +248,9 @@ def of_run(seed: int, rng: random.Random, overrides: Mapping[str, Any]) -> Fault
     """Draw settings, and override some. Most runs with links that stall get right clocks, for `ttls.py`."""
     drawn = draw(rng)
     clocks = RIGHT_CLOCKS if overrides.get("holds", drawn.holds) and seed % 4 else {}
-    return replace(drawn, **{**clocks, **overrides})
+    run = replace(drawn, **{**clocks, **overrides})
+    automatic = replace(run.raft, keep_bytes=AUTOMATIC, keep_entries=AUTOMATIC, keep_bytes_max=AUTOMATIC)
+    return replace(run, raft=automatic) if run.state_bytes else run
 
 
 def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
@@ -280,6 +290,8 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "uneven": later.choice((0.0, 0.0, 2.0)),
         "followed": later.choice((0.0, 0.5)),
         "holds": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
+        "state_bytes": later.choice((0, 0, 0, 2000, 20_000, LARGE_STATE)),
+        "full_disks": later.choice((0.0, 0.1, 0.5)),
     }
 
 

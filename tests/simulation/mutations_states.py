@@ -19,15 +19,16 @@ from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint
 from respraft.raft.progress import Progress
 from respraft.raft.ready import RaftStatus
 from respraft.replica.answer import Answer
-from respraft.replica.compaction import Compaction
 from respraft.replica.proposer import Proposer
 from respraft.replica.resignation import Resignation
+from respraft.replica.retention import Retention
 from respraft.replica.session import Session, SessionTable
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage import state_batches
 from respraft.storage.state_batches import HALF_WAY, Piece, Step
 from tests.simulation import state_disk
+from tests.simulation.faults import LARGE_STATE
 from tests.simulation.mutations import Mutation, Replacement
 from tests.simulation.state_disk import StateDisk
 
@@ -49,6 +50,15 @@ _CUTS: Final = {
     "wipes": 0.0,
 }
 
+
+# Like `_CUTS`, and the log is kept as for much data.
+_KEPT: Final = {
+    **_CUTS,
+    "state_bytes": LARGE_STATE,
+    "own_sizes": True,
+    "flushes": 0.0,
+    "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
+}
 
 # Like `_CUTS`, and only a flush makes changes durable.
 _LATE: Final = {**_CUTS, "gathered": 1000}
@@ -155,10 +165,10 @@ def _base_has_no_term() -> Sequence[Replacement]:
 
 
 def _cut_past_a_transfer() -> Sequence[Replacement]:
-    def transfer_begun(self: Compaction, peer: NodeId, index: Index) -> None:
+    def transfer_begun(self: Retention, peer: NodeId, index: Index) -> None:
         return
 
-    return [(Compaction, "transfer_begun", transfer_begun)]
+    return [(Retention, "transfer_begun", transfer_begun)]
 
 
 def _damaged_chunks_are_taken() -> Sequence[Replacement]:
@@ -267,6 +277,20 @@ STATE_MUTATIONS: Final = (
     ),
     Mutation("the base of the log has no term", 30, _base_has_no_term, _CUTS),
     Mutation("the log is compacted although a transfer needs it", 60, _cut_past_a_transfer, _TRANSFERS),
+    Mutation(
+        "the log is not kept for a member that is away",
+        30,
+        lambda: [(Retention, "_refusal_for_absent", lambda *_: "never")],
+        {**_KEPT, "full_disks": 0.0},
+        shows="has missed",
+    ),
+    Mutation(
+        "the log is kept on a full disk",
+        30,
+        lambda: [(Retention, "_refusal", lambda *_: "")],
+        {**_KEPT, "full_disks": 0.5},
+        shows="on a full disk",
+    ),
     Mutation(
         "a leader does not ask whether a snapshot has arrived",
         60,

@@ -41,6 +41,7 @@ from tests.simulation.long_commands import LongCommands, SimulatedWorkers, Step
 from tests.simulation.machine import Batch, WatchedMachine
 from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLinks, SimulatedLoop
 from tests.simulation.room import Room
+from tests.simulation.space import Space
 from tests.simulation.stalls import Hangs
 from tests.simulation.state_disk import AlwaysAhead, SimulatedThread, StateDisk
 from tests.simulation.states import SimulatedStates
@@ -151,11 +152,16 @@ class DiskCopy(NamedTuple):
 
 
 class WatchedCore(RaftNode):
-    """A core that reports each `Ready`, each entry it creates, and each commit."""
+    """A core that reports each `Ready`, each entry it creates, each commit and each compaction."""
 
     watch: Callable[[Ready], None]
     watch_append: Callable[[Entry], None]
     watch_commit: Callable[[], None]
+    watch_cut: Callable[[Index], None]
+
+    def compact_to(self, index: Index) -> None:
+        self.watch_cut(index)
+        super().compact_to(index)
 
     def commit_to(self, index: Index) -> bool:
         news = super().commit_to(index)
@@ -216,6 +222,7 @@ class SimulatedNode:
     replica: "WatchedReplica"
     driver: Driver
     room: Room
+    space: Space
     workers: SimulatedWorkers
     states_thread: SimulatedStates
     _loop: SimulatedLoop
@@ -231,6 +238,7 @@ class SimulatedNode:
         self.gone = False  # Switched off for good.
         self.replaces = NOBODY  # The lost node whose place and address this node takes.
         self.killed = False  # Only the process of the last life ended. The host still ran.
+        self.has_claimed_more = False  # Than its log may have: it has lost a disk, or reported a snapshot.
         self.observed_us = 0  # When the node last read its clocks.
         self.lives = 0  # Number of lives of all incarnations. It identifies the present life.
         self.disk = LogDisk()
@@ -424,6 +432,7 @@ class SimulatedNode:
         self.world.say(f"n{self.id} loses its disk")
         self.world.wiped(self)
         self.incarnation += 1000
+        self.has_claimed_more = True
         self.disk = LogDisk()
         self.states = {1: StateDisk()}
         self.state_number = 1
@@ -437,6 +446,7 @@ class SimulatedNode:
         self.world.say(f"n{self.id} goes back to an older copy of its disk")
         self.world.wiped(self)
         self.incarnation += 1000
+        self.has_claimed_more = True
         copy = self.copy
         self.disk = LogDisk()
         self.disk.content += copy.log
@@ -458,6 +468,7 @@ class SimulatedNode:
     def want_flush(self) -> None:
         """Request a flush and a compaction, as RAFT.SNAPSHOT NOW does. Pass this to `give()`."""
         self.wake()
+        self.space.was_told_to_compact = True
         self.replica.snapshots.want_flush()
 
     def hear_of_members(self) -> None:
@@ -521,6 +532,8 @@ class SimulatedNode:
     def _drive(self) -> Driver:
         self._loop = self.loop_type(self)
         self.room = Room(self, self._loop)
+        self.space = Space(self, self._loop)
+        self.core.watch_cut = self.space.cut
         self.states_thread = SimulatedStates(self)
         return Driver(
             loop=self._loop,

@@ -147,6 +147,13 @@ OF_RECORDS: Final[Table] = {
 """Limits of such runs at which a connection is closed. The first choices are the product's."""
 
 BY_NODE: Final[Table] = {
+    "replica.compaction.MARGIN_ENTRIES MARK_ENTRIES MARKS_MAX": (
+        (10_000, 1000, 8192),
+        (0, 1, 8192),
+        (0, 1, 16),
+        (5, 3, 64),
+    ),
+    "replica.retention.LAG_BYTES_MIN": (1 << 30, 1 << 30, 5000),
     "keyspace.flusher.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
     "keyspace.flusher.COPIED_BYTES_MAX": (4 << 20, 0),
     "keyspace.cache.STALE_BYTES_MAX": (4 << 20, 0, 500),

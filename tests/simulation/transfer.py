@@ -174,7 +174,11 @@ class Sending:
 
     def _look(self, connection: Connection) -> None:
         if self._ended is not None:
-            if connection.stands:
+            if self._node.world.faults.state_bytes and self._node.replica.snapshots.obstacle(self._peer):
+                self._node.say(f"stops the snapshot for n{self._peer}")
+                connection.end()
+                self._end(False)
+            elif connection.stands:
                 self._later(LOOK_US, lambda: self._look(connection))
             else:
                 self._pumping = False
@@ -221,6 +225,11 @@ class Arriving:
         self._life = node.lives
         self._arrived = arrived
         self._reception: _Reception | None = None
+
+    @property
+    def index(self) -> int:
+        """Of the snapshot that is incomplete; 0: there is none."""
+        return self._reception.receiver.offer.index if self._reception else 0
 
     def offered(
         self, connection: Connection, offer: Offer, answer: Callable[[SnapshotMessage], None]
