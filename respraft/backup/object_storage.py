@@ -42,6 +42,9 @@ RETRIES: Final = 8
 RETRY_S: Final = 5
 """How often and for how long one that fails is repeated."""
 
+BYTES_PER_RETRY_S: Final = 256 << 20
+"""A large upload has more to lose. It gets a second for so many bytes, up to REQUEST_S."""
+
 _REMEDIES: Final = {
     "301": "Set AWS_REGION to the region of the bucket",
     "400": "Check AWS_REGION, AWS_ENDPOINT_URL and AWS_SESSION_TOKEN",
@@ -61,7 +64,9 @@ _OTHER_LOGINS: Final = (
 
 
 @cache
-def _store_of(bucket: str, variables: frozenset[tuple[str, str]], *, streams: bool = False) -> S3Store:
+def _store_of(
+    bucket: str, variables: frozenset[tuple[str, str]], *, streams: bool = False, retry_s: int = RETRY_S
+) -> S3Store:
     given = dict(variables)
     endpoint = next(
         filter(None, map(given.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), ""
@@ -88,7 +93,10 @@ def _store_of(bucket: str, variables: frozenset[tuple[str, str]], *, streams: bo
             bucket,
             disable_bulk_delete=True,  # Some servers lack it.
             client_options=options,
-            retry_config={"max_retries": RETRIES, "retry_timeout": timedelta(seconds=RETRY_S)},
+            retry_config={
+                "max_retries": RETRIES * retry_s // RETRY_S,
+                "retry_timeout": timedelta(seconds=retry_s),
+            },
         )
     except OSError as error:
         raise ConfigError(f"AWS_CA_BUNDLE: {error.filename} cannot be read: {error.strerror}") from None
@@ -147,7 +155,9 @@ class ObjectPlace:
     @contextmanager
     def create(self, size: int | None = None) -> Iterator[BinaryIO]:
         # Only `put` aborts an upload that fails. It wants to read the content, so it gets a thread.
-        part_bytes = max(PART_BYTES, (UNKNOWN_BYTES if size is None else size) // PARTS_MAX)
+        size = UNKNOWN_BYTES if size is None else size
+        part_bytes, retry_s = max(PART_BYTES, size // PARTS_MAX), min(size // BYTES_PER_RETRY_S, REQUEST_S)
+        store = _store_of(self.bucket, _variables(), retry_s=retry_s) if retry_s > RETRY_S else self.store
         (reading, writing), is_whole, ended = os.pipe(), threading.Event(), Future[None]()
 
         def parts(pipe: BinaryIO) -> Iterator[bytes]:
@@ -159,9 +169,7 @@ class ObjectPlace:
             with os.fdopen(reading, "rb") as pipe:
                 try:
                     with self.asking():
-                        self.store.put(
-                            self.key, parts(pipe), chunk_size=part_bytes, max_concurrency=PARTS_AT_ONCE
-                        )
+                        store.put(self.key, parts(pipe), chunk_size=part_bytes, max_concurrency=PARTS_AT_ONCE)
                     ended.set_result(None)
                 except BaseException as error:
                     ended.set_exception(error)
