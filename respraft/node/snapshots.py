@@ -187,6 +187,7 @@ class StateThread(States, SnapshotOwner):
         self._opened: dict[int, StateStore] = {}  # Received snapshots that are not installed yet, by number.
         self._sending: dict[NodeId, asyncio.Task[None]] = {}
         self._transfers: dict[NodeId, Transfer] = {}  # The present or last one for each peer.
+        self._streams: dict[asyncio.Timeout, Path] = {}  # What ends each running one, and its files.
         self._target: _Target | None = None  # Of the last snapshot that has begun to arrive.
         self._shared: _Snapshot | None = None  # For all peers that need one now.
         self._arrivals: set[asyncio.Task[None]] = set()
@@ -217,6 +218,13 @@ class StateThread(States, SnapshotOwner):
         """Let the running transfers fail, so that their snapshot is removed."""
         for transfer in self._transfers.values():
             transfer.obstacle = reason
+        for deadline in self._streams:  # A peer that hangs would delay the failure.
+            if not deadline.expired():
+                deadline.reschedule(0)
+
+    def sent_checkpoints(self) -> set[Path]:
+        """Return the directories of the snapshots that are being sent."""
+        return set(self._streams.values())
 
     def note_failure(self, peer: NodeId, reason: str) -> None:
         """Count and log a snapshot that has not helped a peer."""
@@ -381,6 +389,7 @@ class StateThread(States, SnapshotOwner):
                 raise SnapshotFailed(transfer.obstacle)
 
         snapshot.users += 1
+        deadline = asyncio.timeout(None)
         try:
             offer, files = await asyncio.shield(snapshot.taken)
             _log.info(
@@ -390,8 +399,13 @@ class StateThread(States, SnapshotOwner):
                 offer.size,
             )
             transfer.begin(offer.size, time.monotonic())
-            await self._network().send_snapshot(peer, offer, files.read, progress)
+            async with deadline:
+                self._streams[deadline] = files.path
+                await self._network().send_snapshot(peer, offer, files.read, progress)
+        except TimeoutError as error:
+            raise SnapshotFailed(transfer.obstacle or str(error)) from error
         finally:
+            self._streams.pop(deadline, None)
             self._release(snapshot)
         transfer.advance(offer.size, time.monotonic())
         self.counters.sent += 1

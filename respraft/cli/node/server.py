@@ -339,7 +339,8 @@ async def _start(
         await http.start(config.http, node.certificates)
 
     def pins() -> list[Pin]:
-        return [*server.backups.pins(), *(backups.pins if backups else ())]
+        sent = [Pin(path, node.states.abort_sending) for path in node.states.sent_checkpoints()]
+        return [*sent, *server.backups.pins(), *(backups.pins if backups else ())]
 
     disk = DiskWatch(
         config.node.data_dir,
