@@ -29,6 +29,7 @@ from respraft.compat import at_level
 from respraft.config import TICK_MS, ClientConfig
 from respraft.raft.message import Index, NodeId
 from respraft.raft.node import RaftNode
+from respraft.raft.ready import Role
 from respraft.replica.feature_level import Peer
 from respraft.replica.message import HealthReport
 
@@ -56,6 +57,11 @@ stalled."""
 
 BYTES_PER_MS: Final = 8 << 10
 """A large log write gets the additional time that it takes at this speed."""
+
+BEHIND_ENTRIES: Final = 1000
+YIELD_TIMEOUTS: Final = 3
+"""A node with more committed entries to apply would serve nobody as a leader. So it lets another one campaign
+first, for so many election timeouts. Its own log may be the only one that is long enough."""
 
 LOOK_TICKS: Final = 5
 REPORT_MS: Final = 250
@@ -150,7 +156,10 @@ class Health:
         self._find_stall(waited)
         problem = self.stall or (DATA if state_is_wrong else "")
         writes_log = self.stall != LOG and waited[LOG] < DOUBT_MS
-        can_lead = not problem and not loading and self.waited_ms < DOUBT_MS
+        is_behind = (
+            core.role is not Role.LEADER and core.commit_index - core.log.applied_index > BEHIND_ENTRIES
+        )
+        can_lead = not (problem or loading or is_behind) and self.waited_ms < DOUBT_MS
         self._report(
             HealthReport(
                 core.node_id,
@@ -170,7 +179,9 @@ class Health:
         self.refuses_writes = self.refuses_reads or (blocked and self.is_overdue)
 
         # A node that can write its log may be the only one whose log is long enough to win an election.
-        core.abstain(bool(self.stall) and (write_ms >= DOUBT_MS or self.is_dispensable()))
+        is_early = core.ticks - core.leader_heard_tick < YIELD_TIMEOUTS * core.election_ticks
+        yields = is_behind and is_early and bool(self.successors())
+        core.abstain(yields or (bool(self.stall) and (write_ms >= DOUBT_MS or self.is_dispensable())))
         reports = {each: report for each, (report, _) in self._reports.items()} | {core.node_id: self._own}
         core.stalled = frozenset([each for each, report in reports.items() if report.problem in (LOG, STATE)])
         core.avoided = frozenset(

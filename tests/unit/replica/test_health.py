@@ -7,7 +7,7 @@ from respraft.raft.message import NOBODY, TimeoutNow
 from respraft.raft.ready import Role, TransferRefused
 from respraft.replica import resignation
 from respraft.replica.answer import Refusal
-from respraft.replica.health import LOG, RECOVERY_MS, SILENT, STALL_MS, STATE
+from respraft.replica.health import BEHIND_ENTRIES, LOG, RECOVERY_MS, SILENT, STALL_MS, STATE
 from respraft.replica.message import HealthReport
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
@@ -220,3 +220,17 @@ def test_a_slow_node_leads_for_a_while_only_if_an_operator_names_it(monkeypatch:
     assert cluster.leader() is slow
     probe(cluster, 2000, {slow.id: 50})
     assert cluster.leader() is not slow
+
+
+@pytest.mark.parametrize("place", [0, 1])
+def test_a_follower_with_much_to_apply_lets_another_one_lead(place: int, monkeypatch) -> None:
+    cluster = healthy()
+    leader, late, other = cluster.leader(), cluster.followers()[place], cluster.followers()[1 - place]
+    monkeypatch.setattr(late.machine, "takes_more", lambda: False)
+    for _ in range(BEHIND_ENTRIES + 1):
+        cluster.ask(leader.id, "INCR key")
+    cluster.advance(300)
+    cluster.crash(leader.id)
+    late.replica.peer_gone(leader.id)
+    cluster.advance(1500)
+    assert cluster.leader_id() == other.id
