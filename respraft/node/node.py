@@ -63,6 +63,7 @@ from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory, lacks_hard_links
 from respraft.storage.interface import LogStore
 from respraft.storage.log import RocksLog, open_log
+from respraft.storage.log_check import CHECKED_BYTES_MAX
 from respraft.storage.log_head import adopt_log, start_log
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.rejoin import check_copy, give_up_copy
@@ -149,6 +150,7 @@ class ConsensusNode(Generic[M]):
                     config.node.id,
                     config.cluster.id,
                     memory_bytes=config.node.memory_bytes,
+                    checked_bytes_max=CHECKED_BYTES_MAX,
                 )
                 opened.callback(log.close)
             else:

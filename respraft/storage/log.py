@@ -18,7 +18,8 @@ Removed entries are deleted as a range in such a batch. A compaction frees their
    `tolerate_corrupted_tail_records`: unreadable records are an error, except at the end. (The default mode
    silently drops synced writes behind a flipped bit. This mode does so for some bits, too.)
 3. Compare the write counter with the mark: a log that ends before the mark has lost writes.
-4. Read every entry: its checksums, index and term, and whether it follows the previous entry.
+4. Read every entry: its checksums, index and term, and whether it follows the previous entry. A node
+   leaves out the older entries of a very long log (`CHECKED_BYTES_MAX`).
 5. Cut the torn write off, open the database for writing, and store the identity with a higher start counter.
 
 A log without a mark is refused as well. A directory that lacks one file may lack others, for example after an
@@ -39,10 +40,10 @@ from respraft.raft.ready import HardState
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, make_directory, sync_directory
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StorageFailed
-from respraft.storage.log_check import check_log, check_no_state, is_new, refusal_of
+from respraft.storage.log_check import SUSPECT_FILE, check_log, check_no_state, is_new, refusal_of
 from respraft.storage.log_head import after_append, after_cut, after_install, identity_at_start
 from respraft.storage.log_mark import Mark
-from respraft.storage.log_options import log_options
+from respraft.storage.log_options import in_sequence, log_options
 from respraft.storage.log_payloads import PAYLOAD_BYTES_MIN, PayloadFiles, read_payload
 from respraft.storage.log_record import Found, RecordDamaged
 from respraft.storage.log_space import LogSpace
@@ -290,12 +291,15 @@ class RocksLog(LogStore):
         try:
             return self._read(low, high, bytes_max, whole=whole)
         except Exception as error:
+            with contextlib.suppress(OSError):
+                (self._directory.path / SUSPECT_FILE).touch(0o600)
             self._fail(f"cannot read the entries from {low} on in {self._directory.raft}: {error}", error)
 
     def _read(self, low: Index, high: Index, bytes_max: int, *, whole: bool) -> list[Entry]:
         found: list[Entry] = []
         size, index = 0, low
-        for record in self._database.values(from_key=log_record.entry_key(low)):
+        options = in_sequence() if bytes_max and high - low > 1 else None
+        for record in self._database.values(from_key=log_record.entry_key(low), read_opt=options):
             entry = log_record.decode_entry(record, index)
             place = log_record.place_of(record)
             size += len(entry.payload) if place is None else place.size
@@ -367,6 +371,7 @@ def open_log(
     replaces: int = 0,
     memory_bytes: int = 0,
     restores: bool = False,
+    checked_bytes_max: int = sys.maxsize,
 ) -> RocksLog:
     """Open the Raft log in a data directory, or create both. The directory is locked until the log is closed.
 
@@ -377,6 +382,7 @@ def open_log(
         replaces: For a new directory: see `NodeIdentity`.
         memory_bytes: The node's limit, or 0.
         restores: The log is new, and the caller has put a state into the directory for it.
+        checked_bytes_max: See `CHECKED_BYTES_MAX`. With a limit, `replace_payload` must not be used.
 
     Raises:
         StartRefused: LogDamaged, WrongDirectory or DirectoryInUse. The message is for the operator.
@@ -386,11 +392,12 @@ def open_log(
     try:
         found, last_crc, tail = Found(identity=NodeIdentity(replaces=replaces)), 0, None
         if not is_new(directory):
-            found, last_crc, tail = check_log(directory)
+            found, last_crc, tail = check_log(directory, checked_bytes_max)
         elif not restores:
             check_no_state(directory)
         place = f"data directory {directory.path}"
         identity = identity_at_start(found.identity, node_id, cluster_id, place=place)
+        (directory.path / SUSPECT_FILE).unlink(missing_ok=True)
         if tail is not None:
             cut_tail(tail, directory, found)
         log = _open_for_writing(directory, found, last_crc, memory_bytes)

@@ -1,10 +1,11 @@
-"""Decides whether a node may start with the log in its data directory. Reads all of it, and changes nothing.
+"""Decides whether a node may start with the log in its data directory. It changes nothing.
 
 `log.py` describes the order of the steps. The errors are for the operator: they name the file and the
 problem, and say what to do. No advice loses acknowledged writes silently.
 """
 
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -16,12 +17,19 @@ from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogDamaged, StorageFailed, WrongDirectory
 from respraft.storage.log_head import Head
 from respraft.storage.log_mark import MarkUnreadable, read_mark
-from respraft.storage.log_options import log_options
-from respraft.storage.log_payloads import PayloadDamaged, read_payload
+from respraft.storage.log_options import in_sequence, log_options
+from respraft.storage.log_payloads import PayloadDamaged, earlier_places, read_payload
 from respraft.storage.log_record import Found, RecordDamaged, UnknownFormat
 from respraft.storage.log_tail import Tail, find_tail, logs_without
 from respraft.storage.rocksdb import find_recycled_record, open_database
 from respraft.storage.state_directory import StateDirectories
+
+CHECKED_BYTES_MAX: Final = 256 << 20
+"""A start reads about so much of the committed entries, the newest ones. A log that is kept for an absent
+member may have gigabytes, and the quorum may wait for this start. Each later read checks its entries."""
+
+SUSPECT_FILE: Final = "check-log"
+"""Exists in the data directory after a read of the log has failed. The next start then reads all entries."""
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
 
@@ -82,29 +90,32 @@ def check_no_state(directory: DataDirectory) -> None:
         )
 
 
-def check_log(directory: DataDirectory) -> tuple[Found, int, Tail | None]:
-    """Read the whole log. Return what it holds, the checksum of its last record, and a torn last write.
+def check_log(directory: DataDirectory, bytes_max: int = sys.maxsize) -> tuple[Found, int, Tail | None]:
+    """Read the log. Return what it holds, the checksum of its last record, and a torn last write.
 
     That write is not part of the log. It must be cut off before the log is opened for writing.
+    For `bytes_max`, see `CHECKED_BYTES_MAX`.
 
     Raises:
         LogDamaged: The log is damaged, or an acknowledged write is missing.
         WrongDirectory: A newer respraft wrote the log.
         StorageFailed, OSError: The log could not be read.
     """
+    size = sum(file.stat().st_size for file in directory.raft.glob("*") if file.is_file())
+    share = 1.0 if size <= bytes_max or (directory.path / SUSPECT_FILE).exists() else bytes_max / size
     tail = find_tail(directory.raft)
     if tail is None:
-        return *_check_database(directory, directory.raft), None
+        return *_check_database(directory, directory.raft, share), None
     with logs_without(tail, directory) as logs:
-        found, last_crc = _check_database(directory, logs)
+        found, last_crc = _check_database(directory, logs, share)
     if tail.has_later_write(found.counter + 1):
         problem = f"write {found.counter + 1} at offset {tail.offset} is damaged, and later writes follow it"
         raise _log_damaged(directory, problem, tail.file)
     return found, last_crc, tail
 
 
-def _check_database(directory: DataDirectory, logs: Path) -> tuple[Found, int]:
-    """Check the database, with the write-ahead logs in `logs`."""
+def _check_database(directory: DataDirectory, logs: Path, share: float) -> tuple[Found, int]:
+    """Check the database, with the write-ahead logs in `logs`, and this share of its committed entries."""
     recycled = find_recycled_record(directory.raft, logs)
     if recycled is not None:
         file, offset = recycled
@@ -117,7 +128,7 @@ def _check_database(directory: DataDirectory, logs: Path) -> tuple[Found, int]:
     except Exception as error:
         raise refusal_of(directory, error) from error
     try:
-        return _check_content(directory, database, marked)
+        return _check_content(directory, database, marked, share)
     except (LogDamaged, WrongDirectory, StorageFailed):
         raise
     except Exception as error:
@@ -136,7 +147,7 @@ def refusal_of(directory: DataDirectory, error: Exception) -> LogDamaged | Stora
     return _log_damaged(directory, f"RocksDB says: {' '.join(text.split())}", file)
 
 
-def _check_content(directory: DataDirectory, database: Rdict, marked: int) -> tuple[Found, int]:
+def _check_content(directory: DataDirectory, database: Rdict, marked: int, share: float) -> tuple[Found, int]:
     try:
         found = _find(database)
         if found.counter < marked:
@@ -146,9 +157,14 @@ def _check_content(directory: DataDirectory, database: Rdict, marked: int) -> tu
                 f"{marked - found.counter} writes are lost",
                 _newest_log_file(directory.raft),
             )
-        last_crc, places = log_record.check_entries(found.head, _records(database, found.head))
+        head = found.head
+        skipped = int(max(0, head.commit - head.first_index) * (1 - share))
+        head = head._replace(first_index=head.first_index + skipped)
+        last_crc, places = log_record.check_entries(head, _records(database, head))
         for index, place in places:
             read_payload(directory.raft, index, place)
+        if skipped:
+            places[:0] = earlier_places(directory.raft, head.first_index - 1, places)
         return found._replace(places=tuple(places)), last_crc
     except PayloadDamaged as damage:
         raise _log_damaged(directory, str(damage), damage.file) from damage
@@ -185,7 +201,7 @@ def _get(database: Rdict, key: bytes) -> bytes | None:
 def _records(database: Rdict, head: Head) -> Iterator[bytes]:
     """Yield the records of all entries. An error of RocksDB ends it early, and `check_entries` notices."""
     if head.last_index >= head.first_index:
-        yield from database.values(from_key=log_record.entry_key(head.first_index))
+        yield from database.values(from_key=log_record.entry_key(head.first_index), read_opt=in_sequence())
 
 
 def _file_of(directory: DataDirectory, database: Rdict, key: bytes) -> Path:

@@ -10,7 +10,7 @@
 
 from typing import Final
 
-from rocksdict import Cache, DBCompressionType, DBRecoveryMode, Options
+from rocksdict import Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions
 
 from respraft.config.memory import LOG_BUFFER_SHARE, LOG_CACHE_SHARE, files_to_compact, is_small
 from respraft.config.open_files import shares
@@ -34,8 +34,18 @@ LEVEL_0_FILES_STOP: Final = 1 << 20
 CACHE_BYTES: Final = 8 << 20
 """For blocks and indexes, however long the log is. Entries are read in order, so few are in use at once."""
 
+READ_AHEAD_BYTES: Final = 256 << 10
+"""Of one read of the disk. A block has 4 KiB."""
+
 BACKGROUND_JOBS: Final = 2
 """One flush and one compaction."""
+
+
+def in_sequence() -> ReadOptions:
+    """Return the options for reading many entries, which may come from the disk."""
+    options = ReadOptions()
+    options.set_readahead_size(READ_AHEAD_BYTES)
+    return options
 
 
 def log_options(memory_bytes: int = 0) -> Options:

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from respraft.checksum import crc32
 from respraft.raft.message import Entry, Index
@@ -65,12 +65,31 @@ def read_payload(directory: Path, index: Index, place: Place) -> bytes:
     return payload
 
 
+def earlier_places(
+    directory: Path, index: Index, places: Sequence[tuple[Index, Place]]
+) -> list[tuple[Index, Place]]:
+    """Return a place of entry `index` in each file that it, or an earlier entry, may use. Raises OSError.
+
+    `places` are those of all later entries. The numbers of the files never decrease along the log.
+    """
+    numbers = [number for number in sorted(_sizes_in(directory)) if not places or number <= places[0][1].file]
+    return [(index, Place(number, 0, 0, 0)) for number in numbers]
+
+
 def file_with_unused_end(directory: Path, places: Sequence[tuple[Index, Place]]) -> Path | None:
     """Return the newest file, if it has bytes behind the last of these places. Raises OSError."""
     sizes = _sizes_in(directory)
     number = max(sizes, default=0)
     used = max((place.offset + place.size for _, place in places if place.file == number), default=0)
     return _path_of(directory, number) if sizes.get(number, 0) > used else None
+
+
+class _Use(NamedTuple):
+    """The entries between which all payloads of a file lie."""
+
+    first: Index
+    last: Index
+    file: int
 
 
 class PayloadFiles:
@@ -83,7 +102,9 @@ class PayloadFiles:
     def __init__(self, directory: Path, places: Iterable[tuple[Index, Place]]) -> None:
         """Begin with the places of all entries in the log, in order. Raises OSError."""
         self._directory = directory
-        self._used = deque([(index, place.file) for index, place in places])
+        self._used: deque[_Use] = deque()
+        for index, place in places:
+            self._use(index, place.file)
         self._sizes = _sizes_in(directory)
         self.size_bytes = sum(self._sizes.values())
         """Of all files. Any thread may read it."""
@@ -102,7 +123,7 @@ class PayloadFiles:
         size = len(entry.payload)
         place = Place(self._number, self._sizes[self._number], size, crc32(entry.payload))
         self._waiting.append(entry.payload)
-        self._used.append((entry.index, self._number))
+        self._use(entry.index, self._number)
         self._sizes[self._number] += size
         self.size_bytes += size
         return place
@@ -122,20 +143,26 @@ class PayloadFiles:
 
     def drop_from(self, index: Index) -> None:
         """Note that the entries from `index` on leave the log."""
-        while self._used and self._used[-1][0] >= index:
-            self._dropped_in(self._used.pop()[1])
+        while self._used and self._used[-1].last >= index:
+            use = self._used.pop()
+            self._dropped_in(use.file)
+            if use.first < index:
+                self._used.append(use._replace(last=index - 1))
 
     def drop_before(self, index: Index) -> None:
         """Note that the entries below `index` have left the log."""
-        while self._used and self._used[0][0] < index:
-            self._dropped_in(self._used.popleft()[1])
+        while self._used and self._used[0].first < index:
+            use = self._used.popleft()
+            self._dropped_in(use.file)
+            if use.last >= index:
+                self._used.appendleft(use._replace(first=index))
 
     def delete_unused(self) -> None:
         """Delete the files without an entry, on a thread. The write that has removed them must be durable."""
         if not self._has_dropped:
             return
         self._has_dropped = False
-        for number in self._sizes.keys() - {number for _, number in self._used}:
+        for number in self._sizes.keys() - {use.file for use in self._used}:
             self.size_bytes -= self._sizes.pop(number)
             self._deleter.submit(_delete, _path_of(self._directory, number))
 
@@ -144,6 +171,10 @@ class PayloadFiles:
         self._end_file()
         self._deleter.shutdown()
         self.size_bytes = 0
+
+    def _use(self, index: Index, number: int) -> None:
+        is_same = self._used and self._used[-1].file == number
+        self._used.append(_Use(self._used.pop().first if is_same else index, index, number))
 
     def _dropped_in(self, number: int) -> None:
         self._has_dropped = True

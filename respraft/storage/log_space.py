@@ -22,7 +22,8 @@ ones. A compaction may rewrite all remaining entries, so this limits the work to
 writes."""
 
 PART_BYTES: Final = 64 << 10
-"""Entries are counted in parts of at least this size."""
+PART_SHARE: Final = 1024
+"""Entries are counted in parts of at least this size, and this share of the log."""
 
 
 class LogSpace:
@@ -50,14 +51,14 @@ class LogSpace:
     def appended(self, last_index: Index, size: int) -> None:
         """Count entries that were written."""
         self._open_bytes += size
-        if self._open_bytes >= PART_BYTES:
-            self._parts.append((last_index, self._open_bytes))
-            self._kept += self._open_bytes
-            self._open_bytes = 0
+        if self._open_bytes >= PART_BYTES and self._open_bytes >= self._kept // PART_SHARE:
+            self._end_part(last_index)
 
     def removed(self, head: Head) -> None:
         """Note where the log begins now. Compact the removed entries if there are enough of them."""
         is_empty = head.last_index < head.first_index
+        if self._open_bytes >= PART_BYTES:
+            self._end_part(head.last_index)
         while self._parts and (is_empty or self._parts[0][0] < head.first_index):
             size = self._parts.popleft()[1]
             self._kept -= size
@@ -70,6 +71,11 @@ class LogSpace:
                 self._last.cancel()  # If it has not begun, the new one does its work.
             low, high = log_record.entry_key(0), log_record.entry_key(head.first_index)
             self._last = self._thread.submit(compact, self._database, low, high)
+
+    def _end_part(self, last_index: Index) -> None:
+        self._parts.append((last_index, self._open_bytes))
+        self._kept += self._open_bytes
+        self._open_bytes = 0
 
     def close(self) -> bool:
         """Cancel a running compaction. Return True if there was one: then RocksDB flushes no more."""

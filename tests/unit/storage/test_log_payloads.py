@@ -14,7 +14,7 @@ import pytest
 from respraft.raft.message import Entry, SnapshotPoint
 from respraft.raft.ready import HardState
 from respraft.storage.directory import DataDirectory
-from respraft.storage.interface import LogStore, StorageFailed
+from respraft.storage.interface import LogDamaged, LogStore, StorageFailed
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.log_check import check_log
 from respraft.storage.log_payloads import FILE_BYTES, PAYLOAD_BYTES_MIN
@@ -197,3 +197,31 @@ def test_a_damaged_file_is_never_used(tmp_path: Path, damage: Callable[[Path], o
             content(log)
     words = refusal(tmp_path)
     assert f"file:    {file}" in words and problem in words and "respraft repair --rejoin" in words
+
+
+@pytest.mark.parametrize("large_up_to", [20, 99, 100])
+def test_a_start_that_reads_only_the_end_of_a_long_log_keeps_all_its_files(tmp_path, large_up_to):
+    written = [*large(1, large_up_to, size=4 * SIZE), *map(entry, range(large_up_to + 1, 101))]
+    with opened(tmp_path) as log:
+        for each in written:
+            log.append(HardState(1, 0, each.index - 1), [each])
+    with closing(open_log(tmp_path, NODE, CLUSTER, checked_bytes_max=1)) as log:
+        written[-1] = entry(100, 2)
+        log.append(HardState(2, 0, 100), written[-1:], first_index=3)
+    assert opens_whole(tmp_path, written[2:])
+    with closing(open_log(tmp_path, NODE, CLUSTER, checked_bytes_max=1)) as log:
+        log.append(HardState(2, 0, 100), [], first_index=101)
+    assert files_in(tmp_path) == []
+
+
+def test_damage_that_a_start_has_passed_over_fails_its_read_and_the_next_start(tmp_path):
+    with opened(tmp_path) as log:
+        log.append(HardState(1, 0, 20), large(1, 20))
+    flip(files_in(tmp_path)[0], 10, 0)
+    with (
+        closing(open_log(tmp_path, NODE, CLUSTER, checked_bytes_max=4 * SIZE)) as log,
+        pytest.raises(StorageFailed),
+    ):
+        content(log)
+    with pytest.raises(LogDamaged, match="payload of entry 1 "):
+        open_log(tmp_path, NODE, CLUSTER, checked_bytes_max=4 * SIZE)
