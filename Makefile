@@ -43,7 +43,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile wheel tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
-	test-lowest endurance costly soak applications differential moving redis-suite systems fuzz generate docs clean
+	test-lowest endurance costly soak large-data applications differential moving redis-suite systems fuzz generate docs clean
 
 help:
 	@awk -F ':.*## ' '/^## / { printf "%s%s\n", seen++ ? "\n" : "", substr($$0, 4) } \
@@ -147,6 +147,9 @@ systems: $(INSTALLED_TEST) ## Run the Helm chart under a real Kubernetes control
 
 bench: $(COMPILED)/.installed $(INSTALLED_TEST) ## Measure against the newest redis-server and etcd; takes half an hour. ARGS="--quick"
 	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
+
+large-data: $(COMPILED)/.installed $(INSTALLED_TEST) ## Reboot, replace and back up nodes with 0.5 and 5 GB on slow disks. Needs 38 GB. ARGS="--gb 1"
+	$(RUN_COMPILED) $(BIN)/python -m benchmarks.large_data $(ARGS)
 
 soak: $(COMPILED)/.installed $(INSTALLED_TEST) ## Check that latency, memory and disk stay flat under a steady load. MINUTES=30
 	$(RUN_COMPILED) $(BIN)/python -m benchmarks.soak --minutes $(MINUTES) $(ARGS)
