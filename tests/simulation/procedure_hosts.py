@@ -149,6 +149,7 @@ class Site:
             config=SimpleNamespace(node=SimpleNamespace(group=0, sharded=self.needs_map)),
             revisions_for_repair=lambda: self.machine.revisions.for_repair(self.next_log_time_ms()),
             has_indexes=self.machine.has_indexes,
+            data_weight=lambda: 0,
             stats=SimpleNamespace(
                 raft_status=self.status,
                 database_sizes=lambda: {n: SimpleNamespace(keys=keys) for n, (keys, _) in sizes().items()},
