@@ -254,9 +254,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: snapshot transfers to a lagging follower keep failing"
           description: >-
-            The follower cannot catch up, so the cluster tolerates one failure fewer. The logs of both nodes say why: a full
-            disk, a port that cannot be reached, or a transfer that takes so long that the log exceeds
-            raft.keep_bytes_max meanwhile.
+            The follower cannot catch up, so the cluster tolerates one failure fewer. `respraft status` says why: a full
+            disk, a port that cannot be reached, or a raft.keep_bytes_max below what is written during the transfer.
 
       - alert: RespraftDataDiffers
         expr: max by (job, namespace, group) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) + ignoring (outcome) increase(respraft_fingerprint_mismatches_total[2h])) > 0

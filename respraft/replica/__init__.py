@@ -13,7 +13,7 @@
 * `admission`: which batches a leader appends
 * `read_barrier`, `reservations`: when a read can be answered from the local state
 * `gate`, `suspects`: entries that run in a worker, because they are long or have stopped a node
-* `snapshots`, `compaction`: flush the state, compact the log, send and install snapshots
+* `snapshots`, `compaction`, `retention`: flush the state, compact the log, send and install snapshots
 * `bootstrap`, `membership`, `reconfiguration`: form a cluster, accept peers, change the members
 * `feature_level`: which commands and formats all members support
 * `fingerprints`, `rollback_check`: detect a state that has diverged, and a restored data directory

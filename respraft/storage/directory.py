@@ -4,6 +4,7 @@
         lock          locked with flock while the node runs; its content has no meaning
         log.mark      number of the last acknowledged write to the log (`log_mark.py`)
         raft/         the Raft log (`log.py`), with its payload files (`log_payloads.py`)
+        check-log     a read of the log has failed, so the next start checks all of it (`log_check.py`)
         state/N/      the state (`state_directory.py`)
         checkpoint/N/ copies of the state that are being sent to other nodes
         worker/N/     copies of the state on which long commands run (`worker/processes.py`)

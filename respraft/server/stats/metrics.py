@@ -243,8 +243,9 @@ LOG_WRITTEN_BYTES: Final = _counter(
 )
 LOG_ENTRIES: Final = _gauge(
     "respraft_log_entries",
-    "Number of entries in the log. It falls with each log compaction. If it only grows, "
-    "the state is not flushed: compare respraft_state_durable_index with respraft_applied_index.",
+    "Number of entries in the log. It falls with each log compaction. If it only grows, a member is away "
+    "or behind, or the state is not flushed: compare respraft_state_durable_index with "
+    "respraft_applied_index.",
 )
 DURABLE_INDEX: Final = _gauge(
     "respraft_state_durable_index",
