@@ -33,6 +33,9 @@ BULKY_BYTES: Final = 512 << 10
 """A value of this size in a table file is in the way: each seek near it loads its block. A worker's file can
 have such values. A compaction moves them to a blob file."""
 
+ROWS_PER_BULKY_BYTE: Final = 8
+"""Each byte of such a value counts as so many deleted rows that are in the way."""
+
 PROBES: Final = 64
 """Deleted rows of a change whose neighbours are looked at."""
 
@@ -45,8 +48,7 @@ class Span(NamedTuple):
     size: float
     """Their bytes before compression."""
     in_the_way: float = 0
-    """How many of them are deleted rows that lie next to each other. Each byte of a bulky value counts as
-    such a row."""
+    """How many of them are deleted rows that lie next to each other. See also `ROWS_PER_BULKY_BYTE`."""
 
 
 @dataclass(slots=True)
@@ -133,7 +135,10 @@ def spans_of(samples: Sequence[Sample], begins_run: Callable[[Sample], bool | No
         begins_run: Tells whether several deleted rows follow each other from a sample on. None: it has met
             a large row, and further probes would cost too much.
     """
-    spans = [Span(each.low, each.high, each.size * each.count, each.bulky_bytes) for each in samples]
+    spans = [
+        Span(each.low, each.high, each.size * each.count, ROWS_PER_BULKY_BYTE * each.bulky_bytes)
+        for each in samples
+    ]
     small = [each for each in samples if each.deleted and each.size <= LARGE_BYTES]
     distance, passed = max(1, sum(each.count for each in small) // PROBES), 0
     for each in small:

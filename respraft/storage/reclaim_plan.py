@@ -16,7 +16,12 @@ from typing import Final, NamedTuple
 from respraft.storage.dead_rows import Span
 
 IN_THE_WAY_BYTES: Final = 1 << 10
-"""A deleted row that iterations have to pass over counts as so many dead bytes."""
+IN_THE_WAY_BYTES_MAX: Final = 2 << 20
+"""A deleted row that iterations have to pass over counts as so many dead bytes, up to this sum. So such rows
+bring only a small compaction forward. In a larger state, `dead_runs.py` takes them out of the way."""
+
+DELETION_BYTES: Final = 128
+"""What each of them counts for besides. That bounds the runs that are too short to be covered."""
 
 DEAD_BYTES_MIN: Final = 256 << 10
 """Less is never worth a compaction."""
@@ -58,9 +63,10 @@ class ReclaimPlan(NamedTuple):
     """The share of the blob files that they empty, from the oldest one on."""
 
 
-def weight(spans: Iterable[Span]) -> float:
+def weight(spans: Sequence[Span]) -> float:
     """Return what it is worth to be rid of dead rows, in bytes."""
-    return sum(span.size + IN_THE_WAY_BYTES * span.in_the_way for span in spans)
+    size, rows = sum([span.size for span in spans]), sum([span.in_the_way for span in spans])
+    return size + DELETION_BYTES * rows + min(IN_THE_WAY_BYTES * rows, IN_THE_WAY_BYTES_MAX)
 
 
 class Regions:

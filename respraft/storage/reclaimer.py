@@ -35,9 +35,11 @@ from rocksdict import Rdict, WriteOptions
 
 from respraft.config.open_files import too_many_files
 from respraft.storage.dead_rows import BULKY_BYTES, ROW_BYTES, Sample, Span, spans_of
+from respraft.storage.dead_runs import DeadRuns
 from respraft.storage.pacing import give_way
 from respraft.storage.reclaim_plan import (
     DEAD_BYTES_MIN,
+    IN_THE_WAY_BYTES_MAX,
     ReclaimPlan,
     Regions,
     TableFile,
@@ -63,7 +65,8 @@ SPARE_COST_PER_BYTE: Final = 64
 SPARE_COST_MAX: Final = 1 << 30
 SPARE_EVERY_S: Final = 1200.0
 SPARE_IN_A_ROW: Final = 3
-"""Now and then, a small compaction may cost more: when the dead rows have not grown much for `SETTLED_S`."""
+"""Now and then, a small compaction may cost more: when the dead rows have not grown much for `SETTLED_S`. In
+table files they must be that part of the whole state, and not arrive steadily, as those of a queue do."""
 
 SETTLED_S: Final = 3.0
 
@@ -126,6 +129,8 @@ class Reclaimer:
         self._compacting: list[Span] = []
         self._garbage = garbage_bytes(database)
         self._grown_s = time.monotonic()
+        self._growth = self._growth_max = 0.0  # By the last change, and by the largest one that waits.
+        self._runs = DeadRuns(database, write_options)
         self._rested_s = -math.inf
         self._spare_s = self._grown_s - SPARE_EVERY_S * SPARE_IN_A_ROW  # Each spare compaction adds its time.
         self._is_idle = False
@@ -180,15 +185,26 @@ class Reclaimer:
         return spans
 
     def note(self, samples: Sequence[Sample], ranges: list[Span]) -> None:
-        """Note the dead rows of a change that was written."""
+        """Note the dead rows of a change that was written. With `samples`, the caller holds `flushing`."""
         self._is_idle = False
-        spans = spans_of(samples, self._begins_run) + ranges
-        files = self._files()
+        in_runs: list[bytes] = []
+
+        def begins_run(sample: Sample) -> bool | None:
+            if is_run := self._begins_run(sample):
+                in_runs.extend((sample.low, sample.key, sample.high))
+            return is_run
+
+        spans, files = spans_of(samples, begins_run) + ranges, self._files()
+        if in_runs and sum(file.size for file in files) > COST_PER_BYTE * IN_THE_WAY_BYTES_MAX:
+            with self.writing:
+                spans = self._runs.cover(in_runs, spans)
+        self._growth = weight(spans)
+        self._growth_max = max(self._growth, self._growth_max)
         if not spans:
             return
         regions = Regions(files)
         with self._lock:
-            if weight(spans) > weight(self._waiting) / 10:
+            if self._growth > weight(self._waiting) / 10:
                 self._grown_s = time.monotonic()
             self._waiting = list(regions.gather(self._waiting + spans).values())
         if any(sample.bulky_bytes for sample in samples):
@@ -322,6 +338,8 @@ class Reclaimer:
         regions, in_blobs = Regions(files), blob_bytes(self._database)
 
         def plan_for(cost_per_byte: int) -> ReclaimPlan | None:
+            if cost_per_byte == SPARE_COST_PER_BYTE and not self._deserves_spare(files):
+                return None
             plan = regions.plan(self._waiting, cost_per_byte)
             return None if plan is None or free < FREE_BYTES_MIN + _space_needed(plan, in_blobs) else plan
 
@@ -329,7 +347,12 @@ class Reclaimer:
             plan = self._choose(now_s, plan_for)
             if plan is not None:
                 self._waiting, self._compacting = plan.rest, plan.ranges
+                self._growth_max = self._growth
         return plan
+
+    def _deserves_spare(self, files: list[TableFile]) -> bool:
+        has_ended = self._is_idle or self._growth <= self._growth_max / 10
+        return has_ended and SPARE_COST_PER_BYTE * weight(self._waiting) >= sum(file.size for file in files)
 
     def _choose(self, now_s: float, plan_for: Callable[[int], ReclaimPlan | None]) -> ReclaimPlan | None:
         """Return the plan for the cost per byte that is allowed now. The caller carries it out."""
