@@ -26,6 +26,9 @@ DELETION_BYTES: Final = 128
 DEAD_BYTES_MIN: Final = 256 << 10
 """Less is never worth a compaction."""
 
+NARROW_LEVEL_BYTES: Final = 64 << 20
+"""A smaller level may be one file that spans all keys. Then the next one is among the first levels too."""
+
 MOVED_BYTES_MAX: Final = 512 << 20
 """Blob files that one compaction empties, unless it has to rewrite more of table files."""
 
@@ -80,7 +83,14 @@ class Regions:
             touched = self._touched(file.low, file.high)
             for region in touched:
                 self._sizes[region] += file.size / len(touched)
-        self._first_levels = sum(file.size for file in files if file.level in (0, *levels[:1]))
+        self._first_levels = sum(file.size for file in files if file.level == 0)
+        for level in levels:
+            sizes = [file.size for file in files if file.level == level]
+            if level != levels[0] and sum(sizes) > MOVED_BYTES_MAX:
+                break
+            self._first_levels += sum(sizes)
+            if sum(sizes) > NARROW_LEVEL_BYTES:
+                break
 
     def gather(self, spans: Iterable[Span]) -> dict[int, Span]:
         """Return the dead rows by region. A span is divided among its regions by their sizes."""

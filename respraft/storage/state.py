@@ -15,7 +15,8 @@ How it is tuned:
   is such a get. So the memtable has a filter over whole keys. Files have filters as well
   (`state_cache.py`).
 * Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many. Until
-  then, iterations jump over them (`state_walk.py`).
+  then, iterations jump over them (`state_walk.py`, `dead_runs.py`).
+* The first level shrinks while there are few writes (`state_levels.py`).
 * From feature level 3 on, large values go to blob files (`state_blobs.py`).
 
 A worker's changes arrive as one table file, which RocksDB ingests atomically. rocksdict cannot put the
@@ -65,6 +66,7 @@ from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE
 from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
 from respraft.storage.state_cache import BlockCache
 from respraft.storage.state_interface import StateStore, StoreSize
+from respraft.storage.state_levels import LEVEL_BYTES_MIN, FirstLevel
 from respraft.storage.state_walk import Walker, uncached
 
 MEMTABLES: Final = 2
@@ -83,9 +85,8 @@ FILES_TO_STOP: Final = 40
 """RocksDB slows writes down, and stops them, when this many files wait for a compaction."""
 
 SMALL_LEVEL_RATIO: Final = 4
-LEVEL_BYTES_MIN: Final = 16 << 20
 LEVEL_BYTES_MAX: Final = 256 << 20
-"""With little memory, the first level has so many times the write buffer, within these limits, and each level
+"""With little memory, the first level has so many times the write buffer, up to this limit, and each level
 so many times the one before. With RocksDB's 256 MiB and 10, a few small flushes would rewrite a large level.
 """
 
@@ -146,6 +147,7 @@ class RocksStateStore(StateStore):
             refuse_damage(path)
         self._ingested = path / INGESTED_FILE
         self._read_only = read_only
+        self._first_level = FirstLevel(_first_level_bytes(write_buffer_bytes, memory_bytes))
         self._write_buffer_bytes = write_buffer_bytes
         self.flush_number = 0
         """The number of the flush that is under way, or 0. Any thread may read it."""
@@ -288,6 +290,16 @@ class RocksStateStore(StateStore):
             self._walker = Walker(self._database)
             self.reclaimer.note(survey.samples, ranges)
             self.flush()
+            self._resize_first_level(step.size)
+
+    def _resize_first_level(self, step_bytes: int) -> None:
+        size = self._first_level.wanted_after(step_bytes)
+        if size == self._first_level.size:
+            return
+        if (self._database.property_int_value("rocksdb.live-sst-files-size") or 0) > LEVEL_BYTES_MIN:
+            with contextlib.suppress(Exception):  # Only the cost of compactions depends on it.
+                self._database.set_options({"max_bytes_for_level_base": str(size)})
+                self._first_level.size = size
 
     def _write_step(self, step: Step) -> None:
         self._written_rows += step.count
@@ -439,6 +451,12 @@ def state_options(write_buffer_bytes: int, block_cache_bytes: int) -> Options:
     return _options(write_buffer_bytes, tables, 0, read_only=False)
 
 
+def _first_level_bytes(write_buffer_bytes: int, memory_bytes: int) -> int:
+    if not is_small(memory_bytes):
+        return LEVEL_BYTES_MAX
+    return min(max(SMALL_LEVEL_RATIO * write_buffer_bytes, LEVEL_BYTES_MIN), LEVEL_BYTES_MAX)
+
+
 def _options(
     write_buffer_bytes: int, tables: BlockBasedOptions, memory_bytes: int, *, read_only: bool
 ) -> Options:
@@ -452,7 +470,7 @@ def _options(
     options.set_level_zero_slowdown_writes_trigger(files_to_compact(FILES_TO_SLOW_DOWN, memory_bytes))
     options.set_level_zero_stop_writes_trigger(files_to_compact(FILES_TO_STOP, memory_bytes))
     if is_small(memory_bytes):
-        first_level = min(max(SMALL_LEVEL_RATIO * write_buffer_bytes, LEVEL_BYTES_MIN), LEVEL_BYTES_MAX)
+        first_level = _first_level_bytes(write_buffer_bytes, memory_bytes)
         options.set_max_bytes_for_level_base(first_level)
         options.set_max_bytes_for_level_multiplier(SMALL_LEVEL_RATIO)
         options.set_target_file_size_base(first_level // SMALL_LEVEL_RATIO)

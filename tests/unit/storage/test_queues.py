@@ -12,6 +12,7 @@ from respraft.storage.dead_runs import DeadRuns
 from respraft.storage.rocksdb import compact, open_database
 from respraft.storage.state import state_options
 from respraft.storage.state_interface import END
+from respraft.storage.state_levels import STEPS, FirstLevel
 from respraft.storage.state_walk import hasty
 from tests.unit.storage.test_reclaimer import MIB, change, open_store, rows
 
@@ -34,6 +35,23 @@ def test_pops_pass_few_deleted_rows_although_nothing_is_compacted(tmp_path: Path
             place.seek(b"e") if direction == 1 else place.seek_for_prev(b"f")
             assert place.valid() and list(store.keys(b"e", b"f")) == jobs(turn)
             del place
+
+
+def test_a_store_with_small_flushes_gets_a_small_first_level(tmp_path: Path) -> None:
+    with open_store(tmp_path) as store:
+        change(store, rows(b"r", 1000, 20_000))
+        for _ in range(STEPS):
+            change(store, {b"e": b"job"})
+        assert "max_bytes_for_level_base=16777216" in max(tmp_path.glob("OPTIONS-*")).read_text()
+
+
+def test_the_first_level_shrinks_slowly_and_grows_at_once() -> None:
+    level = FirstLevel(256 * MIB)
+    assert {level.wanted_after(14 * MIB) for _ in range(2 * STEPS)} == {256 * MIB}
+    sizes = [level.wanted_after(MIB) for _ in range(STEPS)]
+    assert (sizes[STEPS // 2], sizes[-1]) == (256 * MIB, 16 * MIB)
+    level.size = sizes[-1]
+    assert level.wanted_after(60 * MIB) == 256 * MIB
 
 
 def test_a_busy_store_reclaims_a_small_part_when_the_deletions_have_ended(tmp_path: Path) -> None:
