@@ -27,6 +27,7 @@ from respraft.engine.effects import DATABASE_CHANGED, HISTORY_ABANDONED, SLOTS_G
 from respraft.keyspace import pieces
 from respraft.keyspace.revision_clock import LAST_PLACE
 from respraft.keyspace.shard_map import SLOTS, Move, Phase, Plan, ShardMap, SlotRange
+from respraft.keyspace.slots import slot_prefix
 from respraft.resp.errors import ReplyError
 
 NO_MOVE: Final = "NOMOVE"
@@ -34,9 +35,6 @@ NO_MOVE: Final = "NOMOVE"
 
 NO_SLOT: Final = -1
 """For SKIP: it only stores why the plan waits."""
-
-STEP_ROWS: Final = 2000
-"""A move takes about so many rows of a plan, unless one slot has more."""
 
 INDEXED_AT_ONCE: Final = 1000
 
@@ -151,9 +149,14 @@ def recall(ctx: Context, args: Args) -> int:
 
 @shard_command("MEASURE", 5, Kind.READ)
 def measure(ctx: Context, args: Args) -> bytes:
-    """Return the last slot and the rows of the next move: SHARD MEASURE first last most-rows."""
-    first, last, most = map(int, args[2:])
-    return msgpack.encode(pieces.measure(ctx.keyspace, first, last, STEP_ROWS, most))
+    """Return a `Piece` with weights by slot: SHARD MEASURE first last cursor."""
+    start = (
+        msgpack.decode(args[4], type=pieces.Cursor) if args[4] else pieces.Cursor(slot_prefix(int(args[2])))
+    )
+    weights, following = pieces.weigh(ctx.keyspace, int(args[3]), start)
+    return msgpack.encode(
+        Piece(msgpack.encode(weights), b"" if following is None else msgpack.encode(following))
+    )
 
 
 # The source.

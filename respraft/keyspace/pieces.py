@@ -42,6 +42,7 @@ ROW_BYTES: Final = 1024
 """So many bytes take as long to move as a row."""
 
 RECORDS_AT_ONCE: Final = 100
+WEIGHED_KEYS: Final = 250
 
 _ONCE: Final = b"1"
 
@@ -81,21 +82,20 @@ def read_piece(
     return parts, None
 
 
-def measure(keyspace: Keyspace, first: int, last: int, usual: int, most: int) -> tuple[int, int]:
-    """Return the last slot of a range from `first` that weighs about `usual` rows, and that weight.
+def weigh(keyspace: Keyspace, last: int, start: Cursor) -> tuple[dict[int, int], Cursor | None]:
+    """Return the weight in rows that some further keys add to each slot, and where to go on if there is more.
 
-    Only a range of one slot weighs more. Its weight is not counted further than beyond `most`.
+    Each key may cost a read from the disk, and a slot may have thousands.
     """
-    slot, before, weight = first, 0, 0
-    for cursor, _, key, value in _weighed(keyspace, first, last):
-        if slot_at(cursor.entry) != slot:
-            slot, before = slot_at(cursor.entry), weight
-        weight += 1 + (len(key) + len(value)) // ROW_BYTES
-        if weight > usual and slot > first:
-            return slot - 1, before
-        if weight > max(usual, most):
-            return first, weight
-    return last, weight
+    weights: dict[int, int] = {}
+    total = keys = 0
+    for cursor, _, key, value in _weighed(keyspace, last, start):
+        if total >= PIECE_ROWS or keys >= WEIGHED_KEYS:
+            return weights, cursor
+        slot, weight = slot_at(cursor.entry), 1 + (len(key) + len(value)) // ROW_BYTES
+        weights[slot] = weights.get(slot, 0) + weight
+        total, keys = total + weight, keys + (cursor.kind == RECORDS)
+    return weights, None
 
 
 def unpack(keyspace: Keyspace, parts: list[Part], reference: bytes, shift_ms: int, revision: int) -> bytes:
@@ -147,11 +147,12 @@ def purge(keyspace: Keyspace, first: int, last: int) -> bool:
     return len(keys) + keyspace.executed.forget(first, last, PIECE_ROWS - len(keys)) < PIECE_ROWS
 
 
-def _weighed(keyspace: Keyspace, first: int, last: int) -> Iterator[tuple[Cursor, int, bytes, bytes]]:
+def _weighed(keyspace: Keyspace, last: int, start: Cursor) -> Iterator[tuple[Cursor, int, bytes, bytes]]:
     """Yield what `_all_rows` does, in the order of the slots."""
-    start = Cursor(slot_prefix(first))
-    keys = _key_rows(keyspace, last, start)
-    return merge(keys, _once_rows(keyspace, last, start.entry), key=lambda row: slot_at(row[0].entry))
+    slot, is_once = slot_at(start.entry), start.kind == _ONCE
+    keys = _key_rows(keyspace, last, Cursor(slot_prefix(slot + 1)) if is_once else start)
+    once = _once_rows(keyspace, last, start.entry if is_once else slot_prefix(slot))
+    return merge(keys, once, key=lambda row: slot_at(row[0].entry))
 
 
 def _all_rows(

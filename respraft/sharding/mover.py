@@ -19,6 +19,9 @@ IDLE_S: Final = 1.0
 RETRY_S: Final = 0.2
 """The pause after a failure is up to four times as long, so that two groups do not meet again and again."""
 
+STEP_ROWS: Final = 2000
+"""A move takes about so many rows of a plan, unless one slot has more."""
+
 ROWS_A_MS: Final = 20
 """About how many rows move in a millisecond of a pause."""
 
@@ -80,7 +83,7 @@ class Mover:
         target, most = planned.group, pause_ms_max * ROWS_A_MS
         libraries = await self._prepare(target)
         self._began_s = self._host.now_s()
-        last, rows = msgpack.decode(await self._own("MEASURE", planned.first, planned.last, most))
+        last, rows = await self._measure(planned.first, planned.last, most)
         if pause_ms_max and last == planned.first and rows > most:
             _log.warning("slot %d stays in this group: to move it would take over %d ms", last, pause_ms_max)
             await self._own("SKIP", last, "")
@@ -103,6 +106,26 @@ class Mover:
         await self._own("GIVE", number, position, checksum)
         self._failing_s = None  # To cancel a move is no progress.
         return True
+
+    async def _measure(self, first: int, last: int, most: int) -> tuple[int, int]:
+        """Return the last slot of a range from `first` that weighs about `STEP_ROWS`, and that weight.
+
+        Only a range of one slot weighs more. Its weight is not counted much further than `most`. This also
+        brings the rows into the caches before their writes have to wait.
+        """
+        present, before, weight, cursor = first, 0, 0, b""
+        while True:
+            piece = msgpack.decode(await self._own("MEASURE", first, last, cursor), type=Piece)
+            for slot, rows in msgpack.decode(piece.data, type=dict[int, int]).items():
+                if slot != present:
+                    present, before = slot, weight
+                weight += rows
+                if weight > STEP_ROWS and slot > first:
+                    return slot - 1, before
+                if weight > max(STEP_ROWS, most):
+                    return first, weight
+            if not (cursor := piece.following):
+                return last, weight
 
     async def _prepare(self, target: int) -> str:
         """Give a target what it needs besides the rows. Return the digest of the function libraries."""

@@ -99,7 +99,7 @@ CREATE_MS: Final = 3000
 
 OF_MOVES: Final[sizes.Table] = {
     "keyspace.pieces.PIECE_ROWS": (1, 1, 4, 1000),
-    "commands.moves.STEP_ROWS": (2000, 10),
+    "sharding.mover.STEP_ROWS": (2000, 10),
     "keyspace.shard_map.BASES_MAX": (16, 2),
     "sharding.mover.RETRY_S": (0.01,),
     "sharding.directory.RETRY_S": (0.05,),

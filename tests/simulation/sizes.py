@@ -100,10 +100,10 @@ WITHOUT_ACCOUNTS: Final[Table] = {
 lists."""
 
 OF_PIECES: Final[Table] = {
-    "keyspace.pieces.PIECE_ROWS PIECE_BYTES ROW_BYTES RECORDS_AT_ONCE": (
-        (1000, 256 << 10, 1024, 100),
-        (1, 256 << 10, 1024, 1),
-        (3, 60, 20, 2),
+    "keyspace.pieces.PIECE_ROWS PIECE_BYTES ROW_BYTES RECORDS_AT_ONCE WEIGHED_KEYS": (
+        (1000, 256 << 10, 1024, 100, 250),
+        (1, 256 << 10, 1024, 1, 250),
+        (3, 60, 20, 2, 1),
     ),
 }
 """Like `BY_SEED`. Draw them last: a new line in front of others changes the run of each seed."""

@@ -196,3 +196,17 @@ def test_a_request_that_a_later_one_has_overtaken_is_not_said_to_have_run(level,
     group = Group(1, level)
     group("RAFT.ONCE shop 2 INCR b")
     assert (group("RAFT.ONCE shop 1 INCRBY b 100").code, group("GET b")) == (code, b"1")
+
+
+def test_a_large_slot_is_measured_in_small_steps_that_count_each_row_once(groups):
+    group, steps, cursor = groups[0], [], b""
+    for tag in "bc":
+        ask(group, "MSET", *[word for number in range(600) for word in (f"{{{tag}}}{number}", "v")])
+        for number in range(20):
+            group(f"RAFT.ONCE client-{number} 1 INCR {tag}")
+    while cursor or not steps:
+        piece = msgpack.decode(shard(group, "MEASURE", *RANGE, cursor), type=Piece)
+        steps.append(sum(msgpack.decode(piece.data).values()))
+        cursor = piece.following
+    assert sum(steps) == 2 * 621
+    assert max(steps) <= pieces.WEIGHED_KEYS + 20
