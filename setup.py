@@ -181,6 +181,7 @@ MODULES: Final = (
     "respraft/server/server.py",
     "respraft/server/stats/errorstats.py",
     "respraft/server/stats/slowlog.py",
+    "respraft/storage/disk_waits.py",
     "respraft/storage/key_ranges.py",
     "respraft/storage/log.py",
     "respraft/storage/log_head.py",

@@ -144,6 +144,8 @@ class KeyspaceMachine:
 
     def _open(self, store: StateStore) -> None:
         self._store = store
+        self._waits = store.disk_waits()
+        self._waits.begin()
         self._has_old_rows = prepare(store)
         self._keyspace = Keyspace(
             store,

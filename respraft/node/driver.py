@@ -20,6 +20,9 @@ reads the input from peers that has piled up, and ticks afterwards. Otherwise th
 against a leader whose heartbeats it has received but not read. If the tick of a leader is late, the
 leader sends a heartbeat at once, because the next turn may be long, too.
 
+**Keepalives.** A command that reads cold rows can hold the loop for seconds. So the store calls `keep_alive`
+between its reads. If the disk hangs, these calls end, and the other nodes elect a leader.
+
 **Short turns.** Half of all messages change nothing or need only an answer: heartbeats, their responses, and
 acknowledgements of entries that are committed already. If a pass of the loop brings nothing else, the turn
 ends as soon as the answers are sent (`_answer_peers`).
@@ -240,6 +243,13 @@ class Driver:
             raise
         except Exception:
             self._die()
+
+    def keep_alive(self) -> None:
+        """Tell the peers that this node is alive, if it has held the loop for a heartbeat interval."""
+        if not self._stopped:
+            messages = self._replica.keepalives(self._monotonic_s() * 1000, self._wall_ns() // 1_000_000)
+            if messages:
+                self._send(messages)
 
     def flushed(self) -> None:
         """See `StatesOwner`."""

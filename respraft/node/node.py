@@ -61,6 +61,7 @@ from respraft.replica.retention import Disk, room_for_log
 from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory, lacks_hard_links
+from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.interface import LogStore
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.log_check import CHECKED_BYTES_MAX
@@ -456,7 +457,11 @@ class ConsensusNode(Generic[M]):
             store.close()
             raise
         store.reclaimer.start()
-        return ThreadedStateStore(store, ahead=ReadAhead(store.get_many))
+        return ThreadedStateStore(store, ahead=ReadAhead(store.get_many), waits=DiskWaits(self._keep_alive))
+
+    def _keep_alive(self) -> None:
+        if self._has_driver:
+            self.driver.keep_alive()
 
     def _new_network(self) -> PeerNetwork[ReplicaMessage]:
         return PeerNetwork(

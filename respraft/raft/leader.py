@@ -27,6 +27,7 @@ from respraft.raft.message import (
     HeartbeatRequest,
     HeartbeatResponse,
     Index,
+    Message,
     NodeId,
     ReadIndexRequest,
 )
@@ -308,6 +309,17 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
                 state.node_id, state.term, commit, round_number, time_ms, promise_ms, distance_us
             ),
         )
+
+
+def keepalives(state: RaftState) -> list[tuple[NodeId, Message]]:
+    """Return a heartbeat for each peer that belongs to no round, and asks for no promise."""
+    messages: list[tuple[NodeId, Message]] = []
+    for peer_id, peer in state.peers.items():
+        commit = min(peer.match_index, state.log.commit_index)
+        distance_us = int(1000 * _distance_of(state, peer_id, peer))
+        request = HeartbeatRequest(state.node_id, state.term, commit, 0, state.clock.now_ms(), 0, distance_us)
+        messages.append((peer_id, request))
+    return messages
 
 
 def _as_distance(state: RaftState, least_ms: float) -> float:

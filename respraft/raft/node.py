@@ -163,6 +163,17 @@ class RaftNode(RaftState):
         """Let a leader whose tick is late send a heartbeat now, so that no follower starts an election."""
         self.heartbeat_tick = self.ticks
 
+    def keepalives(self) -> list[tuple[NodeId, Message]]:
+        """Return messages that prevent an election while the driver takes no input. This changes nothing.
+
+        They are heartbeats, or an echo, of round 0. So they confirm no read and extend no lease.
+        """
+        if self.role is Role.LEADER:
+            return leader.keepalives(self)
+        if self.leader == NOBODY:
+            return []
+        return [(self.leader, HeartbeatResponse(self.node_id, self.term, 0, self.clock.wall_ms))]
+
     def peer_unreachable(self, peer: NodeId) -> None:
         """Note that the link to a peer has ended. Messages that were sent on it may be lost."""
         leader.peer_unreachable(self, peer)

@@ -94,6 +94,9 @@ from respraft.replica.wall_offset import WallOffset
 LOADING_ENTRIES: Final = 5_000
 """After a start, clients get the error LOADING while more committed entries than this are not applied."""
 
+KEEPALIVE_MS_MAX: Final = 30_000
+"""A node that has taken no input for so long no longer prevents an election."""
+
 _log: Final = logging.getLogger("respraft.replica")
 
 
@@ -533,6 +536,15 @@ class Replica:
         if self._messages or self._answers:
             return None
         return cast(list[Outgoing] | None, self._core.take_messages())
+
+    def keepalives(self, monotonic_ms: float, wall_ms: int) -> Sequence[Outgoing]:
+        """Return `RaftNode.keepalives` if they are due. This may be called in the middle of a command."""
+        clock = self._core.clock
+        is_due = monotonic_ms - clock.monotonic_ms >= self._config.raft.heartbeat_ms
+        if not is_due or monotonic_ms - self._now_ms > KEEPALIVE_MS_MAX:
+            return ()
+        clock.observe(monotonic_ms, wall_ms)
+        return self._core.keepalives()
 
     def take_output(self) -> Output:
         """End the input of a turn. Return what the driver must send and write. `finish_turn` follows."""

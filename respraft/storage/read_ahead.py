@@ -13,6 +13,8 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from typing import Final
 
+from respraft.storage.disk_waits import SECTORS_PER_PAGE
+
 THREADS: Final = 4
 """One multi-get reads its blocks one after the other, and a disk serves several reads at once."""
 
@@ -34,12 +36,10 @@ WINDOW: Final = 256
 LOOKUPS_PER_PAGE: Final = 8
 """Reading ahead pays if one page comes from the disk for so many lookups."""
 
-_SECTORS_PER_PAGE: Final = 8
-
 
 def pages_from_disk() -> int:
     """Return how many pages of 4 KiB the threads of this process have not found in the page cache."""
-    return resource.getrusage(resource.RUSAGE_SELF).ru_inblock // _SECTORS_PER_PAGE
+    return resource.getrusage(resource.RUSAGE_SELF).ru_inblock // SECTORS_PER_PAGE
 
 
 class ReadAhead:

@@ -10,6 +10,7 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.state_batches import Step
 
 END: Final = b"\xff"
@@ -49,6 +50,10 @@ class StateStore(Protocol):
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the values of several keys, in the same order. This costs less than several `get`."""
         ...
+
+    def disk_waits(self) -> DiskWaits:
+        """Return what counts the reads from the disk. By default it counts none."""
+        return DiskWaits()
 
     def wants_read_ahead(self) -> bool:
         """Tell whether `read_ahead` pays now, because reads wait for the disk. Ask once in each turn."""

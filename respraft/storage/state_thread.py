@@ -13,15 +13,22 @@ missing one.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from respraft.storage.dead_rows import Sample
+from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import end_rests_until
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore, StoreSize
+
+KEYS_AT_ONCE: Final = 64
+"""Of one multi-get. No heartbeat leaves while it reads their blocks, one after the other."""
+
+LOOKUPS_PER_SEEK: Final = 4
+"""An iteration begins with a read in each level."""
 
 _Result = TypeVar("_Result")
 
@@ -30,11 +37,16 @@ class ThreadedStateStore(StateStore):
     """Adds a thread for large changes to another state store."""
 
     def __init__(
-        self, store: StateStore, thread: Executor | None = None, ahead: ReadAhead | None = None
+        self,
+        store: StateStore,
+        thread: Executor | None = None,
+        ahead: ReadAhead | None = None,
+        waits: DiskWaits | None = None,
     ) -> None:
         """Use `store`, which nobody else uses from now on. Without `thread`, one is created."""
         self._store = store
         self._ahead = ahead
+        self._waits = waits or DiskWaits()
         self._lookups = 0
         # Not named `_thread`: mypyc would turn that into a keyword of C.
         self._writer = thread or ThreadPoolExecutor(1, thread_name_prefix="respraft-state")
@@ -51,11 +63,20 @@ class ThreadedStateStore(StateStore):
 
     def get(self, key: bytes) -> bytes | None:
         self._lookups += 1
+        self._waits.note(1)
         return self._store.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         self._lookups += len(keys)
-        return self._store.get_many(keys)
+        values: list[bytes | None] = []
+        for start in range(0, len(keys), KEYS_AT_ONCE):
+            piece = keys[start : start + KEYS_AT_ONCE]
+            self._waits.note(len(piece))
+            values += self._store.get_many(piece)
+        return values
+
+    def disk_waits(self) -> DiskWaits:
+        return self._waits
 
     def wants_read_ahead(self) -> bool:
         return self._ahead is not None and self._ahead.pays(self._lookups)
@@ -65,10 +86,10 @@ class ThreadedStateStore(StateStore):
             self._ahead.begin(keys)
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        return self._store.iterate(low, high, reverse=reverse)
+        return self._counted(self._store.iterate(low, high, reverse=reverse))
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        return self._store.keys(low, high, reverse=reverse)
+        return self._counted(self._store.keys(low, high, reverse=reverse))
 
     def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
         return self._submit(lambda: self._store.begin_scan(low).result())
@@ -124,6 +145,13 @@ class ThreadedStateStore(StateStore):
         finally:
             self._writer.shutdown()
             self._store.close()
+
+    def _counted(self, rows: Iterator[_Result]) -> Iterator[_Result]:
+        waits = self._waits
+        waits.note(LOOKUPS_PER_SEEK)
+        for row in rows:
+            yield row
+            waits.note(1)
 
     def _submit(self, task: Callable[[], _Result]) -> "Future[_Result]":
         if self._last_write is not None:
