@@ -118,7 +118,8 @@ class Context:
         self.effects: Final = Effects()
         self.lookups: Final = lookups or Lookups()
         self._large: Final = large or LargeCollections()
-        self._own_draws: Final = own_draws
+        self.own_draws = own_draws
+        """Randomness for reads."""
         self._draws = own_draws  # Of the write with the revision `_draws_revision`.
         self._draws_revision = 0
 
@@ -161,7 +162,7 @@ class Context:
     def random(self) -> random.Random:
         """Return randomness that is the same on every node in writes, and the node's own in reads."""
         if not self.is_write:
-            return self._own_draws
+            return self.own_draws
         if self._draws_revision != self.revision:
             self._draws, self._draws_revision = random.Random(self.revision), self.revision
         return self._draws

@@ -44,7 +44,7 @@ from respraft.engine.disk_full import NO_ROOM, full_node
 from respraft.engine.effects import DENIALS
 from respraft.engine.ledger import UNRUN, Ledger
 from respraft.engine.long.entry_reads import EntryReads
-from respraft.engine.long.sliced_reads import Unfinished
+from respraft.engine.long.sliced_reads import COLD_PAGES_MAX, Resumed, Unfinished, interrupted
 from respraft.engine.long.suspect_entries import Tracer
 from respraft.engine.multi import (
     ARGUMENTS_MAX,
@@ -73,6 +73,7 @@ from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.errors import Held, ReplyError, not_allowed_inside
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
+from respraft.storage.disk_waits import SliceEnded
 from respraft.storage.interface import StorageFailed
 
 JOURNAL_MAX: Final = 10_000
@@ -88,6 +89,7 @@ _NO_REPLIES: Final = (
     RecursionError,
     ExpiryAhead,
     Unfinished,
+    SliceEnded,
     CannotUndo,
 )
 """Exceptions that must not become replies: failures of this node, and reads that cannot end now."""
@@ -200,7 +202,7 @@ class Executor:
             NestedHeld: A nested command must wait for a move, so the client's command must.
             NeedsWorker: A first try has reached a limit. The client's command is undone.
             CannotUndo: See `on_forget`.
-            ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
+            ExpiryAhead, NeedsLogEntry, SliceEnded, Unfinished: A read cannot end in this turn.
         """
         context, slots, user = self.context, self._keyspace.slots, self.resolver.user
         if self.tracer is not None:
@@ -689,7 +691,9 @@ class Executor:
         try:
             while position < count and self.budget.shared.turn_allows_read():
                 found, missing = lookups.found, lookups.missing
-                position = self._call_next(calls, position, count, _CLIENT, outcomes)
+                position = self._read_next(calls, position, count, outcomes)
+                if self._keyspace.disk_waits.is_spent:
+                    break
         except Unfinished as unfinished:
             outcomes.append(ContinueLater(unfinished.command_of(self.resolver.user)))
         except NeedsWorker:
@@ -701,6 +705,25 @@ class Executor:
             context.may_pause = False
             self.budget.shared.end_turn()
         return outcomes
+
+    def _read_next(self, calls: Calls, start: int, end: int, outcomes: list[Outcome]) -> int:
+        """Do what `_call_next` does. Raise Unfinished if the read waits too long for the disk."""
+        if calls.definitions[start].series is not None:  # Each call has one key, which was read ahead.
+            return self._call_next(calls, start, end, _CLIENT, outcomes)
+        context, waits, args = self.context, self._keyspace.disk_waits, calls.rows()[start]
+        draws, pages, lookups = context.own_draws, waits.pages, context.lookups
+        found, missing = lookups.found, lookups.missing
+        waits.interrupts = True
+        if isinstance(args, Resumed) and args.cold_pages:
+            waits.interrupts = args.cold_pages < COLD_PAGES_MAX
+            context.own_draws = random.Random(args.seed)
+        try:
+            return self._call_next(calls, start, end, _CLIENT, outcomes)
+        except SliceEnded:
+            lookups.found, lookups.missing = found, missing
+            raise interrupted(args, waits.pages - pages, draws) from None
+        finally:
+            waits.interrupts, context.own_draws = False, draws
 
     # Nested commands.
 

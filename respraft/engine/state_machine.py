@@ -429,9 +429,10 @@ class KeyspaceMachine:
     def run_is_full(self) -> bool:
         """Tell whether the run has changed more than may gather, or done the work of a full entry.
 
-        A node that is behind gets thousands of entries at once, and each of them may copy a large value.
+        A node that is behind gets thousands of entries at once, and each of them may copy a large value, or
+        read cold rows.
         """
-        return self._run_load >= 1 or self._keyspace.flusher.is_overfull()
+        return self._run_load >= 1 or self._waits.is_spent or self._keyspace.flusher.is_overfull()
 
     def want_effects(self, kinds: int) -> None:
         """Collect effects of these kinds (`effects.py`) from now on, and no others."""
@@ -441,6 +442,7 @@ class KeyspaceMachine:
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""
         self._run_load = 0.0
+        self._waits.begin()
         if self._tracer is not None:
             self._tracer.other_work()
         if self._has_new_failures:
@@ -488,12 +490,14 @@ class KeyspaceMachine:
         first = self._lookup(rows[0][0]) if rows else None
         calls = rows if first is None or first.series is None else by_columns(rows)
         self.activity.begin(0, 0)
+        self._waits.begin()
         try:
             outcomes = self._executor.read(calls, databases if any(databases) else [], log_time_ms, now_ms)
         except StorageFailed:  # The read is not at fault. After other exceptions, the next start suspects it.
             self.activity.underway.end_read()
             raise
         finally:
+            self._waits.begin()
             self.activity.end()
             self._keyspace.cache.trim()
         self.activity.underway.end_read()

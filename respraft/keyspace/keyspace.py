@@ -90,6 +90,7 @@ class Keyspace:
             vector_bytes: Memory for cached vectors. Beyond it, they take from that for rows.
         """
         self._store = store
+        self.disk_waits: Final = store.disk_waits()
         self._tally = Tally(read_bytes_max + PINNED_BYTES_MAX, vector_bytes + read_bytes_max // 4 * 3)
         self.marks: Final = self._tally.marks
         """See `Tally.marks`."""

@@ -4,10 +4,15 @@ In each turn the command's function runs from its beginning, and reads the next 
 once. That is cheaper than a worker, which needs a copy of the state. If the key has changed in between, the
 read begins anew, because a reply shows the state at one moment.
 
+Any read also ends its turn when it has waited too long for the disk (`storage/disk_waits.py`). In the next
+turn it runs from its beginning, finds those rows cached, and gets further.
+
 Nested commands and the reads in a log entry are not sliced, because the state must not change around them.
 """
 
-from collections.abc import Callable
+import random
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final, TypeVar
 
 from respraft.engine.acl.rules import User
@@ -20,6 +25,7 @@ from respraft.keyspace.types.collection import Value
 from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.large_replies import Array, ArrayEncoder
 from respraft.resp.replies import EncodedParts, size_of
+from respraft.storage.disk_waits import SliceEnded
 
 SLICE_ELEMENTS: Final = 10_000
 """Elements of a slice: about 10 ms."""
@@ -27,6 +33,10 @@ SLICE_ELEMENTS: Final = 10_000
 RESTARTS_MAX: Final = 3
 """A read that has begun anew so often is not sliced: writes to the key could keep it from ending. It runs in
 a worker if it is long. If it may not be long, it takes one turn."""
+
+COLD_PAGES_MAX: Final = 16_384
+"""A read whose interrupted tries have fetched these 64 MiB runs to its end. The page cache may be too small
+to keep its rows."""
 
 _Element = TypeVar("_Element")
 _Array = TypeVar("_Array", bound=Array)
@@ -51,14 +61,18 @@ class _Progress:
         """Bytes that the elements count for in the budget of each turn."""
 
 
-class _Resumed(list[bytes]):
+class Resumed(list[bytes]):
     """The arguments of an unfinished read. They carry its progress, which ends with its client."""
 
-    __slots__ = ("progress",)
+    __slots__ = ("cold_pages", "progress", "seed")
 
-    def __init__(self, args: Args, progress: _Progress) -> None:
+    def __init__(self, args: Args, progress: _Progress | None) -> None:
         super().__init__(args)
-        self.progress: _Progress | None = progress
+        self.progress = progress
+        self.cold_pages = 0
+        """What the interrupted tries of the present slice have read from the disk."""
+        self.seed = 0
+        """For their random numbers, so that they need the same rows."""
 
 
 class ResumedAs(list[bytes]):
@@ -74,14 +88,26 @@ class ResumedAs(list[bytes]):
 class Unfinished(Exception):
     """A read needs more turns. Command functions let it pass."""
 
-    def __init__(self, args: Args, progress: _Progress) -> None:
+    def __init__(self, args: Args, progress: _Progress | None) -> None:
         super().__init__()
-        self.command: Args = _Resumed(args, progress)
+        self.command = Resumed(args, progress)
         """Continues the read."""
 
     def command_of(self, user: User | None) -> Args:
         """Return what continues the read of a user. None: it has no rules to check."""
         return self.command if user is None or user.name == DEFAULT else ResumedAs(user.name, self.command)
+
+
+def interrupted(args: Args, pages: int, draws: random.Random) -> Unfinished:
+    """Return what repeats a read whose slice has ended after so many pages from the disk."""
+    unfinished = Unfinished(args, _take_progress(args))
+    again = unfinished.command
+    if isinstance(args, Resumed) and args.cold_pages:
+        again.cold_pages, again.seed = args.cold_pages, args.seed
+    else:
+        again.seed = draws.getrandbits(64)
+    again.cold_pages += max(pages, 1)
+    return unfinished
 
 
 def read_all(
@@ -102,16 +128,19 @@ def read_all(
     if size <= SLICE_ELEMENTS or not may_pause(ctx):
         spend_on_elements(ctx, found, size)
         return part(0, size)
-    progress, record = _take_progress(args), ctx.data.get(args[1])
+    record = ctx.data.get(args[1])
+    progress = _take_progress(args)
     if progress is None or progress.record != record:
         progress = _Progress(record, 0 if progress is None else progress.restarts + 1)
     if progress.restarts >= RESTARTS_MAX and ctx.budget.may_be_long:
         spend_on_elements(ctx, found, size)
-        return part(0, size)
+        with _kept_if_interrupted(args, progress):
+            return part(0, size)
     start = progress.position
     stop = min(size, start + SLICE_ELEMENTS) if progress.restarts < RESTARTS_MAX else size
     ctx.budget.set_held(ctx.budget.held + progress.held)
-    reply = part(start, stop)
+    with _kept_if_interrupted(args, progress):
+        reply = part(start, stop)
     progress.encoder.add(reply if ctx.compat.redis_7_4 else with_earlier_doubles(reply))
     progress.held = ctx.budget.held
     progress.position = stop
@@ -138,11 +167,12 @@ def read_keys(
     if not may_pause(ctx):
         return part(list(all_keys(ctx)))[:most]
     # If the scan meets a key that needs a log entry, the progress stays. So the next attempt meets it, too.
-    earlier = args.progress if isinstance(args, _Resumed) else None
+    earlier = args.progress if isinstance(args, Resumed) else None
     position, keys = scan_keys(ctx, 0 if earlier is None else earlier.position, SLICE_ELEMENTS)
     progress = _take_progress(args) or _Progress()
+    with _kept_if_interrupted(args, progress):
+        found = part(keys)
     progress.position = position
-    found = part(keys)
     progress.held += size_of(found)
     ctx.budget.set_held(0)  # The other keys of the slice are dropped.
     ctx.budget.hold(progress.held)
@@ -160,15 +190,25 @@ def may_pause(ctx: Context) -> bool:
 
 def _take_progress(args: Args) -> _Progress | None:
     """Return what a read has so far, once. If its outcome is dropped, the same command begins anew."""
-    if not isinstance(args, _Resumed):
+    if not isinstance(args, Resumed):
         return None
     progress, args.progress = args.progress, None
     return progress
 
 
+@contextmanager
+def _kept_if_interrupted(args: Args, progress: _Progress) -> Iterator[None]:
+    try:
+        yield
+    except SliceEnded:
+        if isinstance(args, Resumed):
+            args.progress = progress
+        raise
+
+
 def pause(args: Args, times_max: int) -> None:
     """Let a read run again in the next turn, unless it has paused so often. Ask `may_pause` first."""
-    progress = (args.progress if isinstance(args, _Resumed) else None) or _Progress()
+    progress = (args.progress if isinstance(args, Resumed) else None) or _Progress()
     progress.pauses += 1
     if progress.pauses <= times_max:
         raise Unfinished(args, progress)
