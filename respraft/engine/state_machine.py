@@ -24,6 +24,7 @@ from respraft.engine.disk_full import full_node
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_receivers
 from respraft.engine.executor import Executor
+from respraft.engine.foresight import Foresight, RowFetch
 from respraft.engine.ledger import record_failure
 from respraft.engine.long.commands import WRITE, Stopwatch, blame_of_long, count_dropped, error_of, innermost
 from respraft.engine.long.reads import LongReadStarter
@@ -59,7 +60,9 @@ from respraft.replica.ruling import Blame, Trace
 from respraft.replica.stamp import Span
 from respraft.replica.state_machine import (
     ContinueLater,
+    DatabaseCommand,
     EntryRun,
+    Fetch,
     InWorker,
     LongRun,
     LongWrite,
@@ -168,6 +171,7 @@ class KeyspaceMachine:
             rng=self._rng,
             meter=self.meter,
         )
+        self._foresight = Foresight(self._keyspace, store, self._executor.resolver)
         self._ready_keys = ReadyKeys(self._keyspace, self._rng)
         self._executor.context.want_effects(self._wanted_effects)
         self._executor.use_compat(self._compat)
@@ -271,6 +275,14 @@ class KeyspaceMachine:
         calls = self._executor.resolver.resolve(commands, databases)
         for database, keys in calls.keys_by_database().items():
             self._keyspace.read_ahead(database, keys)
+
+    def is_cold(self, sample: Sequence[DatabaseCommand]) -> bool:
+        """Tell whether commands would wait for the disk (`Machine.is_cold`)."""
+        return self._foresight.is_cold(sample)
+
+    def fetch(self, commands: Sequence[DatabaseCommand]) -> Fetch:
+        """Return a fetch of the rows that commands will need (`Machine.fetch`)."""
+        return RowFetch(self._foresight, commands)
 
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
@@ -629,6 +641,7 @@ class KeyspaceMachine:
 
     def _replace_keyspace(self, state: StateStore, changed: dict[int, list[bytes]] | None) -> None:
         self._evicted_bytes, earlier = self.evicted_bytes, self._keyspace
+        self._foresight.is_retired = True
         self._open(state)
         self._keyspace.revisions.succeed(earlier.revisions)
         self._keyspace.cache.succeed(earlier.cache, changed)

@@ -496,6 +496,12 @@ class Database:
         prefix = self._elements_prefix + encode_number(collection)
         return self.collections.get(prefix) or self._reopen_collection(prefix)
 
+    def only_stored(self, collection: int, key: bytes) -> list[bytes]:
+        """Return `Rows.only_stored` for one row of a collection, which may be deleted. No map is opened."""
+        prefix = self._elements_prefix + encode_number(collection)
+        rows = self.collections.get(prefix)
+        return [prefix + key] if rows is None else rows.only_stored([key])
+
     def orders(self, collection: int) -> Rows:
         """Return the rows of a collection in its second order."""
         prefix = self._orders_prefix + encode_number(collection)

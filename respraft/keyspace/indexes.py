@@ -164,6 +164,10 @@ class Index:
         stored = self._rows.get(_HEAD)
         return Head() if stored is None else _decode_head(stored)
 
+    def only_stored(self, key: bytes) -> list[bytes]:
+        """Return `Rows.only_stored` for the row that a change of a document reads."""
+        return self._data.only_stored(self.definition.collection, _DOCUMENT + key)
+
     def cells(self, key: bytes) -> list[Cell] | None:
         """Return the cells of a key. None: it is no document of this index."""
         stored = self._stored_cells(key)

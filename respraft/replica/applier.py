@@ -22,6 +22,7 @@ from respraft.replica.payload import (
     ABANDON_PAYLOAD,
     COMPARE_PAYLOAD,
     CONTINUE_PREFIX,
+    KIND_BATCH,
     KIND_LEVEL,
     KIND_OFFSET,
     KIND_OPEN,
@@ -40,6 +41,7 @@ from respraft.replica.payload import (
 from respraft.replica.proposer import Proposer
 from respraft.replica.rollback_check import has_start_counter
 from respraft.replica.ruling import Ruling
+from respraft.replica.sample import Sample
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import (
     AttachedRead,
@@ -107,8 +109,7 @@ class Applier:
         self.machine = machine
         self._level_max = level_max
         self.decoded: dict[Index, _Decoded] = {}
-        """Batches of other nodes, by index. This node has decoded them as the leader before it appended
-        them."""
+        """Batches by index that were decoded early: by the leader before it appended them, or by `sample`."""
         self.compare: Callable[[Index, bytes], None] | None = None
         """Called with the index of each entry after which all nodes compare their states, and the key at
         which they begin. The state machine has applied the entries up to it, and no more."""
@@ -127,6 +128,22 @@ class Applier:
         if len(self.decoded) < DECODED_MAX:
             self.decoded[index] = payload, batch
 
+    def sample(self, entries: list[Entry], sample: Sample) -> None:
+        """Show a sample the writes of the next entries, and this node's reads between them."""
+        for entry in entries:
+            payload = entry.payload
+            if entry.kind == KIND_CONFIGURATION or not payload or payload[0] != KIND_BATCH:
+                continue
+            decoded = self.decoded.get(entry.index)
+            try:
+                _, session, sequence = parse_header(payload)
+                if decoded is None or decoded[0] is not payload:
+                    decoded = self.decoded[entry.index] = payload, parse_commands(payload)
+                sample.add_batch(decoded[1][0], decoded[1][1])
+            except (UnknownPayload, IndexError):  # `apply` deals with a malformed entry.
+                return
+            sample.add_reads(self._proposer.bundles_of(session, sequence))
+
     def adopt(self, node_id: NodeId) -> None:
         """Take the id that the cluster has given to this node."""
         self._node_id = node_id
@@ -134,6 +151,7 @@ class Applier:
     def load(self) -> None:
         """Continue from the stored state, at the start or after a snapshot was installed."""
         machine = self.machine
+        self.decoded.clear()
         self.index, self.term, self.log_time_ms = load_applied(machine)
         sessions = machine.meta(META_SESSIONS)
         self.sessions = SessionTable.decode(sessions) if sessions else SessionTable()
@@ -365,7 +383,6 @@ class Applier:
         """Apply an entry by taking over what its worker has produced. That has no replies."""
         self.machine.activity.show(entry.index)
         effects = run.keep()
-        self.decoded.pop(entry.index, None)
         self.load()
         assert self.index == entry.index, "the worker has applied this entry"
         return effects

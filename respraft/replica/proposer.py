@@ -299,6 +299,12 @@ class Proposer:
             self.window.gathered(gathered)
         return batch
 
+    def bundles_of(self, session: Index, sequence: int) -> list[Bundle]:
+        """Return the bundles of a batch if it is an outstanding one of this node."""
+        place = sequence - self._applied - 1
+        is_own = session == self.session and 0 <= place < len(self._outstanding)
+        return self._outstanding[place].bundles if is_own else []
+
     def take_back(self, sequence: int) -> None:
         """Let the bundles of an outstanding batch wait for a new sequence, because its entry runs nothing."""
         batch = self._outstanding[sequence - self._applied - 1]

@@ -20,6 +20,7 @@ from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.bundle import Bundle, Client
 from respraft.replica.long_reads import LongReads
+from respraft.replica.lookahead import ColdReads
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.state_machine import ContinueLater, InWorker, Machine, Reply
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
@@ -68,9 +69,15 @@ class Reads:
         self._samples = samples
         self._stale: list[Bundle] = []  # Run at the end of this turn.
         self._left: list[Bundle] = []  # Were too much work for the last turn.
+        self._cold, self._cold_stale = ColdReads(machine), ColdReads(machine)
         self._oldest_first = True  # In the next turn.
         self._leads = False  # In the last turn.
         self._led_ms = -math.inf  # The last turn in which this node led, or stopped leading.
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether reads wait for their rows."""
+        return bool(self._cold.waiting) or bool(self._cold_stale.waiting)
 
     def follows_since(self, since_ms: float) -> bool:
         """Tell whether this node has not led since a monotonic time.
@@ -112,19 +119,22 @@ class Reads:
     def forget(self, client: Client) -> None:
         """Drop the reads of a client that has disconnected, if they wait for the next turn."""
         self._left = [bundle for bundle in self._left if bundle.client is not client]
+        self._cold.forget(client)
+        self._cold_stale.forget(client)
 
     def refuse_left(self, reason: Refusal) -> list[Answer]:
         """Refuse the reads that wait for the next turn."""
         left, self._left, self.again = self._left, [], False
-        return refuse(left, reason)
+        return refuse(left + self._cold.take_all() + self._cold_stale.take_all(), reason)
 
     def answer(self, index: Index, now_ms: float) -> list[Answer]:
         """Run the reads whose barrier is at or before `index`, as many as fit into one turn."""
         self._now_ms = now_ms
-        answers = self._answer_due(self._barrier.due(index, now_ms))
-        if self._stale:
-            stale, self._stale = self._stale, []
-            answers += self._answer_stale(stale)
+        answers = self._answer_due(self._cold.exchange(self._barrier.due(index, now_ms), now_ms))
+        if self._stale or self._cold_stale.waiting:
+            stale, self._stale = self._cold_stale.exchange(self._stale, now_ms), []
+            if stale:
+                answers += self._answer_stale(stale)
         return answers
 
     def _answer_due(self, due: list[Bundle]) -> list[Answer]:

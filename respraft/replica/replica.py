@@ -56,7 +56,7 @@ from respraft.replica.health import LOOK_TICKS, Health
 from respraft.replica.leader import Leader
 from respraft.replica.long_reads import LongReads
 from respraft.replica.long_upkeep import LongUpkeep
-from respraft.replica.lookahead import Lookahead
+from respraft.replica.lookahead import POLL_MS, ColdEntries, Lookahead
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
@@ -207,6 +207,7 @@ class Replica:
         self._reads = self._new_reads()
         self._long_upkeep = LongUpkeep(machine, self._proposer)
         self._lookahead = Lookahead(machine)
+        self._cold_entries = ColdEntries(self._applier)
         self.health = Health(core=core, client=config.client, linked=self.membership.linked, send=self._send)
         self._resignation = Resignation(core=core, health=self.health, transfer=self.leading.transfer)
         self.readiness = self._new_readiness()
@@ -288,6 +289,7 @@ class Replica:
             or self._barrier.is_waiting
             or self.readiness.is_trying
             or self.long_reads.is_waiting
+            or self._reads.is_fetching
             or self.level_wait.active
             or self.suspects.is_active
             or self.health.waited_ms
@@ -567,6 +569,7 @@ class Replica:
         self.membership.flush(self._now_ms)
         applies = self._machine.takes_more() and not self.snapshots.state_is_wrong and not is_gated
         applies = applies and not is_suspect and self.membership.lets_apply()
+        applies = self._cold_entries.advance(self._now_ms) and applies
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
         self._lookahead.show(ready.write)
         if ready.write is not None:
@@ -607,6 +610,8 @@ class Replica:
         targets = self.membership.changed_targets() if self._ticked else None
         self._ticked = False
         of_writes, of_reads = self._proposer.window.hold_ms, self._barrier.window.hold_ms
+        if self._cold_entries.fetch is not None or self._reads.is_fetching:
+            of_reads = min(of_reads, POLL_MS) or POLL_MS
         return Applied(
             answers,
             self._applier.index - applied_before,
@@ -789,8 +794,7 @@ class Replica:
             self.gate.close(entries[0], self._now_ms)
         elif not most:
             self.suspects.stop_at(entries[0], self._now_ms)
-        else:
-            run = entries[: min(count or 1, most)]
+        elif run := self._cold_entries.ready(entries[: min(count or 1, most)], self._now_ms):
             answers, self._effects = applier.apply(run, self._now_ms, self.samples)
             self._answers += answers
             self._core.applied(applier.index)

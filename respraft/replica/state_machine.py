@@ -132,6 +132,14 @@ class EntryRun(Run, Protocol):
         ...
 
 
+class Fetch(Protocol):
+    """Threads read the rows that some commands will need (`lookahead.py`). It may be dropped at any time."""
+
+    def advance(self, now_ms: float) -> bool:
+        """Go on, between two runs of entries. Return True when the commands should run."""
+        ...
+
+
 class ReadRun(Run, Protocol):
     """Reads in a worker, on a copy of the state (`long_reads.py`)."""
 
@@ -260,6 +268,14 @@ class Machine(Protocol):
         It is not called between `apply` and `commit`. The arguments are as those of `apply`.
         """
         return
+
+    def is_cold(self, sample: Sequence[DatabaseCommand]) -> bool:
+        """Tell whether these commands of a `Sample` would wait for the disk. This changes no result."""
+        return False
+
+    def fetch(self, commands: Sequence[DatabaseCommand]) -> Fetch:
+        """Return a fetch of the rows of commands. Only a state machine that can be cold needs this method."""
+        raise TypeError("this state machine has no rows on disk")
 
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker. No run is open, and none begins until it has ended.

@@ -65,7 +65,7 @@ class Applied(msgspec.Struct):
     effects: Sequence[Effect]  # Of these entries. Deliver them after `answers`.
     effects_missed: bool  # A snapshot has replaced the state, so effects of some entries are unknown.
     again: bool  # Take another turn soon, even without new input.
-    hold_ms: float  # Commands wait (`window.py`). Take another turn after this time. 0: none wait.
+    hold_ms: float  # Commands wait (`window.py`, `lookahead.py`). Take a turn after this time. 0: none wait.
     flush: Callable[[], None] | None = None  # Call this on another thread, then `Snapshots.flushed`.
     snapshots: list[NodeId] = []  # Send each of them a snapshot, then call `Snapshots.ended`.
     peers: dict[NodeId, str] | None = None  # Connect to exactly these nodes from now on; None: no change.

@@ -4,7 +4,8 @@ The blocks of these rows are then in RocksDB's block cache and in the kernel's p
 not wait for the disk. The loop still reads each row itself, so it cannot get a stale one.
 
 Reading twice costs processor time. It pays only if the first read goes to the disk. So the threads work only
-while the kernel reports that this process reads from the disk, and the loop asks the store for rows.
+while the kernel reports that this process reads from the disk, and the loop asks the store for rows
+(`begin`), or for commands that were found cold and wait for their rows (`fetch`).
 """
 
 import resource
@@ -15,8 +16,11 @@ from typing import Final
 
 from respraft.storage.disk_waits import SECTORS_PER_PAGE
 
-THREADS: Final = 4
+THREADS: Final = 16
 """One multi-get reads its blocks one after the other, and a disk serves several reads at once."""
+
+PIECES_OF_TURN: Final = 4
+"""The few keys of an ordinary turn wake no more threads."""
 
 PIECE_KEYS_MIN: Final = 4
 PIECE_KEYS_MAX: Final = 32
@@ -62,6 +66,7 @@ class ReadAhead:
         self._threads = threads or ThreadPoolExecutor(THREADS, thread_name_prefix="respraft-ahead")
         self._pages = pages
         self._pieces: deque[Future[None]] = deque()
+        self.pieces_read = 0
         self._pays = False
         self._turns = 0  # Of the present window.
         self._lookups_before, self._pages_before = 0, pages()
@@ -82,15 +87,26 @@ class ReadAhead:
         pieces = self._pieces
         while pieces and pieces[0].done():
             pieces.popleft()
-        size = min(max((len(keys) + THREADS - 1) // THREADS, PIECE_KEYS_MIN), PIECE_KEYS_MAX)
+        size = _piece_keys(len(keys), PIECES_OF_TURN, PIECE_KEYS_MIN)
         # A multi-get reads in ascending order. If the loop comes early, it works towards the threads.
         keys = sorted(keys[: size * (PIECES_MAX - len(pieces))], reverse=True)
-        for start in range(0, len(keys), size):
-            pieces.append(self._threads.submit(self._read, keys[start : start + size]))
+        pieces.extend(self._submit(keys, size))
+
+    def fetch(self, keys: list[bytes]) -> list[Future[None]]:
+        """Begin to read the rows of all these keys. The caller limits how many wait."""
+        return self._submit(sorted(keys), _piece_keys(len(keys), THREADS, 1))
 
     def close(self) -> None:
         """Drop the keys that wait, and wait for the threads. Call this before the store is closed."""
         self._threads.shutdown(cancel_futures=True)
 
+    def _submit(self, keys: list[bytes], size: int) -> list[Future[None]]:
+        return [self._threads.submit(self._read, keys[at : at + size]) for at in range(0, len(keys), size)]
+
     def _read(self, keys: list[bytes]) -> None:
         self._get_many(keys)  # The future must not keep the rows.
+        self.pieces_read += 1
+
+
+def _piece_keys(keys: int, pieces: int, least: int) -> int:
+    return min(max((keys + pieces - 1) // pieces, least), PIECE_KEYS_MAX)

@@ -63,6 +63,18 @@ class StateStore(Protocol):
         """Note that these keys will be read soon. It changes no result, and does not wait."""
         return
 
+    def is_cold(self, keys: list[bytes]) -> bool:
+        """Read rows until one has come from the disk, and tell whether one has."""
+        return False
+
+    def fetch(self, keys: list[bytes]) -> "list[Future[None]]":
+        """Do what `read_ahead` does for all keys. The caller waits for the futures before it sends more."""
+        return []
+
+    def fetched(self) -> int:
+        """Return a number that changes whenever a thread has read some rows ahead."""
+        return 0
+
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows with low <= key < high, in the order of their keys or in the reverse order.
 

@@ -27,6 +27,9 @@ from respraft.storage.state_interface import StateStore, StoreSize
 KEYS_AT_ONCE: Final = 64
 """Of one multi-get. No heartbeat leaves while it reads their blocks, one after the other."""
 
+TRIED_AT_ONCE: Final = 4
+"""Lookups of `is_cold` between two questions to the kernel."""
+
 LOOKUPS_PER_SEEK: Final = 4
 """An iteration begins with a read in each level."""
 
@@ -84,6 +87,24 @@ class ThreadedStateStore(StateStore):
     def read_ahead(self, keys: list[bytes]) -> None:
         if self._ahead is not None:
             self._ahead.begin(keys)
+
+    def is_cold(self, keys: list[bytes]) -> bool:
+        before = self._waits.pages_total()
+        for start in range(0, len(keys), TRIED_AT_ONCE):
+            try:
+                for key in keys[start : start + TRIED_AT_ONCE]:
+                    self.get(key)
+            except StorageFailed:  # The command meets it if it matters.
+                return False
+            if self._waits.pages_total() != before:
+                return True
+        return False
+
+    def fetch(self, keys: list[bytes]) -> list[Future[None]]:
+        return [] if self._ahead is None else self._ahead.fetch(keys)
+
+    def fetched(self) -> int:
+        return 0 if self._ahead is None else self._ahead.pieces_read
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return self._counted(self._store.iterate(low, high, reverse=reverse))

@@ -19,6 +19,7 @@ class Habits:
     looks: float  # See `Faults`. A node without looks writes its state only when production would.
     reads: float  # Share of turns after which the node runs reads of its own. Above 0, it also reads ahead.
     effects: int  # The kinds that it collects, besides those for its blocked clients.
+    cold: float = 0.0  # Chance that lookups have come from the disk. It needs `gathered`.
 
 
 def draw(faults: Faults, node_id: int, rng: random.Random) -> Habits:
@@ -32,4 +33,5 @@ def draw(faults: Faults, node_id: int, rng: random.Random) -> Habits:
         looks=faults.looks * rng.choice((0.0, 0.1, 0.1, 1.0)),
         reads=rng.choice((0.0, 0.1, 0.4)),
         effects=rng.choice((0, 0, ALL_EFFECTS, EVERY_EFFECT, rng.getrandbits(16) & EVERY_EFFECT)),
+        cold=rng.choice((0.0, 0.05, 0.3)),
     )

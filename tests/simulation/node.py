@@ -30,6 +30,7 @@ from respraft.replica.replica import Replica
 from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import Applied, Identity, ReplicaMessage
+from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -43,7 +44,7 @@ from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLi
 from tests.simulation.room import Room
 from tests.simulation.space import Space
 from tests.simulation.stalls import Hangs
-from tests.simulation.state_disk import AlwaysAhead, SimulatedThread, StateDisk
+from tests.simulation.state_disk import SimulatedAhead, SimulatedThread, StateDisk
 from tests.simulation.states import SimulatedStates
 
 TRIALS_FROM_SEED = 120
@@ -240,6 +241,7 @@ class SimulatedNode:
         self.killed = False  # Only the process of the last life ended. The host still ran.
         self.has_claimed_more = False  # Than its log may have: it has lost a disk, or reported a snapshot.
         self.observed_us = 0  # When the node last read its clocks.
+        self.is_in_turn = False  # Only then is the disk cold: the simulator's own reads cannot wait.
         self.lives = 0  # Number of lives of all incarnations. It identifies the present life.
         self.disk = LogDisk()
         self.states = {1: StateDisk()}  # By number. The log names the one in use.
@@ -267,9 +269,14 @@ class SimulatedNode:
         """Return the store that the state machine uses, on top of `state`."""
         if not self.habits.gathered:
             return state
-        return ThreadedStateStore(
-            state, SimulatedThread(self), AlwaysAhead(state) if self.habits.reads else None
-        )
+        ahead = SimulatedAhead(self, state)
+        waits = DiskWaits(self._keep_alive, ahead.pages_from_disk)
+        return ThreadedStateStore(state, SimulatedThread(self), ahead, waits)
+
+    def _keep_alive(self) -> None:
+        """No time passes in a turn, so keepalives leave by chance."""
+        if self.is_in_turn and self.habits.cold and self.rng.random() < self.habits.cold / 20:
+            self.driver._send(self.core.keepalives())
 
     def say(self, text: str) -> None:
         """Add to the trace."""
@@ -530,6 +537,16 @@ class SimulatedNode:
         return self.state.checkpoints.pop(path)
 
     def _drive(self) -> Driver:
+        finish_turn = self.replica.finish_turn
+
+        def watched_turn() -> Applied:
+            self.is_in_turn = True
+            try:
+                return finish_turn()
+            finally:
+                self.is_in_turn = False
+
+        self.replica.finish_turn = watched_turn
         self._loop = self.loop_type(self)
         self.room = Room(self, self._loop)
         self.space = Space(self, self._loop)

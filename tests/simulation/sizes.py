@@ -176,6 +176,15 @@ BY_NODE: Final[Table] = {
     "server.runtime.effect_queue.PORTION": (500, 1),
     "keyspace.database.SORTED_KEYS_MIN": (10_000, 1),
     "storage.pacing.BUSY_CALLS": (16, 0),
+    "replica.sample.STRIDE": (101, 1, 3, 7),
+    "replica.lookahead.READ_FETCHES_MAX": (4, 1),
+    "engine.foresight.STEP_ROWS STEP_BYTES FETCH_ROWS_MAX PATIENCE_MS": (
+        (512, 4 << 20, 200_000, 1000),
+        (2, 10_000, 20, 5),
+    ),
+    "engine.long.sliced_reads.COLD_PAGES_MAX": (16_384, 500),
+    "storage.disk_waits.LOOKUPS_PER_CHECK": (32, 1, 1),
+    "storage.state_thread.KEYS_AT_ONCE": (64, 2),
 }
 
 ARGUMENTS: Final = ("keyspace.cache.CACHE_BYTES_MAX", "keyspace.flusher.CHANGED_BYTES_MAX")

@@ -15,6 +15,7 @@ from respraft.raft.message import Index
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.health import STATE
 from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.disk_waits import SLICE_PAGES
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state_batches import HALF_WAY, Step, in_pieces
 from respraft.storage.state_memory import MemoryStateStore
@@ -67,17 +68,35 @@ class StateDisk(MemoryStateStore):
         return self.get(HALF_WAY) is not None
 
 
-class AlwaysAhead(ReadAhead):
-    """Reads ahead in each turn, without a thread."""
+class SimulatedAhead(ReadAhead):
+    """Reads ahead without a thread. Lookups are cold by chance, and a fetch takes a random time."""
 
-    def __init__(self, disk: StateDisk) -> None:
+    def __init__(self, node: "SimulatedNode", disk: StateDisk) -> None:
         super().__init__(disk.get_many, Executor())
+        self._node = node
+        self._disk = disk
+        self._pages_total = 0
+
+    def pages_from_disk(self) -> int:
+        node = self._node
+        is_cold = node.habits.cold and node.is_in_turn and not node.machine._is_probed
+        if is_cold and node.rng.random() < node.habits.cold:
+            self._pages_total += node.rng.choice((2, SLICE_PAGES, 20 * SLICE_PAGES))
+        return self._pages_total
 
     def pays(self, lookups_total: int) -> bool:
-        return True
+        return self._node.habits.reads > 0
 
     def begin(self, keys: list[bytes]) -> None:
         self._read(keys)
+
+    def fetch(self, keys: list[bytes]) -> list[Future[None]]:
+        node, done = self._node, Future[None]()
+        assert node.machine._store._store is self._disk, "a fetch uses a store that was replaced"
+        self._read(keys)
+        delay_us = 30_000 * node.rng.random() ** 6
+        node.world.schedule.after(delay_us, lambda: done.set_result(None))
+        return [done]
 
 
 class _Task(Future[Any]):

@@ -315,6 +315,15 @@ class Rows:
         found = self._find_many_below(missing, keep=keep)
         return _filled(values, found)
 
+    def peek(self, key: bytes) -> bytes | None:
+        """Do what `get` does, but charge nothing and cache nothing."""
+        value = self._recent.rows.get(key, UNKNOWN)
+        if value is UNKNOWN:
+            value = self._find_below(key)
+        if value is UNKNOWN:
+            value = self._store.get(self.prefix + (placed(key) if self._placed else key))
+        return value
+
     def only_stored(self, keys: list[bytes]) -> list[bytes]:
         """Return the store's keys of those rows for which `get` would ask the store. This changes nothing."""
         recent = self._recent

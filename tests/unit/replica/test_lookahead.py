@@ -1,5 +1,7 @@
 """Each node tells its store of the records that waiting commands will need."""
 
+from concurrent.futures import Future
+
 import pytest
 
 from respraft.keyspace.rows.record import RECORDS, placed, prefix_of
@@ -7,6 +9,7 @@ from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState, LogWrite
 from respraft.replica.lookahead import DECODED_BYTES_MAX, Lookahead
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
+from respraft.replica.sample import STRIDE
 from respraft.storage.read_ahead import KEY_BYTES_MAX
 from tests.unit.replica.cluster import Cluster
 
@@ -91,3 +94,50 @@ def test_an_entry_that_cannot_be_read_ahead_is_passed_over(cluster, payload):
     ]
     Lookahead(node.machine).show(LogWrite(1, HardState(), entries, []))
     assert node.state.told == records("a")
+
+
+MANY = " ".join(map(str, range(2 * STRIDE)))
+
+
+def make_cold(node):
+    """Return the future for which the fetches of a node wait."""
+    fetched = Future()
+    node.state.is_cold, node.state.fetch = lambda keys: True, lambda keys: [fetched]
+    return fetched
+
+
+@pytest.mark.parametrize(
+    ("commands", "reply"),
+    [([f"DEL {MANY}"], 0), (["INCR a", f"EXISTS {MANY}"], 1)],
+    ids=["write", "read behind a write"],
+)
+def test_an_entry_and_the_reads_behind_it_wait_for_its_cold_rows(commands, reply):
+    cluster = Cluster(1)
+    node = cluster.leader()
+    fetched = make_cold(node)
+    for client, sent in (("cold", commands), ("later", ["GET 7"])):
+        cluster.submit(node.id, client, sent)
+        for _ in range(10):
+            cluster.now_ms += 1
+            cluster.turn(node)
+    assert not node.answers and node.holding
+    fetched.set_result(None)
+    cluster.settle()
+    assert node.replies("cold")[0] == reply and node.replies("later") == [None]
+
+
+def test_other_clients_go_on_while_a_read_waits_for_its_cold_rows():
+    cluster = Cluster(1)
+    node = cluster.leader()
+    fetched = make_cold(node)
+    sent = {"cold": f"EXISTS {MANY}", "gone": f"EXISTS {MANY}", "reader": "GET a", "writer": "INCR 7"}
+    for client, command in sent.items():
+        cluster.submit(node.id, client, [command])
+    for _ in range(10):
+        cluster.now_ms += 1
+        cluster.turn(node)
+    assert set(node.answers) == {"reader", "writer"} and node.holding
+    node.replica.client_gone("gone")
+    fetched.set_result(None)
+    cluster.settle()
+    assert node.replies("cold") == [1] and not node.replies("gone")

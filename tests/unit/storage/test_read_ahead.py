@@ -3,7 +3,7 @@
 import threading
 
 from respraft.storage.interface import StorageFailed
-from respraft.storage.read_ahead import KEYS_MAX, PIECE_KEYS_MAX, THREADS, WINDOW, ReadAhead
+from respraft.storage.read_ahead import KEYS_MAX, PIECE_KEYS_MAX, PIECES_OF_TURN, WINDOW, ReadAhead
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -42,7 +42,7 @@ def test_keys_are_divided_among_the_threads():
     disk.store.read_ahead(KEYS[:50])
     assert not disk.pieces, "the caller reads nothing"
     disk.threads.shutdown()
-    assert len(disk.pieces) == THREADS
+    assert len(disk.pieces) == PIECES_OF_TURN
     assert sorted(key for piece in disk.pieces for key in piece) == KEYS[:50]
 
 
