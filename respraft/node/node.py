@@ -57,7 +57,7 @@ from respraft.replica.bundle import Bundle
 from respraft.replica.compaction import margin_bytes
 from respraft.replica.conf_change import Action
 from respraft.replica.message import BusMessage
-from respraft.replica.retention import Disk, room_for_log
+from respraft.replica.retention import SMALL_STATE_BYTES, Disk, room_for_log
 from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory, lacks_hard_links
@@ -297,11 +297,13 @@ class ConsensusNode(Generic[M]):
     def compact(self, done: Callable[[], None], *, for_absent: bool = False) -> None:
         """Flush the state, remove the log entries that no connected node needs any more, then call `done`.
 
-        `for_absent` keeps what absent members need, and the margin.
+        `for_absent` keeps what absent members need, and the margin, unless a snapshot is small.
         """
         self.states.when_flushed(done)
         self.driver.wake()
-        self.replica.snapshots.want_flush(compact_all=not for_absent)
+        snapshots = self.replica.snapshots
+        is_large = snapshots.retention.disk.state_bytes > SMALL_STATE_BYTES
+        snapshots.want_flush(compact_all=not (for_absent and is_large))
 
     # -- Membership ----------------------------------------------------------------------------------
 

@@ -13,7 +13,6 @@ Every node keeps these entries, because the leader may change. It learns from th
 member what that one has. Nothing here affects safety. A wrong judgement costs disk space or a snapshot.
 """
 
-import sys
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
@@ -22,6 +21,8 @@ from respraft.config.values import AUTOMATIC
 from respraft.raft.message import Index, NodeId
 from respraft.replica.compaction import MARGIN_BYTES, Compaction
 from respraft.replica.message import HealthReport
+
+UNLIMITED: Final = 1 << 60
 
 LAG_BYTES_MIN: Final = 1 << 30
 """A connected follower and the archive may be so far behind, however small the state is."""
@@ -41,7 +42,7 @@ class Disk(NamedTuple):
 
     state_bytes: int = 0
     log_bytes: int = 0
-    room_bytes: int = sys.maxsize
+    room_bytes: int = UNLIMITED
     """How large the log may become."""
 
 
@@ -172,7 +173,7 @@ class Retention:
         snapshot = member.sent or (member.has if member.has_partial else 0)
         if snapshot and snapshot >= self._base:
             member.catch_up_index, member.catch_up_bytes = log.index, log.bytes_after(snapshot)
-            return snapshot, self._refusal(log, snapshot, sys.maxsize)
+            return snapshot, self._refusal(log, snapshot, UNLIMITED)
         last = matched or member.has
         if last >= member.catch_up_index:
             member.catch_up_index = member.catch_up_bytes = 0
@@ -200,7 +201,7 @@ class Retention:
             return CHEAPER
         if AUTOMATIC < config.keep_bytes < size or AUTOMATIC < config.keep_entries < log.index - last:
             return ABOVE_MARGIN
-        return self._refusal(log, last, sys.maxsize)
+        return self._refusal(log, last, UNLIMITED)
 
     def _lose(self, peer: NodeId, last: Index, reason: str) -> None:
         member = self._members[peer]

@@ -3,7 +3,6 @@
 from typing import Any
 
 from respraft.node.node import ConsensusNode
-from respraft.replica.retention import SMALL_STATE_BYTES
 from respraft.resp.replies import OK
 from respraft.server.runtime.deferred import Deferred
 
@@ -30,8 +29,7 @@ class Persistence:
             reply.resolve(OK)
 
         self.saves_in_progress += 1
-        is_large = self._node.replica.snapshots.retention.disk.state_bytes > SMALL_STATE_BYTES
-        self._node.compact(done, for_absent=is_large and not compact_all)
+        self._node.compact(done, for_absent=not compact_all)
         return reply
 
     def flush_soon(self) -> None:

@@ -383,7 +383,10 @@ class FakeServer:
         self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
         self.output_limits = make_output_limits()
         self.persistence = Persistence(
-            SimpleNamespace(compact=self.flushes.append, states=SimpleNamespace(flushed_s=1_700_000_000))
+            SimpleNamespace(
+                compact=lambda done, **_: self.flushes.append(done),
+                states=SimpleNamespace(flushed_s=1_700_000_000),
+            )
         )
         self.stats = FakeStats(self.keyspace, status, events or EventLog())
         self.monitors = Monitors(table, self.output_limits, time_s=lambda: 1.5, when_used=ignore)
