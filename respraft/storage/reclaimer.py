@@ -98,6 +98,10 @@ WEIGHED_ROWS_MAX: Final = 20_000
 WEIGHED_BYTES_MAX: Final = 8 << 20
 """So much of the ranges that a change deletes is read. Larger ranges count as all files that they touch."""
 
+WEIGHED_TIMES: Final = 10
+"""So much more is read of a range that touches a few large files. They may have mostly other rows, which
+would be rewritten each time that a stream is trimmed."""
+
 _VERSION: Final = "rocksdb.current-super-version-number"
 """Changes with each flush, ingestion and compaction."""
 
@@ -163,24 +167,25 @@ class Reclaimer:
         """About how large the dead rows are, before compression, and the garbage in blob files."""
         return int(sum(span.size for span in self._spans())) + self._garbage
 
-    def weigh_ranges(self, ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
-        """Return the rows of ranges that are about to be deleted."""
+    def weigh_ranges(self, ranges: Iterable[tuple[bytes, bytes]], *, has_time: bool = False) -> list[Span]:
+        """Return the rows of ranges that are about to be deleted. `has_time`: no command waits for it."""
         spans: list[Span] = []
         rows = size = 0
         for low, high in ranges:
             options = uncached(hasty(WEIGHED_ROWS_MAX))
             options.set_iterate_upper_bound(high)
-            place, before = self._database.iter(options), size
+            place, before, touched = self._database.iter(options), size, 0
             place.seek(low)
-            while place.valid() and rows < WEIGHED_ROWS_MAX and size < WEIGHED_BYTES_MAX:
-                rows, size = rows + 1, size + len(place.key()) + len(place.value()) + ROW_BYTES
-                place.next()
-                if rows % (4 * PUTS_AT_ONCE) == 0:
-                    give_way()
-            found = size - before
-            if place.valid() or has_given_up(place):
-                found = max(found, self._size_with_blobs(low, high))
-            if found:
+            for times in (1, WEIGHED_TIMES):
+                while place.valid() and rows < times * WEIGHED_ROWS_MAX and size < times * WEIGHED_BYTES_MAX:
+                    rows, size = rows + 1, size + len(place.key()) + len(place.value()) + ROW_BYTES
+                    place.next()
+                    if rows % (4 * PUTS_AT_ONCE) == 0:
+                        give_way()
+                touched = self._size_with_blobs(low, high) if place.valid() or has_given_up(place) else 0
+                if not (has_time and WEIGHED_BYTES_MAX < touched <= SPARE_COST_MAX):
+                    break
+            if found := max(size - before, touched):
                 spans.append(Span(low, high, found))
         return spans
 

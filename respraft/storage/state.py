@@ -282,7 +282,7 @@ class RocksStateStore(StateStore):
             raise StorageFailed(f"cannot write to the state database: {error}") from error
 
     def write_down(self, step: Step) -> None:
-        survey, ranges = self.survey(), self.reclaimer.weigh_ranges(step.cleared)
+        survey, ranges = self.survey(), self.reclaimer.weigh_ranges(step.cleared, has_time=True)
         if self._allows_blobs and not self._writes_blobs and step.size >= BLOB_BYTES_MIN:
             self._begin_blobs()
         with self.reclaimer.flushing:

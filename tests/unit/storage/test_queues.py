@@ -54,6 +54,13 @@ def test_the_first_level_shrinks_slowly_and_grows_at_once() -> None:
     assert level.wanted_after(60 * MIB) == 256 * MIB
 
 
+def test_a_trimmed_range_does_not_count_as_the_file_around_it(tmp_path: Path) -> None:
+    with open_store(tmp_path) as store:
+        change(store, rows(b"e", 25_000, 5) | rows(b"r", 500, 20_000))
+        change(store, {}, (b"e", b"f"))
+        assert store.dead_bytes() == 25_000 * 20
+
+
 def test_a_busy_store_reclaims_a_small_part_when_the_deletions_have_ended(tmp_path: Path) -> None:
     with open_store(tmp_path) as store:
         change(store, rows(b"a", 60, 100_000))
