@@ -9,6 +9,7 @@ files, so the cost includes the live values of all files that are older than the
 """
 
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 from itertools import accumulate, dropwhile, takewhile
 from typing import Final, NamedTuple
@@ -98,16 +99,34 @@ class Regions:
         for span in spans:
             touched = self._touched(span.low, span.high)
             alike[touched] = _joined(alike.get(touched), span)
+        below = list(accumulate(self._sizes, initial=0.0))
         found: dict[int, Span] = {}
+        # Many spans may cover thousands of regions. So their inner regions are filled in one pass, from the
+        # changes at each region: in the number of spans, and in their dead bytes and rows for each byte.
+        changes: dict[int, list[tuple[int, float, float]]] = defaultdict(list)
         for touched, span in alike.items():
-            total = sum(self._sizes[touched.start : touched.stop])
-            for region in touched:
-                share = self._sizes[region] / total
-                high = span.high if region == touched[-1] else _before(self._starts[region + 1])
-                low = max(span.low, self._starts[region])
-                part = Span(low, max(low, high), span.size * share, span.in_the_way * share)
-                found[region] = _joined(found.get(region), part)
+            first, last, total = touched[0], touched[-1], below[touched.stop] - below[touched.start]
+            if first == last:
+                found[first] = _joined(found.get(first), span)
+                continue
+            size, rows = span.size / total, span.in_the_way / total
+            self._add(found, first, Span(span.low, _before(self._starts[first + 1]), size, rows))
+            self._add(found, last, Span(self._starts[last], span.high, size, rows))
+            changes[first + 1].append((1, size, rows))
+            changes[last].append((-1, -size, -rows))
+        count, size, rows = 0, 0.0, 0.0
+        for region in range(min(changes, default=0), max(changes, default=0)):
+            for change in changes.get(region, ()):
+                count, size, rows = count + change[0], size + change[1], rows + change[2]
+            if count:
+                low, high = self._starts[region], _before(self._starts[region + 1])
+                self._add(found, region, Span(low, high, max(0.0, size), max(0.0, rows)))
         return found
+
+    def _add(self, found: dict[int, Span], region: int, per_byte: Span) -> None:
+        (low, high, size, rows), region_bytes = per_byte, self._sizes[region]
+        part = Span(low, max(low, high), size * region_bytes, rows * region_bytes)
+        found[region] = _joined(found.get(region), part)
 
     def plan(self, spans: Iterable[Span], cost_per_byte: int) -> ReclaimPlan | None:
         """Return the compactions that cost at most so many bytes for a dead one; None: there are none."""

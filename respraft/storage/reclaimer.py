@@ -86,7 +86,9 @@ BYTES_PER_BLOB_FILE: Final = 32 << 20
 with a large value adds a file, however small, and a snapshot has a limit for its files."""
 
 LOOK_S: Final = 0.5
-"""How often the thread looks for work."""
+LOOK_S_MAX: Final = 5.0
+LOOK_REST: Final = 500
+"""How often the thread looks for work. With many files, it waits for this multiple of its processor time."""
 
 FLUSHED_FILES_MAX: Final = 20
 """With so many files in level 0, RocksDB is behind with its own compactions, and delays flushes."""
@@ -328,8 +330,10 @@ class Reclaimer:
         wait_s = LOOK_S
         while not self._stopped.wait(wait_s):
             try:
-                self.reclaim(time.monotonic())
-                wait_s = LOOK_S
+                before_s = time.thread_time()
+                has_compacted = self.reclaim(time.monotonic())
+                rest_s = 0 if has_compacted else LOOK_REST * (time.thread_time() - before_s)
+                wait_s = min(max(LOOK_S, rest_s), LOOK_S_MAX)
             except Exception as error:  # If the disk has failed, the next write fails as well.
                 _log.warning("cannot free the disk space of deleted rows in %s: %s", self._path, error)
                 wait_s = REST_S_MAX
