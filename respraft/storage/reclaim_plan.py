@@ -30,6 +30,9 @@ DEAD_BYTES_MIN: Final = 256 << 10
 NARROW_LEVEL_BYTES: Final = 64 << 20
 """A smaller level may be one file that spans all keys. Then the next one is among the first levels too."""
 
+PLANNED_BYTES_MAX: Final = 4 << 30
+"""A plan ends after so many live bytes. Then the node notes its progress, and checks the free space again."""
+
 MOVED_BYTES_MAX: Final = 512 << 20
 """Blob files that one compaction empties, unless it has to rewrite more of table files."""
 
@@ -132,17 +135,18 @@ class Regions:
         """Return the compactions that cost at most so many bytes for a dead one; None: there are none."""
         ranges: list[Span] = []
         rest: list[Span] = []
-        cost, previous = float(self._first_levels), None
+        cost, live, previous = float(self._first_levels), 0.0, None
         for region, span in sorted(self.gather(spans).items()):
-            if weight([span]) * cost_per_byte < self._sizes[region]:
+            if live >= PLANNED_BYTES_MAX or weight([span]) * cost_per_byte < self._sizes[region]:
                 rest.append(span)
                 continue
             ranges.append(_joined(ranges.pop() if previous == region - 1 else None, span))
             cost, previous = cost + self._sizes[region], region
+            live += max(0, self._sizes[region] - span.size)
         cost = min(cost, sum(self._sizes))
         return (
             ReclaimPlan(ranges, rest, cost)
-            if weight(ranges) >= max(DEAD_BYTES_MIN, cost / cost_per_byte)
+            if weight(ranges) >= max(DEAD_BYTES_MIN, cost / cost_per_byte) or live >= PLANNED_BYTES_MAX
             else None
         )
 

@@ -181,3 +181,10 @@ def test_only_the_regions_with_many_dead_rows_are_compacted() -> None:
     assert plan is not None and plan.cost < 300 * MIB
     assert [(span.low[0], span.high[0]) for span in plan.ranges] == [(0x10, 0x12)]
     assert sum(span.size for span in plan.ranges + plan.rest) == pytest.approx(350 * MIB)
+
+
+@pytest.mark.parametrize(("dead_mib", "planned"), [(17, 88), (64, 1600)])
+def test_a_large_state_is_rewritten_in_parts(dead_mib: int, planned: int) -> None:
+    files = [TableFile(6, b"%04d" % number, b"%04dz" % number, 64 * MIB) for number in range(1600)]
+    plan = Regions(files).plan([Span(b"", END, 1600 * dead_mib * MIB)], 4)
+    assert plan is not None and len(plan.rest) == 1600 - planned
