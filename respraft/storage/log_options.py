@@ -14,7 +14,7 @@ from rocksdict import Cache, DBCompressionType, DBRecoveryMode, Options, ReadOpt
 
 from respraft.config.memory import LOG_BUFFER_SHARE, LOG_CACHE_SHARE, files_to_compact, is_small
 from respraft.config.open_files import shares
-from respraft.storage.rocksdb import limit_open_files, limit_own_files, partitioned_tables
+from respraft.storage.rocksdb import avoid_pauses, limit_open_files, limit_own_files, partitioned_tables
 
 WRITE_BUFFER_BYTES: Final = 32 << 20
 """Entries in memory before RocksDB writes them to a file."""
@@ -68,6 +68,7 @@ def log_options(memory_bytes: int = 0) -> Options:
     limit_open_files(options, shares().log)
     options.set_skip_stats_update_on_db_open(True)
     limit_own_files(options)
+    avoid_pauses(options)
     cache_bytes = memory_bytes // LOG_CACHE_SHARE if is_small(memory_bytes) else CACHE_BYTES
     options.set_block_based_table_factory(partitioned_tables(Cache.new_hyper_clock_cache(cache_bytes, 0)))
     return options

@@ -31,6 +31,9 @@ INFO_LOG_BYTES_MAX: Final = 256 << 10
 MANIFEST_BYTES_MAX: Final = 4 << 20
 """RocksDB begins a new MANIFEST at this size."""
 
+WRITEBACK_BYTES: Final = 4 << 20
+"""A new file goes to the disk in such parts. In one burst at its end, it would delay the syncs of the log."""
+
 PARTITION_BYTES: Final = 8 << 10
 """Indexes and filters are read and cached in parts of about this size."""
 
@@ -177,6 +180,16 @@ def compact(database: Rdict, low: bytes, high: bytes) -> None:
     # A file that overlaps no other one is moved to the last level as it is, with its deletions.
     options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
     database.compact_range(low, high, options)
+
+
+def avoid_pauses(options: Options) -> None:
+    """Keep the background work of a large database out of the way of the event loop and the log's syncs."""
+    options.set_bytes_per_sync(WRITEBACK_BYTES)
+    # The last iterator over compacted files would delete them, while rocksdict holds the GIL.
+    options.set_avoid_unnecessary_blocking_io(True)
+    # From 64 GiB of pending compactions, writes would sleep with the GIL. The limits of level 0 remain.
+    options.set_soft_pending_compaction_bytes_limit(0)
+    options.set_hard_pending_compaction_bytes_limit(0)
 
 
 def limit_own_files(options: Options) -> None:

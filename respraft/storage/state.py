@@ -56,6 +56,7 @@ from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.pacing import give_way
 from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import (
+    avoid_pauses,
     find_recycled_record,
     limit_open_files,
     limit_own_files,
@@ -482,6 +483,7 @@ def _options(
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
     limit_open_files(options, shares().state)
     limit_own_files(options)
+    avoid_pauses(options)
     tables.set_block_size(BLOCK_BYTES)
     tables.set_bloom_filter(BLOOM_BITS, False)
     tables.set_pin_l0_filter_and_index_blocks_in_cache(not read_only)  # Each lookup asks all flushed files.
