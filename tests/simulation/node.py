@@ -30,7 +30,6 @@ from respraft.replica.replica import Replica
 from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import Applied, Identity, ReplicaMessage
-from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -44,7 +43,7 @@ from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLi
 from tests.simulation.room import Room
 from tests.simulation.space import Space
 from tests.simulation.stalls import Hangs
-from tests.simulation.state_disk import SimulatedAhead, SimulatedThread, StateDisk
+from tests.simulation.state_disk import SimulatedAhead, SimulatedThread, SimulatedWaits, StateDisk
 from tests.simulation.states import SimulatedStates
 
 TRIALS_FROM_SEED = 120
@@ -269,8 +268,7 @@ class SimulatedNode:
         """Return the store that the state machine uses, on top of `state`."""
         if not self.habits.gathered:
             return state
-        ahead = SimulatedAhead(self, state)
-        waits = DiskWaits(self._keep_alive, ahead.pages_from_disk)
+        ahead, waits = SimulatedAhead(self, state), SimulatedWaits(self, self._keep_alive)
         return ThreadedStateStore(state, SimulatedThread(self), ahead, waits)
 
     def _keep_alive(self) -> None:

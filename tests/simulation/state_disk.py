@@ -15,7 +15,7 @@ from respraft.raft.message import Index
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.health import STATE
 from respraft.replica.state_machine import META_PREFIX
-from respraft.storage.disk_waits import SLICE_PAGES
+from respraft.storage.disk_waits import SLICE_PAGES, DiskWaits
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state_batches import HALF_WAY, Step, in_pieces
 from respraft.storage.state_memory import MemoryStateStore
@@ -68,21 +68,33 @@ class StateDisk(MemoryStateStore):
         return self.get(HALF_WAY) is not None
 
 
+class SimulatedWaits(DiskWaits):
+    """Lookups are cold by chance. Simulated reads make few, so the first one can already end a slice."""
+
+    def __init__(self, node: "SimulatedNode", keep_alive: Callable[[], None]) -> None:
+        super().__init__(keep_alive, self._draw)
+        self._node = node
+        self._drawn = 0
+
+    def begin(self) -> None:
+        super().begin()
+        self._pages_before = self._drawn
+
+    def _draw(self) -> int:
+        node = self._node
+        is_cold = node.habits.cold and node.is_in_turn and not node.machine._is_probed
+        if is_cold and node.rng.random() < (0.7 if self.interrupts else node.habits.cold):
+            self._drawn += node.rng.choice((2, SLICE_PAGES, 20 * SLICE_PAGES))
+        return self._drawn
+
+
 class SimulatedAhead(ReadAhead):
-    """Reads ahead without a thread. Lookups are cold by chance, and a fetch takes a random time."""
+    """Reads ahead without a thread. A fetch takes a random time."""
 
     def __init__(self, node: "SimulatedNode", disk: StateDisk) -> None:
         super().__init__(disk.get_many, Executor())
         self._node = node
         self._disk = disk
-        self._pages_total = 0
-
-    def pages_from_disk(self) -> int:
-        node = self._node
-        is_cold = node.habits.cold and node.is_in_turn and not node.machine._is_probed
-        if is_cold and node.rng.random() < node.habits.cold:
-            self._pages_total += node.rng.choice((2, SLICE_PAGES, 20 * SLICE_PAGES))
-        return self._pages_total
 
     def pays(self, lookups_total: int) -> bool:
         return self._node.habits.reads > 0
