@@ -83,6 +83,10 @@ class Shares:
         quarter = self.limit // 4
         return max(0, min(self.clients(config) - config.client.max_clients - quarter, quarter))
 
+    def connections(self, config: Config) -> int:
+        """Return the most clients of a node that starts with this configuration, whatever CONFIG SET says."""
+        return max(config.client.max_clients, self.clients(config) - self.more_state(config))
+
     def _part(self, divisor: int, least: int, most: int) -> int:
         return max(least, min(self.limit // divisor, most))
 

@@ -121,7 +121,7 @@ class Server:
         """
         self.node = node
         self.replica = node.replica
-        self.config = self.config_at_start = node.config
+        self.config = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
         self.stop = stop
@@ -151,7 +151,7 @@ class Server:
             keyspace,
             config=lambda: self.config.client,
             client_totals=self.clients.totals,
-            clients_full=lambda: len(self.clients.by_id) >= self.config.client.max_clients,
+            clients_full=lambda: not self.clients.room(),
             pause_s=self.pause.remaining_s,
             data_differs=self._data_differs,
             standing=self.standing,

@@ -123,3 +123,17 @@ def test_a_node_with_too_little_memory_says_so_and_refuses_what_would_end_it(mak
     assert "longer than client.bulk_bytes_max" in cluster.log_text(1)
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         eventually(lambda: monitor.firing("RespraftHostProblem"))
+
+
+def test_a_high_maxclients_is_accepted_and_leaves_the_state_its_descriptors(make_cluster, tmp_path):
+    code = "import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))"
+    environments = {1: beginning_with(tmp_path, code)}
+    cluster = make_cluster(
+        nodes=1, settings={"client": {"max_clients": 10}}, environments=environments
+    ).start()
+    with cluster.client(1) as client, contextlib.ExitStack() as opened:
+        assert client.config_set("maxclients", 550)
+        for _ in range(400):
+            opened.enter_context(socket.create_connection((LOOPBACK, cluster.nodes[1].client_port), 60))
+        eventually(lambda: "the files of the state leave descriptors" in cluster.log_text(1))
+        assert 300 < client.info("clients")["connected_clients"] < 400

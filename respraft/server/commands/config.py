@@ -20,7 +20,7 @@ from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.acl import change_shared, rule_changes
-from respraft.server.commands.settings import SETTINGS, check_max_clients, rewrite
+from respraft.server.commands.settings import SETTINGS, rewrite
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.server.pubsub.keyspace_notifications import SETTING as NOTIFICATIONS
 from respraft.server.pubsub.keyspace_notifications import present_setting, to_number
@@ -71,8 +71,6 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             writes += rule_changes(server, DEFAULT, rules)
         elif name in SETTINGS:
             config = SETTINGS[name].change(name, value, server.config)
-            if name == "maxclients":
-                check_max_clients(config, server.config_at_start)
             if name == NOTIFICATIONS and server.settings() and server.compat.replicates_notification_setting:
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
         elif name == LONG_TIMEOUT and not server.compat.long_commands:

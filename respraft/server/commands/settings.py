@@ -127,14 +127,15 @@ def _change_sanitizing(name: str, value: bytes, config: Config) -> Config:
     return config
 
 
-def check_max_clients(config: Config, at_start: Config) -> None:
-    """Refuse more clients than the storage of this node leaves descriptors for."""
-    room = shares().clients(config) - shares().more_state(at_start)
-    if config.client.max_clients > room:
+def _change_max_clients(name: str, value: bytes, config: Config) -> Config:
+    changed = _with_client(config, name, max_clients=parse_setting(name, value, Limits(1, (1 << 32) - 1)))
+    room = shares().clients(config)
+    if changed.client.max_clients > room:
         reason = (
             f"The operating system is not able to handle the specified number of clients, try with {room}"
         )
-        raise refused("maxclients", reason)
+        raise refused(name, reason)
+    return changed
 
 
 def _change_memory(name: str, value: bytes, config: Config) -> Config:
@@ -194,7 +195,7 @@ SETTINGS: Final = {
         lambda config: " ".join(percentiles(config)), _change_percentiles, ("latency_percentiles",)
     ),
     "lua-time-limit": _BUSY_REPLY,
-    "maxclients": _client_number("max_clients", Limits(1, (1 << 32) - 1)),
+    "maxclients": Setting(lambda config: config.client.max_clients, _change_max_clients, ("max_clients",)),
     "maxmemory": Setting(lambda _config: 0, _change_memory),
     "maxmemory-clients": _always(0, _NO_EVICTION),
     "maxmemory-eviction-tenacity": _always(10, _NO_EVICTION),

@@ -198,7 +198,6 @@ class ServerView(Protocol):
     """The parts of the server (`server/server.py`)."""
 
     config: Config
-    config_at_start: Config
     table: CommandTable
     descriptions: dict[tuple[bytes, Compat | None], Encoded]
     """The cache of COMMAND, by name and feature level. COMMAND DOCS has no level."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
-from respraft.config.open_files import REFUSED_MAX
+from respraft.config.open_files import REFUSED_MAX, shares
 from respraft.net.unix_socket import path_in
 from respraft.node.replies import give
 from respraft.raft.message import NodeId
@@ -50,6 +50,7 @@ class ConnectionRegistry:
         self._received = 0
         self._rejected = 0
         self._of_closed = Counters()
+        self._descriptors = shares().connections(server.config)
         config = server.config.client
         self._limits = RequestLimits(
             arguments_max=config.arguments_max,
@@ -113,7 +114,7 @@ class ConnectionRegistry:
 
     def room(self) -> int:
         """Return how many more clients the node takes."""
-        return max(0, self._server.config.client.max_clients - len(self.by_id))
+        return max(0, min(self._server.config.client.max_clients, self._descriptors) - len(self.by_id))
 
     def connected(self, client: ClientConnection) -> bool:
         """Add a new client. Return False if it must be refused, because there are too many.
@@ -142,9 +143,13 @@ class ConnectionRegistry:
 
     def _refuse(self, client: ClientConnection) -> None:
         """With TLS, closing waits for the client. Only a few refused ones may keep a descriptor so long."""
+        most = self._server.config.client.max_clients
         self._server.limited_log.warn(
-            f"refused a client: the node has client.max_clients ({self._server.config.client.max_clients}) "
-            "already. Close idle connections, or raise it and the limit on open files"
+            f"refused a client: the node has client.max_clients ({most}) already. Close idle connections, or "
+            "raise it and the limit on open files"
+            if most <= self._descriptors
+            else f"refused a client: the files of the state leave descriptors for {self._descriptors}. Write "
+            "client.max_clients into the configuration, and restart the node"
         )
         if len(self._refused) >= REFUSED_MAX:
             self._refused.pop(next(iter(self._refused))).abort()

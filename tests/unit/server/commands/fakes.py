@@ -364,7 +364,7 @@ class FakeServer:
         clients: list[FakeClient] | None = None,
         events: EventLog | None = None,
     ) -> None:
-        self.config = self.config_at_start = config
+        self.config = config
         self.table = table
         self.descriptions = {}
         self.clients = clients or [FakeClient(id=each, address=f"127.0.0.1:5000{each}") for each in (1, 2, 3)]

@@ -8,7 +8,6 @@ import pytest
 
 from respraft.commands.internal import REPLICATED
 from respraft.compat import at_level
-from respraft.config.open_files import shares
 from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import busy
@@ -238,11 +237,3 @@ def test_resetstat_lets_the_counters_of_info_begin_at_zero() -> None:
     assert b"total_commands_processed:99\r\n" in server.wire(b"INFO stats")
     assert server.wire(b"CONFIG RESETSTAT") == b"+OK\r\n"
     assert b"total_commands_processed:0\r\n" in server.wire(b"INFO stats")
-
-
-def test_maxclients_cannot_take_the_descriptors_that_the_state_got_at_the_start():
-    server = FakeServer()
-    room = shares().clients(server.config) - shares().more_state(server.config)
-    server.run(b"CONFIG SET maxclients %d" % room)
-    assert server.config.client.max_clients == room
-    assert server.wire(b"CONFIG SET maxclients %d" % (room + 1)).endswith(b"try with %d\r\n" % room)
