@@ -37,6 +37,7 @@ from respraft.replica.payload import (
     parse_header,
     parse_ruling,
     parse_spans,
+    size_of,
 )
 from respraft.replica.proposer import Proposer
 from respraft.replica.rollback_check import has_start_counter
@@ -130,19 +131,23 @@ class Applier:
 
     def sample(self, entries: list[Entry], sample: Sample) -> None:
         """Show a sample the writes of the next entries, and this node's reads between them."""
+        has_reads = self._proposer.has_reads()
+        if len(entries) == 1 and not has_reads and sample.passes_over(size_of(entries[0].payload)):
+            return
         for entry in entries:
             payload = entry.payload
             if entry.kind == KIND_CONFIGURATION or not payload or payload[0] != KIND_BATCH:
                 continue
             decoded = self.decoded.get(entry.index)
             try:
-                _, session, sequence = parse_header(payload)
                 if decoded is None or decoded[0] is not payload:
                     decoded = self.decoded[entry.index] = payload, parse_commands(payload)
                 sample.add_batch(decoded[1][0], decoded[1][1])
             except (UnknownPayload, IndexError):  # `apply` deals with a malformed entry.
                 return
-            sample.add_reads(self._proposer.bundles_of(session, sequence))
+            if has_reads:
+                _, session, sequence = parse_header(payload)
+                sample.add_reads(self._proposer.bundles_of(session, sequence))
 
     def adopt(self, node_id: NodeId) -> None:
         """Take the id that the cluster has given to this node."""

@@ -299,6 +299,14 @@ class Proposer:
             self.window.gathered(gathered)
         return batch
 
+    def has_reads(self) -> bool:
+        """Tell whether an outstanding batch has reads."""
+        for batch in self._outstanding:
+            for bundle in batch.bundles:
+                if bundle.reads:
+                    return True
+        return False
+
     def bundles_of(self, session: Index, sequence: int) -> list[Bundle]:
         """Return the bundles of a batch if it is an outstanding one of this node."""
         place = sequence - self._applied - 1

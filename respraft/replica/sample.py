@@ -11,6 +11,9 @@ STRIDE: Final = 101
 """One in so many rows is tried. Fewer rows are read on the event loop. It is a prime, so that it does not
 fall in with a pattern of the commands."""
 
+WORD_BYTES_MIN: Final = 3
+"""Of an argument in a batch, with its header."""
+
 KEY_BYTES: Final = 64
 ENCODED_ROW_BYTES: Final = 16
 """A single argument that is longer than a usual key may be a transaction, with a row in so many bytes."""
@@ -33,6 +36,10 @@ class Sample:
         self.commands: Final[list[DatabaseCommand]] = []
         self._stride: Final = stride or STRIDE
         self._left = self._stride
+
+    def passes_over(self, size: int) -> bool:
+        """Tell whether a batch of so many bytes is too small to give this sample a command."""
+        return size < WORD_BYTES_MIN * self._left
 
     def add(self, database: int, command: Command) -> None:
         if self._passes(_weight_of(command)):
