@@ -695,7 +695,7 @@ class Executor:
                 if self._keyspace.disk_waits.is_spent:
                     break
         except Unfinished as unfinished:
-            outcomes.append(ContinueLater(unfinished.command_of(self.resolver.user)))
+            outcomes.append(ContinueLater(unfinished.in_place_of(commands[position])))
         except NeedsWorker:
             lookups.found, lookups.missing = found, missing  # The worker counts its keys.
             outcomes.append(TooLong())

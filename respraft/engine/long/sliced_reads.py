@@ -15,8 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, TypeVar
 
-from respraft.engine.acl.rules import User
-from respraft.engine.acl.users import AS, DEFAULT
+from respraft.engine.acl.users import AS
 from respraft.engine.catalog.definition import Args
 from respraft.engine.charges import spend_on_elements
 from respraft.engine.context import Context
@@ -76,7 +75,7 @@ class Resumed(list[bytes]):
 
 
 class ResumedAs(list[bytes]):
-    """An unfinished read with `AS user` in front. The rules say whether a later slice may be long."""
+    """An unfinished read with `AS user` in front. Each turn checks the rules of that user."""
 
     __slots__ = ("resumed",)
 
@@ -93,9 +92,9 @@ class Unfinished(Exception):
         self.command = Resumed(args, progress)
         """Continues the read."""
 
-    def command_of(self, user: User | None) -> Args:
-        """Return what continues the read of a user. None: it has no rules to check."""
-        return self.command if user is None or user.name == DEFAULT else ResumedAs(user.name, self.command)
+    def in_place_of(self, submitted: Args) -> Args:
+        """Return what continues a read, with the same `AS user` in front."""
+        return ResumedAs(submitted[1], self.command) if submitted[0] == AS else self.command
 
 
 def interrupted(args: Args, pages: int, draws: random.Random) -> Unfinished:

@@ -178,6 +178,17 @@ def test_other_reads_wait_for_the_disk_in_slices(node, command):
     assert checksum([cold], 0) == checksum([node.read(command)[0]], 0)
 
 
+@pytest.mark.parametrize("rules", [b"~* &* +@all", b"~k* +get +eval_ro"])
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_an_interrupted_read_goes_on_with_the_rights_of_its_user(node, rules, in_transaction):
+    users = [[b"ACL", b"SETUSER", b"user", b"on", *rules.split()], b"ACL SETUSER default off -@all".split()]
+    node.machine.apply(10_000, 1, users, [], [])
+    node.machine.commit({})
+    command = [b"AS", b"user", b"EVAL_RO", SCRIPT % b"ARGV", b"0", *KEYS]
+    reply, turns = node.read(encode_transaction([command], [0]) if in_transaction else command)
+    assert len(turns) > 1 and reply == ([len(KEYS)] if in_transaction else len(KEYS))
+
+
 def test_a_random_read_needs_the_same_rows_in_each_slice(node):
     assert sum(node.read(b"SRANDMEMBER set 20".split())[1]) < 2500
 
