@@ -62,7 +62,8 @@ class Loss(NamedTuple):
 
 class _Member:
     def __init__(self, has: Index) -> None:
-        self.has = has  # The last entry that it has, or is getting with a snapshot.
+        self.has = has  # The last committed entry that it has. Its reports may lag behind that.
+        self.gets: Index = 0  # The snapshot of which it had a part at its last report.
         self.is_linked = False
         self.is_unknown = False  # It is linked and seems well, but its release does not say what it has.
         self.has_partial = False  # A snapshot of any node is incomplete there.
@@ -93,7 +94,7 @@ class Retention:
         member.is_unknown = report.log_index is None and report.ready
         member.has_partial, member.is_receiving = report.snapshot_index > 0, report.is_receiving
         if report.log_index is not None:
-            member.has = max(report.log_index, report.snapshot_index)
+            member.has, member.gets = max(member.has, report.log_index), report.snapshot_index
 
     def is_receiving(self, peer: NodeId) -> bool:
         """Return whether a peer says that a snapshot is arriving, or is being installed."""
@@ -170,11 +171,13 @@ class Retention:
         self, log: Compaction, member: _Member, matched: Index | None, for_absent: bool
     ) -> tuple[Index, str]:
         """Return the entry behind which a member needs the log, and the reason against that, or ""."""
-        snapshot = member.sent or (member.has if member.has_partial else 0)
+        member.has = max(member.has, min(matched or 0, log.index))
+        known = max(member.has, member.gets)
+        snapshot = member.sent or (known if member.has_partial else 0)
         if snapshot and snapshot >= self._base:
             member.catch_up_index, member.catch_up_bytes = log.index, log.bytes_after(snapshot)
             return snapshot, self._refusal(log, snapshot, UNLIMITED)
-        last = matched or member.has
+        last = matched or known
         if last >= member.catch_up_index:
             member.catch_up_index = member.catch_up_bytes = 0
         if matched is not None or (member.catch_up_index and member.is_linked and last >= self._base):

@@ -77,6 +77,19 @@ def test_the_log_goes_as_the_member_catches_up_or_is_removed():
     assert node.write(0) == 0
 
 
+def test_the_log_stays_for_a_follower_that_has_confirmed_more_than_its_last_report_says():
+    node = Node(100)
+    assert node.write(500, matched=200) == 400
+    assert node.lose_link().write(100) == 500
+
+
+def test_the_log_stays_for_a_member_that_returns_for_a_moment_with_an_older_commit_index():
+    node = Node(100).lose_link()
+    node.write(500)
+    node.hear(98)
+    assert node.lose_link().write(100) == 600
+
+
 def test_a_restart_forgets_neither_the_absent_member_nor_the_size_of_the_log():
     node = Node(5).lose_link()
     node.write(4000)
