@@ -63,6 +63,9 @@ YIELD_TIMEOUTS: Final = 3
 """A node with more committed entries to apply would serve nobody as a leader. So it lets another one campaign
 first, for so many election timeouts. Its own log may be the only one that is long enough."""
 
+AWAY_MS: Final = 30_000
+"""A process that hangs keeps its links. After so long without a report, it is away for `retention.py`."""
+
 LOOK_TICKS: Final = 5
 REPORT_MS: Final = 250
 
@@ -207,6 +210,10 @@ class Health:
         if known is None:
             return ""
         return SILENT if self.now_ms - known[1] >= self._stall_ms else known[0].problem
+
+    def away(self) -> list[NodeId]:
+        """Return the linked peers whose reports have ended long ago."""
+        return [peer for peer, (_, at_ms) in self._reports.items() if self.now_ms - at_ms >= AWAY_MS]
 
     def is_ready(self, peer: NodeId) -> bool:
         """Return whether a peer says that it is ready. One of a release without reports counts as ready."""

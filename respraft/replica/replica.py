@@ -743,6 +743,8 @@ class Replica:
         applies = not health.stall or self._machine.takes_more()
         health.look(loading=self._loading, state_is_wrong=self.snapshots.state_is_wrong, applies=applies)
         self._resignation.look(self._now_ms)
+        for peer in health.away():
+            self.snapshots.retention.link_changed(peer, is_up=False)
         if health.refuses_writes:
             self._answers += self._proposer.refuse_waiting(Refusal.STALLED)
             if health.is_overdue:  # In front of a long entry, they have no timeout of their own.

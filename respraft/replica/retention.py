@@ -91,7 +91,7 @@ class Retention:
     def on_report(self, report: HealthReport) -> None:
         """Note what a peer has."""
         member = self._member(report.sender)
-        member.is_unknown = report.log_index is None and report.ready
+        member.is_linked, member.is_unknown = True, report.log_index is None and report.ready
         member.has_partial, member.is_receiving = report.snapshot_index > 0, report.is_receiving
         if report.log_index is not None:
             member.has, member.gets = max(member.has, report.log_index), report.snapshot_index

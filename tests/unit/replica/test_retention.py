@@ -7,8 +7,10 @@ from respraft.node.retention_log import RetentionLog
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica import retention
 from respraft.replica.compaction import ENTRY_BYTES, Compaction
+from respraft.replica.health import AWAY_MS
 from respraft.replica.message import HealthReport
 from respraft.replica.retention import Disk, Loss, Retention, room_for_log
+from tests.unit.replica.cluster import Cluster
 
 MB, GB = 10**6, 10**9
 PAYLOAD = bytes(MB - ENTRY_BYTES)
@@ -132,6 +134,22 @@ def test_a_transfer_learns_why_its_log_was_given_up(arguments, reason):
     node.retention.transfer_begun(PEER, 100)
     assert (node.write(900), node.retention.obstacle(PEER)) == (900, "")
     assert (node.write(200), node.retention.obstacle(PEER)) == (0, reason)
+
+
+def test_a_receiver_that_hangs_with_open_links_gets_the_limit_of_an_absent_member():
+    cluster = Cluster(3, level=3, raft=RaftConfig(keep_entries=0, compact_entries=1))
+    leader, (hung, other) = cluster.leader(), cluster.followers()
+    cluster.advance(3000)
+    hung.replica.health.snapshot_index = index = leader.replica.applied_index
+    cluster.advance(300)
+    hung.up = False
+    for silent_ms, is_kept in ((AWAY_MS // 2, True), (AWAY_MS, False)):
+        cluster.advance(silent_ms)
+        for _ in range(5):
+            cluster.ask(leader.id, "INCR n")
+        for node in (leader, other):
+            assert (node.replica.status().raft.first_index <= index + 1) == is_kept
+            assert len(node.replica.snapshots.retention.take_losses()) == (not is_kept)
 
 
 def test_a_full_disk_still_sends_a_snapshot_if_little_is_written():
