@@ -5,6 +5,7 @@ from typing import Final
 
 from respraft.config import RaftConfig
 from respraft.config.values import GIB, MIB
+from respraft.raft.message import NOBODY
 from respraft.replica.retention import CHEAPER, SMALL_STATE_BYTES, Disk, Loss
 
 _SHORT_ABSENCE: Final = "a member that misses more than that needs a copy of all data"
@@ -38,10 +39,10 @@ class RetentionLog:
                 )
 
     def lost(self, loss: Loss) -> None:
-        """Say why a member will need a snapshot."""
+        """Say why a member will need a snapshot, or the archive has a gap."""
         _log.log(
             logging.INFO if loss.reason == CHEAPER else logging.WARNING,
-            "this node no longer keeps the log entries that node %d lacks, because %s",
-            loss.member,
+            "this node no longer keeps the log entries that %s lacks, because %s",
+            "the archive" if loss.member == NOBODY else f"node {loss.member}",
             loss.reason,
         )

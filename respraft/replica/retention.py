@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from respraft.config import RaftConfig
 from respraft.config.values import AUTOMATIC
-from respraft.raft.message import Index, NodeId
+from respraft.raft.message import NOBODY, Index, NodeId
 from respraft.replica.compaction import MARGIN_BYTES, Compaction
 from respraft.replica.message import HealthReport
 
@@ -34,6 +34,7 @@ NO_ROOM: Final = "the disk has no room for more log. Make room on it"
 ABOVE_MAX: Final = "the log has reached raft.keep_bytes_max. Remove or raise that setting"
 ABOVE_MARGIN: Final = "raft.keep_bytes or raft.keep_entries limits the log. Remove both settings"
 TOO_SLOW: Final = "that node falls further behind. Give it a faster host or link, or write less"
+ARCHIVE_BEHIND: Final = "they are more than twice the size of the data. Check backup.directory"
 CHEAPER: Final = "a snapshot is smaller than what that node has missed"
 
 
@@ -55,6 +56,7 @@ class Loss(NamedTuple):
     """The log no longer has what a member needs."""
 
     member: NodeId
+    """NOBODY: the archive."""
     reason: str
     after_snapshot: bool
     """It has received a snapshot in vain."""
@@ -80,6 +82,7 @@ class Retention:
         self._config = config
         self._members: dict[NodeId, _Member] = {}
         self._losses: dict[NodeId, Loss] = {}
+        self._archive_is_lost = False  # And it has made no progress since.
         self._base = base
 
     def link_changed(self, peer: NodeId, *, is_up: bool, reports: bool = True) -> None:
@@ -146,10 +149,13 @@ class Retention:
             for peer, member in self._members.items()
             if peer in members or member.is_linked or member.sent
         }
-        for last in archive:
-            if not self._refusal(log, last, self._lag_bytes()):
-                index = min(index, last)
         refused: list[tuple[NodeId, Index, str]] = []
+        for last in archive:
+            self._archive_is_lost &= last <= base
+            if not (reason := self._refusal(log, last, self._lag_bytes())):
+                index = min(index, last)
+            elif not self._archive_is_lost:
+                refused.append((NOBODY, last, ARCHIVE_BEHIND if reason == TOO_SLOW else reason))
         for peer in sorted(
             {*members, *followers, *[peer for peer, each in self._members.items() if each.sent]}
         ):
@@ -207,6 +213,9 @@ class Retention:
         return self._refusal(log, last, UNLIMITED)
 
     def _lose(self, peer: NodeId, last: Index, reason: str) -> None:
+        if peer == NOBODY:
+            self._archive_is_lost, self._losses[peer] = True, Loss(peer, reason, after_snapshot=False)
+            return
         member = self._members[peer]
         if member.sent and member.sent == last:
             member.obstacle = reason

@@ -166,6 +166,18 @@ def test_the_archive_has_the_limit_of_a_connected_follower(arguments, kept):
     assert archiving.write(100, archive=[100]) == leading.write(100, matched=100) == 0
 
 
+def test_one_warning_for_each_outage_says_why_the_log_is_not_kept_for_the_archive(caplog):
+    node = Node(100, keep_bytes_max=10 * MB)
+    node.members = []
+    for archived in (0, 0, 0, 1, 0):
+        node.write(20, archive=[node.base + archived])
+        for loss in node.retention.take_losses():
+            RetentionLog(node.config).lost(loss)
+    assert [each.partition("the archive lacks, because ")[2] for each in caplog.messages] == [
+        retention.ABOVE_MAX
+    ] * 2
+
+
 def test_old_defaults_get_one_warning_when_the_data_has_outgrown_them(caplog):
     old = RetentionLog(RaftConfig(keep_bytes=8 << 20, keep_entries=10_000, keep_bytes_max=1 << 30))
     for size, keys in ((MB, []), (200 * MB, ["bytes", "entries"]), (5 * GB, ["bytes_max"]), (9 * GB, [])):
