@@ -115,6 +115,8 @@ class ReadBarrier:
         self._refresh = age_ms > self._client.max_stale_ms / 2
         if age_ms <= self._client.max_stale_ms:
             return bundles
+        for bundle in bundles:
+            bundle.stale = False
         self._gathering += bundles
         return []
 

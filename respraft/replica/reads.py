@@ -195,10 +195,10 @@ class Reads:
         return answers
 
     def _answer_one_by_one(self, bundles: list[Bundle], log_time_ms: int, now_ms: int) -> list[Answer]:
-        """Run each bundle by itself, because some of them need a log entry."""
+        """Run each bundle by itself, because some of them need a log entry. Stale ones never do."""
         answers: list[Answer] = []
         for place, bundle in enumerate(bundles):
-            replies = self._read([bundle], log_time_ms, now_ms)
+            replies = self._read([bundle], log_time_ms, log_time_ms if bundle.stale else now_ms)
             if replies is None:
                 answers += self._read_at_entry(bundle)
                 continue

@@ -2,9 +2,11 @@
 
 import pytest
 
+from respraft.engine.long import sliced_reads
 from respraft.raft.message import ReadIndexRequest
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
+from respraft.resp.replies import EncodedParts
 from tests.unit.replica.cluster import Cluster, Node
 
 MAX_STALE_MS = 5_000
@@ -156,3 +158,15 @@ def test_a_node_follows_since_a_time_only_if_it_has_not_led_meanwhile() -> None:
     assert cluster.ask(old.id, "GET k") == [b"old"]
     assert old.replica.follows_since(later_ms)
     assert not old.replica.follows_since(began_ms)
+
+
+def test_a_stale_read_that_needs_several_turns_needs_no_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sliced_reads, "SLICE_ELEMENTS", 300)
+    cluster, follower = fresh_cluster()
+    cluster.ask(follower.id, "SADD set " + " ".join(map(hex, range(600))), "PEXPIRE set 100")
+    cut_off(cluster, follower)
+    cluster.advance(200)
+    long = ask_stale(cluster, follower, "SMEMBERS set", settle=False)
+    behind = ask_stale(cluster, follower, "SCARD set")
+    assert follower.replies(behind) == [600]
+    assert [type(reply) for reply in follower.replies(long)] == [EncodedParts]
