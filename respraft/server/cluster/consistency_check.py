@@ -11,6 +11,9 @@ An iterator pins all files of the state, so each part has its own. The rows alon
 Each node knows that key, so a new leader continues the check. A node *hurries* through its part if it pins
 much, if the leader is at the next part already, or if writes add rows faster than the check reads them.
 
+A node that is outvoted in one part is judged with the last part, and the check hurries there. Otherwise it
+could copy a leader that is wrong in a later part, and the two would outvote the only right node.
+
 All nodes execute the same entries, so their rows are the same. Causes of a difference are a flipped bit in
 memory or on the disk, a changed file, or a defect of respraft.
 
@@ -219,6 +222,8 @@ class Digest(msgspec.Struct, array_like=True, frozen=True):
     index: Index
     """The last entry that the state contains."""
     value: Annotated[bytes, Meta(max_length=DIGEST_BYTES)]
+    is_last: bool = True
+    """No part follows."""
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -297,17 +302,16 @@ class ConsistencyCheck(BusReceiver):
         self._at_first: tuple[StoreSize, int] | None = None  # The state and `Digests.weight` at that time.
         self._low = b""  # Where the check continues, unless this is empty.
         self._reading: Index = 0  # The entry of the part that begins there.
-        self._ends: dict[Index, Index] = {}  # For unjudged last parts: the first entry of their check.
-        self._checks: dict[Index, Index] = {}  # The same for parts without a digest.
-        self._different: Index = -1  # The newest part with a difference.
-        self._undecided: Index = 0  # The newest part without a majority.
+        self._checks: dict[Index, Index] = {}  # For recent parts: the first entry of their check.
+        self._lasts: set[Index] = set()  # Those of them with which some node's state ends.
+        self._outvoted: dict[NodeId, Index] = {}  # The newest other part in which a node was not confirmed.
         self._received: dict[Index, dict[NodeId, bytes]] = {}  # Only comparisons with a digest of this node.
-        self._early: dict[NodeId, dict[Index, bytes]] = {}  # Digests that other nodes had before this one.
+        self._early: dict[NodeId, dict[Index, Digest]] = {}  # Digests that other nodes had before this one.
         self._reported: dict[Index, set[NodeId]] = {}  # Nodes whose difference is in the log.
         self._judged: Index = 0  # The newest comparison that needs no more digests.
         self._connected: set[NodeId] = set()
         self.undecided = False
-        """A part differs, and no majority has the same one. Only a whole later check resets this."""
+        """In the last check the states differed, and no majority had the same one."""
         node.replica.snapshots.compare(self._compare)
 
     async def run(self) -> None:
@@ -362,11 +366,11 @@ class ConsistencyCheck(BusReceiver):
         if digest.version != version.VERSION or not voters_of(self._node):
             return
         if digest.index in self._received:
-            self._received[digest.index][sender] = digest.value
+            self._take(sender, digest)
             self._judge(digest.index)
         elif not self._received or digest.index > max(self._received):
             early = self._early.setdefault(sender, {})
-            early[digest.index] = digest.value
+            early[digest.index] = digest
             if len(early) > KEPT:
                 del early[next(iter(early))]
 
@@ -401,7 +405,7 @@ class ConsistencyCheck(BusReceiver):
         if not interval_s or self._digests.pending:
             return
         is_due = bool(self._low) or self._loop.time() - self._compared_s >= interval_s
-        if is_due and (time.monotonic() >= self._digests.rested_s or self._is_outrun()):
+        if is_due and (time.monotonic() >= self._digests.rested_s or self._is_urgent()):
             self._node.driver.wake()
             self._node.replica.snapshots.propose_comparison(self._low)
 
@@ -410,14 +414,16 @@ class ConsistencyCheck(BusReceiver):
             return
         config = self._node.config
         room = free_bytes_of(config.node.data_dir) - config.storage.free_bytes_min
-        if self._is_replaced(self._reading) or pins_much(self._node.state_size(), room) or self._is_outrun():
+        if self._is_replaced(self._reading) or pins_much(self._node.state_size(), room) or self._is_urgent():
             self._digests.hurry()
 
-    def _is_outrun(self) -> bool:
+    def _is_urgent(self) -> bool:
         if not self._low or self._at_first is None:
             return False
         size, weight = self._at_first
-        return is_outrun(size, self._node.state_size(), self._digests.weight - weight)
+        return max(self._outvoted.values(), default=-1) >= self._began or is_outrun(
+            size, self._node.state_size(), self._digests.weight - weight
+        )
 
     def _compare(self, index: Index, low: bytes) -> None:
         """Compute the digest of the part that begins at `low`. `index` is the last entry of the state."""
@@ -433,7 +439,7 @@ class ConsistencyCheck(BusReceiver):
         if not pending or (pending == 1 and self._node.replica.readiness.is_ready):
             self._checks[index] = self._began
             self._digests.begin(index, self._scan(low))
-            if self._is_outrun():
+            if self._is_urgent():
                 self._digests.hurry()
 
     def _is_replaced(self, index: Index) -> bool:
@@ -441,25 +447,40 @@ class ConsistencyCheck(BusReceiver):
         return index <= self._node.replica.snapshots.installed_index
 
     def _computed(self, index: Index, digest: bytes, following: bytes = b"") -> None:
-        began = self._checks.pop(index, index)
         if self._is_replaced(index):
+            self._checks.pop(index, None)
             return
         if index == self._reading:
             self._low = following
-        if not following:
-            self._ends[index] = began
         node_id = self._node.node_id
-        data = _encode(Digest(version.VERSION, index, digest))
+        own = Digest(version.VERSION, index, digest, is_last=not following)
+        data = _encode(own)
         configuration = self._node.replica.status().raft.configuration
         for peer in configuration.peers_of(node_id) if configuration is not None else ():
             self._send_to(peer, data)
         self._end_earlier()
-        self._received[index] = {node_id: digest}
+        self._received[index] = {}
+        self._take(node_id, own)
         for sender, early in self._early.items():
             if index in early:
-                self._received[index][sender] = early[index]
+                self._take(sender, early[index])
             self._early[sender] = {later: digest for later, digest in early.items() if later > index}
         self._judge(index)
+
+    def _take(self, node_id: NodeId, digest: Digest) -> None:
+        self._received[digest.index][node_id] = digest.value
+        if digest.is_last:
+            self._lasts.add(digest.index)
+
+    def _votes(self, index: Index) -> Mapping[NodeId, bytes]:
+        """Return the digests of a part. In the last one, a node that was outvoted before agrees with none."""
+        votes = dict(self._received[index])
+        for node_id, part in self._outvoted.items():
+            is_mended = node_id == self._node.node_id and self._is_replaced(part)
+            is_earlier = self._checks.get(index, index) <= part < index
+            if index in self._lasts and node_id in votes and is_earlier and not is_mended:
+                votes[node_id] = UNREADABLE
+        return votes
 
     def _end_earlier(self) -> None:
         """Judge earlier comparisons without the digests that are missing, because a new one begins.
@@ -470,7 +491,7 @@ class ConsistencyCheck(BusReceiver):
         voters = voters_of(self._node)
         earlier = sorted(self._received)
         for index in earlier:
-            verdict = judge(self._received[index], voters, last=True)
+            verdict = judge(self._votes(index), voters, last=True)
             may_change = self._connected.intersection(voters) - self._received[index].keys()
             forgotten = index in earlier[: 1 - KEPT]
             if index > self._judged and (forgotten or not (verdict.undecided and may_change)):
@@ -478,12 +499,17 @@ class ConsistencyCheck(BusReceiver):
             if forgotten:
                 del self._received[index]
                 self._reported.pop(index, None)
-                self._ends.pop(index, None)
+                self._checks.pop(index, None)
+                self._lasts.discard(index)
 
     def _judge(self, index: Index) -> None:
-        self._conclude(index, judge(self._received[index], voters_of(self._node)))
+        self._conclude(index, judge(self._votes(index), voters_of(self._node)))
 
     def _conclude(self, index: Index, verdict: Finding) -> None:
+        if index not in self._lasts:
+            for node_id in self._received[index] if verdict.undecided else verdict.wrong:
+                self._outvoted[node_id] = max(index, self._outvoted.get(node_id, 0))
+            return
         reported = self._reported.setdefault(index, set())
         news = [node_id for node_id in verdict.wrong if node_id not in reported]
         if verdict.undecided and NOBODY not in reported:
@@ -496,16 +522,11 @@ class ConsistencyCheck(BusReceiver):
         reported.update(news)
         if news:
             metrics.STATES_DIFFERENT.inc()
-            self._different = max(self._different, index)
-        began = self._ends.pop(index, -1) if verdict.complete else -1
-        if began > self._different:
+        elif verdict.complete and not reported:
             metrics.STATES_SAME.inc()
+            reported.add(self._node.node_id)
         if verdict.complete and index >= self._judged:
-            self._judged = index
-            if verdict.undecided:
-                self._undecided, self.undecided = index, True
-            elif began > self._undecided:
-                self.undecided = False
+            self._judged, self.undecided = index, verdict.undecided
         for node_id in news:
             self._report(node_id, index)
 

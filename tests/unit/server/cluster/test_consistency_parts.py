@@ -32,12 +32,13 @@ def scan(rows, low):
     return begun
 
 
-async def check(tmp_path, changes, *, fails_over=False):
+async def check(tmp_path, changes, *, fails_over=False, of_first=None):
     """Run one check in small parts, between writes. Node 3 has `changes`. Return the wrong nodes."""
     cluster, checks = Cluster(), {}
     cluster.ask(1, "SET key value")
     for node in cluster.live():
-        rows = {key: value for key, value in (ROWS | changes if node.id == 3 else ROWS).items() if value}
+        own = {1: of_first, 3: changes}.get(node.id) or {}
+        rows = {key: value for key, value in (ROWS | own).items() if value}
         checks[node.id] = ConsistencyCheck(
             Standin(node, tmp_path),
             send=lambda peer, data, sender=node.id: checks[peer].on_bus_message(sender, data),
@@ -74,6 +75,11 @@ def test_a_difference_is_found_in_each_part_and_between_them(tmp_path, changes):
     before = metrics.STATES_SAME._value.get()
     assert asyncio.run(check(tmp_path, changes)) == [3]
     assert metrics.STATES_SAME._value.get() == before
+
+
+def test_two_nodes_that_are_wrong_in_different_parts_leave_no_majority(tmp_path, caplog):
+    assert asyncio.run(check(tmp_path, {b"0000": b"y"}, of_first={b"0700": b"y"})) == []
+    assert "no majority has the same" in caplog.text
 
 
 def test_a_part_that_hurries_frees_deleted_files_and_has_the_same_digest(tmp_path):
