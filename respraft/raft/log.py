@@ -321,6 +321,10 @@ class RaftLog:
         """How many bytes are in memory beyond the cache limit, because they wait for this node's disk."""
         return max(0, self._cache_bytes - self._cache_bytes_max)
 
+    def has_backlog(self) -> bool:
+        """Whether a committed entry waits to be applied that is too old for the cache."""
+        return self.applied_index < min(self.commit_index, self.stable_index, self._cache_low - 1)
+
     def has_committed(self) -> bool:
         """Whether `take_committed()` would return entries."""
         return self.handed_index < min(self.commit_index, self.stable_index)

@@ -34,6 +34,7 @@ from respraft.config import TICK_MS, Config
 from respraft.raft.message import (
     KIND_NORMAL,
     NOBODY,
+    AppendRequest,
     Entry,
     Index,
     InstallSnapshot,
@@ -406,7 +407,7 @@ class Replica:
             self.snapshots.retention.on_report(message)
         elif isinstance(message, SuspectReport):
             self.suspects.on_report(message, self._now_ms)
-        else:
+        elif not (self.snapshots.is_cramped and self._comes_too_early(message)):
             self._core.step(message)
             if isinstance(message, ReadIndexResponse):
                 self._reads.on_response(message, self._now_ms)
@@ -703,6 +704,15 @@ class Replica:
     def _deliver(self, session: Index, payloads: list[bytes]) -> None:
         # `Forwarding` needs the proposer, so it is created later.
         self._forwarding.deliver(session, payloads)
+
+    def _comes_too_early(self, message: Message) -> bool:
+        """Tell whether to drop entries that would fill a short disk, because older ones are not applied yet.
+
+        The leader sends them again. A node that waits for a later entry, such as a verdict, must take all.
+        """
+        waits = self.gate.is_closed or self.suspects.is_active or self.snapshots.state_is_wrong
+        has_entries = isinstance(message, AppendRequest) and bool(message.entries)
+        return has_entries and not waits and self._core.log.has_backlog() and self.membership.lets_apply()
 
     def _closed(self) -> Refusal | None:
         """Return why this node refuses all commands, or None."""

@@ -64,6 +64,8 @@ class Snapshots:
         self.installed_index: Index = 0
         """The last entry in the last snapshot that this process has installed; 0: none."""
         self._needed_by_archive: Callable[[], list[Index]] = list
+        self.is_cramped = False
+        """The log has taken half of its room."""
         self.retention: Final = Retention(config, core.log.base.index)
         self._due_index = self._compaction.before_margin(applier.index)  # It goes when nobody needs it.
 
@@ -113,6 +115,7 @@ class Snapshots:
         log = self._core.log
         base = log.base.index
         self.retention.disk = disk
+        self.is_cramped = 2 * disk.log_bytes > disk.room_bytes
         self._compaction.inherit(base, log.last_index, disk.log_bytes)
         if not self.state_is_wrong and self._core.installing is None:
             self._release(self._due_index, for_absent=True)

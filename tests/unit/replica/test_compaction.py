@@ -6,6 +6,7 @@ from respraft.config import RaftConfig
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.compaction import ENTRY_BYTES, MARK_ENTRIES, MARKS_MAX, Compaction
 from respraft.replica.payload import Body
+from respraft.replica.retention import Disk
 from tests.unit.replica.cluster import Cluster
 
 SMALL = RaftConfig(compact_entries=20, keep_entries=5)
@@ -123,3 +124,17 @@ def test_a_flush_covers_only_what_was_applied_when_it_began() -> None:
     cluster.restart(1)
     cluster.until(lambda: cluster.leader_id() == 1)
     assert cluster.ask(1, "GET key") == [b"24"]
+
+
+def test_a_follower_with_a_short_disk_takes_entries_only_as_it_applies_them(monkeypatch) -> None:
+    cluster = Cluster(raft=RaftConfig(entry_cache_bytes=1000))
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    follower.replica.snapshots.observe(Disk(log_bytes=100, room_bytes=100))
+    with monkeypatch.context() as patch:
+        patch.setattr(follower.machine, "takes_more", lambda: False)
+        for _ in range(100):
+            cluster.ask(leader.id, "INCR key")
+            cluster.advance(10)
+        assert follower.core.last_index - follower.replica.applied_index < 20
+    cluster.advance(500)
+    assert cluster.ask(follower.id, "GET key") == [b"100"]
