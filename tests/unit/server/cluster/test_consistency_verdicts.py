@@ -114,22 +114,31 @@ def test_a_node_whose_disk_fails_is_not_said_to_have_other_data(comparing, caplo
     assert line.startswith("node 2 cannot read its data for the comparison after entry 7")
 
 
-def test_only_a_whole_check_ends_the_report_of_different_data(comparing):
-    def part(index, digests, following):
-        comparing._computed(index, RIGHT, following)
-        for peer, digest in enumerate(digests, 2):
-            comparing.on_bus_message(peer, notice(index, digest))
+def own_part(comparing, began, index, digest, *, is_last):
+    comparing._checks[index] = began
+    comparing._computed(index, digest, b"" if is_last else b"next")
 
-    part(7, (WRONG, UNREADABLE), b"b")
-    part(8, (RIGHT, RIGHT), b"c")
-    assert comparing.undecided
-    part(9, (RIGHT, RIGHT), b"")
-    assert not comparing.undecided
+
+def other_parts(comparing, index, digests, *, is_last):
+    for peer, digest in enumerate(digests, 2):
+        comparing.on_bus_message(peer, msgspec.msgpack.encode(Digest(build.VERSION, index, digest, is_last)))
+
+
+def test_only_a_whole_check_ends_the_report_of_different_data(comparing):
+    def part(began, index, digests, *, is_last):
+        own_part(comparing, began, index, RIGHT, is_last=is_last)
+        other_parts(comparing, index, digests, is_last=is_last)
+        return comparing.undecided
+
+    part(7, 7, (WRONG, UNREADABLE), is_last=False)
+    assert part(7, 8, (RIGHT, RIGHT), is_last=True)
+    assert part(9, 9, (RIGHT, RIGHT), is_last=False)
+    assert not part(9, 10, (RIGHT, RIGHT), is_last=True)
 
 
 def test_a_node_that_is_ahead_of_the_others_learns_that_it_is_wrong(comparing, caplog):
-    comparing._computed(7, WRONG, b"b")
-    comparing._computed(8, RIGHT)
-    for peer in (2, 3):
-        comparing.on_bus_message(peer, notice(7, RIGHT))
+    own_part(comparing, 7, 7, WRONG, is_last=False)
+    own_part(comparing, 7, 8, RIGHT, is_last=True)
+    other_parts(comparing, 7, (RIGHT, RIGHT), is_last=False)
+    other_parts(comparing, 8, (RIGHT, RIGHT), is_last=True)
     assert "the data of this node differs" in caplog.text
