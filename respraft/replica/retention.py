@@ -99,6 +99,12 @@ class Retention:
         if report.log_index is not None:
             member.has, member.gets = max(member.has, report.log_index), report.snapshot_index
 
+    def log_replaced(self, base: Index) -> None:
+        """Note that this node has installed a snapshot. It was cut off, so its reports may be old."""
+        self._base = base
+        for member in self._members.values():
+            member.has = max(member.has, base)
+
     def is_receiving(self, peer: NodeId) -> bool:
         """Return whether a peer says that a snapshot is arriving, or is being installed."""
         return peer in self._members and self._members[peer].is_receiving

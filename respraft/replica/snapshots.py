@@ -181,6 +181,7 @@ class Snapshots:
             f"a snapshot as of entry {point.index} was announced, but it is as of entry {self._applier.index}"
         )
         self._compaction = Compaction(self._config, point.index)
+        self.retention.log_replaced(self._core.log.base.index)
         self._flushing = None  # A flush that is running belongs to the replaced state.
         self.durable = point
         self.state_is_wrong = False

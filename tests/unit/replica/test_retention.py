@@ -100,6 +100,13 @@ def test_a_restart_forgets_neither_the_absent_member_nor_the_size_of_the_log():
     assert node.write(200) == 0
 
 
+def test_a_node_that_has_installed_a_snapshot_does_not_trust_its_old_reports():
+    node = Node(5).lose_link()
+    node.base, node.log = 500, Compaction(node.config, 500)
+    node.retention.log_replaced(500)
+    assert node.write(100) == 100
+
+
 def test_a_member_of_an_older_release_holds_the_log_only_while_it_is_away_or_not_ready():
     node = Node(100)
     node.hear(None)
