@@ -117,8 +117,10 @@ class ColdReads:
 
     def exchange(self, bundles: list[Bundle], now_ms: float) -> list[Bundle]:
         """Take the bundles of a turn. Return those that run now, also of earlier turns."""
-        if bundles and _sample_of(bundles).commands:
-            bundles = self._warm(bundles)
+        if bundles:
+            commands = _sample_of(bundles).commands
+            if commands and self._machine.is_cold(commands):
+                bundles = self._hold(bundles)
         return self._fetched(now_ms) + bundles if self.waiting else bundles
 
     def forget(self, client: Client) -> None:
@@ -132,25 +134,18 @@ class ColdReads:
         waiting, self.waiting = self.waiting, []
         return [bundle for each in waiting for bundle in each.bundles]
 
-    def _warm(self, bundles: list[Bundle]) -> list[Bundle]:
-        """Let the cold bundles wait: each large one by itself, and the small ones together."""
-        machine = self._machine
-        warm: list[Bundle] = []
+    def _hold(self, bundles: list[Bundle]) -> list[Bundle]:
+        """Let the bundles of a cold turn wait: each large one by itself, and many small ones together."""
         small: list[Bundle] = []
         for bundle in bundles:
-            commands = _sample_of([bundle]).commands
-            if commands and machine.is_cold(commands):
-                self.waiting.append(_Waiting([bundle], machine, is_large=True))
-                continue
-            warm.append(bundle)
-            if not commands:
+            if _sample_of([bundle]).commands:
+                self.waiting.append(_Waiting([bundle], self._machine, is_large=True))
+            else:
                 small.append(bundle)
-        commands = _sample_of(small).commands
-        if not commands or not machine.is_cold(commands):
-            return warm
-        self.waiting.append(_Waiting(small, machine, is_large=False))
-        held = set(small)
-        return [bundle for bundle in warm if bundle not in held]
+        if not _sample_of(small).commands:
+            return small
+        self.waiting.append(_Waiting(small, self._machine, is_large=False))
+        return []
 
     def _fetched(self, now_ms: float) -> list[Bundle]:
         fetched: list[Bundle] = []

@@ -14,6 +14,9 @@ fall in with a pattern of the commands."""
 WORD_BYTES_MIN: Final = 3
 """Of an argument in a batch, with its header."""
 
+SMALL_READ_BYTES: Final = 96
+"""Reads of this average size count as one row each, and are not looked at."""
+
 KEY_BYTES: Final = 64
 ENCODED_ROW_BYTES: Final = 16
 """A single argument that is longer than a usual key may be a transaction, with a row in so many bytes."""
@@ -47,8 +50,16 @@ class Sample:
 
     def add_reads(self, bundles: list[Bundle]) -> None:
         for bundle in bundles:
-            for _, command in bundle.reads:
-                self.add(bundle.database, command)
+            reads = bundle.reads
+            count = len(reads)
+            if not 0 < bundle.request_bytes <= SMALL_READ_BYTES * count:
+                for _, command in reads:
+                    self.add(bundle.database, command)
+            elif count < self._left:
+                self._left -= count
+            else:
+                for place in self._places(count, 1):
+                    self.commands.append((bundle.database, reads[place][1]))
 
     def add_batch(self, commands: Sequence[Command], databases: Sequence[int]) -> None:
         """Add commands in the form that `Machine.apply` takes."""
@@ -56,10 +67,24 @@ class Sample:
             for place, command in enumerate(commands):
                 self.add(databases[place] if databases else 0, command)
             return
-        width = len(commands.arguments)
-        for place, first in enumerate(commands.arguments[0]):  # Only the chosen commands are built.
-            if self._passes(_weight_of_single(first) if width == 1 else width - 1):
-                self.commands.append((databases[place] if databases else 0, commands[place]))
+        width, firsts = len(commands.arguments), commands.arguments[0]
+        if width > 1:
+            places = self._places(len(firsts), width - 1)
+        else:
+            places = [place for place, first in enumerate(firsts) if self._passes(_weight_of_single(first))]
+        for place in places:  # Only the chosen commands are built.
+            self.commands.append((databases[place] if databases else 0, commands[place]))
+
+    def _places(self, count: int, rows: int) -> list[int]:
+        """Return which of `count` commands with so many rows each are taken."""
+        places: list[int] = []
+        passed = 0
+        while passed < count:
+            step = min((self._left + rows - 1) // rows, count - passed)
+            passed += step
+            if self._passes(step * rows):
+                places.append(passed - 1)
+        return places
 
     def _passes(self, rows: int) -> bool:
         self._left -= rows

@@ -7,9 +7,10 @@ import pytest
 from respraft.keyspace.rows.record import RECORDS, placed, prefix_of
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState, LogWrite
+from respraft.replica.bundle import Bundle
 from respraft.replica.lookahead import DECODED_BYTES_MAX, Lookahead
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
-from respraft.replica.sample import STRIDE
+from respraft.replica.sample import STRIDE, Sample
 from respraft.storage.read_ahead import KEY_BYTES_MAX
 from tests.unit.replica.cluster import Cluster
 
@@ -141,3 +142,15 @@ def test_other_clients_go_on_while_a_read_waits_for_its_cold_rows():
     fetched.set_result(None)
     cluster.settle()
     assert node.replies("cold") == [1] and not node.replies("gone")
+
+
+@pytest.mark.parametrize("stride", [1, 7, 101])
+def test_small_reads_give_the_same_sample_without_a_look_at_each(stride):
+    def sampled(read_bytes):
+        sample = Sample(stride)
+        for count in (1, 6, 7, 16, 250, 0, 101):
+            reads = [(0, [b"GET", b"%d" % number]) for number in range(count)]
+            sample.add_reads([Bundle(None, count % 3, [], reads, read_bytes * count)])
+        return sample.commands
+
+    assert sampled(30) == sampled(1000) and len(sampled(30)) == 381 // stride
