@@ -441,7 +441,9 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
     cut_off = node.state == UP and cluster.has_quorum and not node.leader
     if node.awaits_entry and not cut_off:
         return
-    if node.state == STOPPED:
+    if node.id in cluster.links.heirs:
+        yield f"Node {node.id} is being replaced by node {cluster.links.heirs[node.id]}.{without}"
+    elif node.state == STOPPED:
         yield (
             f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it ends "
             "again, the last line of its log says why."

@@ -59,7 +59,19 @@ class LinkFindings:
 
     def __init__(self, nodes: Sequence[NodeView]) -> None:
         modes = {node.id: node.peer_tls for node in nodes}
-        stopped = {node.id for node in nodes if node.state == STOPPED}
+        self.heirs: Final = {
+            old.id: new.id
+            for old in nodes
+            for new in nodes
+            if new.id > old.id
+            and new.address == old.address
+            and new.answers
+            and not new.voter
+            and not old.answers
+            if any(each.peer == old.id and each.cause == Cause.NODE_ID for each in new.link_failures)
+        }
+        """For a member that is being replaced: the new one at its addresses."""
+        stopped = {node.id for node in nodes if node.state == STOPPED or node.id in self.heirs}
         failures = [
             (node.id, each.peer, each.cause, each.detail)
             if {node.peer_tls, modes.get(each.peer)} != {OFF, REQUIRED}

@@ -312,3 +312,13 @@ def test_the_headline_names_a_quarantine():
     assert judge([first, second, third]).headline == "The cluster works, but ZADD is in quarantine."
     verdict = judge([first, replace(second, quarantined=("GET", "ZADD")), replace(third, state=STOPPED)])
     assert verdict.headline.endswith("something is wrong, and GET and 1 more are in quarantine.")
+
+
+def test_a_replacement_that_takes_long_is_no_wrong_configuration() -> None:
+    first, old, third = (replace(node, link_failures=(LinkFailure(2, Cause.NODE_ID),)) for node in NODES)
+    heir = replace(old, id=4, voter=False, state="joining")
+    findings = judge([first, NodeView(2, old.address), third, heir]).findings
+    assert [each.partition(".")[0] for each in findings] == [
+        "Node 2 is being replaced by node 4",
+        "Node 4 is joining the cluster",
+    ]
