@@ -4,6 +4,7 @@ CI also runs more seeds with `make sim`.
 """
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from tests.simulation import habits, sizes
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.faults import WITHOUT_NEWER
 from tests.simulation.simulation import Simulation, run_seed
@@ -60,9 +62,10 @@ def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog) -> None:
+def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog, monkeypatch) -> None:
     """This run also has a second ruling on a skipped entry, after the first one was compacted."""
-    result = run_seed(484, overrides={"holds": 0.0}, kind=BadEntrySimulation)
+    _without_draws_for_large_data(monkeypatch)
+    result = run_seed(484, overrides={"holds": 0.0, "state_bytes": 0}, kind=BadEntrySimulation)
     assert result.passed, result.failure
     assert "entry 9 (expiry) was dropped" in caplog.text
     assert "entry 9 (expiry) has stopped some nodes" not in caplog.text
@@ -88,6 +91,14 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     assert Simulation(8124).run().trace_digest != first.trace_digest
     for hash_seed in ("1", "2"):
         assert _digest_in_another_process(8123, hash_seed) == first.trace_digest
+
+
+def _without_draws_for_large_data(monkeypatch) -> None:
+    """Give each life the habits that it has without the sizes of retention and of cold rows."""
+    names = "MARGIN_ENTRIES|LAG_BYTES|STRIDE|READ_FETCHES|FETCH_ROWS|COLD_PAGES|LOOKUPS_PER|thread.KEYS_AT"
+    table = {line: choices for line, choices in sizes.BY_NODE.items() if not re.search(names, line)}
+    monkeypatch.setattr(sizes, "BY_NODE", table)
+    monkeypatch.setattr(habits, "_draw_cold", lambda _: 0.0)
 
 
 def _digest_in_another_process(seed: int, hash_seed: str) -> str:
