@@ -96,7 +96,13 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(
 
 
 def has_data(monitor: Prometheus, expression: str) -> bool:
-    """Tell whether an expression without its condition has series. Variables of the dashboard mean all."""
+    """Tell whether an expression without its condition has series. Variables of the dashboard mean all.
+
+    If it joins several conditions, each of its selectors must have series.
+    """
+    first = re.match(r".*?[<>=] [\d.]+ (or|unless) ", expression)
+    if first and first[0].count("(") == first[0].count(")"):
+        return all(map(monitor.query, re.findall(r"respraft_\w+(?:{.*?})?", expression)))
     expression = CONDITION.sub("", expression).replace("$__rate_interval", "1m")
     expression = re.sub(r"\$(job|group|instance)\b", ".*", expression)
     return bool(monitor.query(expression))
