@@ -10,21 +10,18 @@ has gone on since belongs to another cluster with the same name. No clocks are c
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
 
 import msgspec
 
 from respraft.backup.archive import BadBackup, Manifest
 from respraft.backup.catalog import SUFFIX, manifest_of
-from respraft.backup.log_archive import NodeArchive
+from respraft.backup.log_archive import END, NodeArchive
 from respraft.backup.new_cluster import GAP_MIN
 from respraft.backup.places import Place
-from respraft.backup.points import Share, Stamp, history_of
+from respraft.backup.points import Share, history_of
 from respraft.keyspace.slots import Slots
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index
-
-_END: Final = Stamp(1 << 62, 0)
 
 
 class Older(msgspec.Struct, frozen=True, order=True):
@@ -121,7 +118,7 @@ class EmptyStart:
         others = found.keys() - {self._history}
         for archive in NodeArchive.all_in(self._directory) if others else ():
             progress()
-            for segment, _ in archive.segments(_END) if archive.history in others else ():
+            for segment, _ in archive.segments(END) if archive.history in others else ():
                 end = found[archive.history]
                 found[archive.history] = Older(max(end.until_ms, segment.until_ms), end.group)
         return found

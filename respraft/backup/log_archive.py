@@ -32,7 +32,12 @@ FOLDER_FILES: Final = 1000
 CONTENT_BYTES_MAX: Final = 4 << 30
 """More than a segment with the largest entry has."""
 
+QUIET_MS: Final = 20_000
+IDLE_MS: Final = 60_000
+"""A node whose archive proves that nothing was logged for QUIET_MS renews that proof only each IDLE_MS."""
+
 BEGINNING: Final = Stamp(0, 0)
+END: Final = Stamp(1 << 62, 0)
 
 _DECISIONS: Final = "decisions"
 _SUFFIX: Final = ".entries"
@@ -55,6 +60,13 @@ class Segment(NamedTuple):
     def name(self) -> str:
         return f"{_name_of(self.after)}_{_name_of(self.last)}_{self.until_ms}_{self.offset_ms}{_SUFFIX}"
 
+    @classmethod
+    def named(cls, name: str) -> "Segment | None":
+        if not (found := _SEGMENT.fullmatch(name)):
+            return None
+        after_ms, after, last_ms, last, until_ms, offset_ms = map(int, found.groups())
+        return cls(Stamp(after_ms, after), Stamp(last_ms, last), until_ms, offset_ms)
+
 
 class _Content(msgspec.Struct):
     format: int
@@ -66,14 +78,19 @@ class _Content(msgspec.Struct):
 
 
 def read_entries(file: Place, history: str) -> tuple[list[Entry], int]:
+    """See `unpack_entries`."""
+    try:
+        return unpack_entries(file.read_bytes(), file, history)
+    except FileNotFoundError as error:
+        raise BadBackup(f"{file} was deleted meanwhile") from error
+
+
+def unpack_entries(packed: bytes, file: Place, history: str) -> tuple[list[Entry], int]:
     """Return the entries of a file, and the offset of Unix time in front of them. Raises BadBackup."""
     try:
-        packed = file.read_bytes()
         if not 0 < zstandard.frame_content_size(packed) <= CONTENT_BYTES_MAX:
             raise BadBackup(f"{file} is damaged: its size is wrong")
         content = msgspec.msgpack.decode(zstandard.decompress(packed), type=_Content)
-    except FileNotFoundError as error:
-        raise BadBackup(f"{file} was deleted meanwhile") from error
     except (zstandard.ZstdError, msgspec.DecodeError) as error:
         raise BadBackup(f"{file} is damaged ({error})") from error
     if content.format > FORMAT:
@@ -89,6 +106,7 @@ class NodeArchive:
     def __init__(self, directory: Place, history: str, node_id: int) -> None:
         """`directory` is `backup.directory`."""
         self.history: Final = history
+        self.node_id: Final = node_id
         self._place = directory / ARCHIVE / history / f"node-{node_id}"
         self._folder = self._place
         self._room = 0  # For more files in that folder.
@@ -104,9 +122,9 @@ class NodeArchive:
 
     def segments(self, since: Stamp = BEGINNING) -> Iterator[tuple[Segment, Place]]:
         """Yield the segments in order, from the folder on that has the entry `since`."""
-        starts = self._starts()
+        starts = self.starts()
         for start in starts[max(0, sum(start < since for start in starts) - 1) :]:
-            yield from self._segments_in(self._place / _name_of(start))
+            yield from self._segments_in(self.folder(start))
 
     def decisions(self) -> Iterator[tuple[Stamp, Place]]:
         for name in (self._place / _DECISIONS).files():
@@ -116,7 +134,7 @@ class NodeArchive:
     def resume(self) -> None:
         """Remove what an interrupted write has left. The next segment begins a folder."""
         self._room, self._filled = 0, None
-        for name in (_DECISIONS, *map(_name_of, self._starts()[-1:])):
+        for name in (_DECISIONS, *map(_name_of, self.starts()[-1:])):
             (self._place / name).remove_unfinished(".*")
 
     def append(self, segment: Segment, entries: list[Entry], offset_ms: int) -> None:
@@ -143,20 +161,23 @@ class NodeArchive:
         """Yield the files, and then their folders, that no replay from the entry `oldest` on needs."""
         if not self._place.is_dir():
             return
-        starts = self._starts()
+        starts = self.starts()
         for start in [start for start in starts if start < oldest]:
-            folder = self._place / _name_of(start)
+            folder = self.folder(start)
             yield from [file for segment, file in self._segments_in(folder) if segment.last < oldest]
             if start != starts[-1] and not any(folder.files()) and not folder.folders():
                 yield folder
         yield from [file for stamp, file in self.decisions() if stamp < oldest]
 
-    def _starts(self) -> list[Stamp]:
+    def starts(self) -> list[Stamp]:
+        """Return the entry in front of each folder, in order."""
         return sorted(filter(None, map(_stamp_in, self._place.folders())))
 
+    def folder(self, start: Stamp) -> Place:
+        return self._place / _name_of(start)
+
     def _segments_in(self, folder: Place) -> list[tuple[Segment, Place]]:
-        numbers = [list(map(int, each.groups())) for each in map(_SEGMENT.fullmatch, folder.files()) if each]
-        found = sorted(Segment(Stamp(*each[:2]), Stamp(*each[2:4]), *each[4:]) for each in numbers)
+        found = sorted(filter(None, map(Segment.named, folder.files())))
         return [(segment, folder / segment.name) for segment in found]
 
     def _write(self, file: Place, entries: list[Entry], offset_ms: int) -> None:

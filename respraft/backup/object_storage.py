@@ -146,6 +146,9 @@ class ObjectPlace:
     def files(self) -> Iterator[str]:
         return iter(self._listed()[0])
 
+    def sizes(self) -> dict[str, int]:
+        return self._listed()[0]
+
     def folders(self) -> list[str]:
         return self._listed()[1]
 
@@ -209,12 +212,11 @@ class ObjectPlace:
         except (BaseError, FileNotFoundError, ValueError) as error:
             raise OSError(*_reason_of(str(error)), str(self)) from None
 
-    def _listed(self) -> tuple[list[str], list[str]]:
+    def _listed(self) -> tuple[dict[str, int], list[str]]:
         with self.asking():
             found = self.store.list_with_delimiter(self.key)
-        keys = [each["path"] for each in found["objects"]], found["common_prefixes"]
-        files, folders = ([key.rpartition("/")[2] for key in each if key != self.key] for each in keys)
-        return files, folders
+        files = {o["path"].rpartition("/")[2]: o["size"] for o in found["objects"] if o["path"] != self.key}
+        return files, [key.rpartition("/")[2] for key in found["common_prefixes"] if key != self.key]
 
 
 def _reason_of(text: str) -> tuple[int, str]:

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,6 +30,9 @@ class Place(Protocol):
 
     def files(self) -> Iterator[str]:
         """Yield the names of the regular files in a directory. A missing one has none."""
+
+    def sizes(self) -> Mapping[str, int | None]:
+        """Return what `files` yields, each with its size if that takes no further request."""
 
     def folders(self) -> list[str]: ...
 
@@ -77,6 +80,9 @@ class LocalPlace:
 
     def files(self) -> Iterator[str]:
         return iter(self._names(os.DirEntry.is_file))
+
+    def sizes(self) -> Mapping[str, int | None]:
+        return dict.fromkeys(self.files())
 
     def folders(self) -> list[str]:
         return self._names(os.DirEntry.is_dir)
