@@ -40,17 +40,24 @@ class ObjectStore:
 def running_store(directory):
     """Yield a store. This process and its new children have its variables."""
     store = ObjectStore(directory)
-    with pytest.MonkeyPatch.context() as patch:
-        for name in [
-            name for name in os.environ if name.startswith("AWS_") or name.upper().endswith("_PROXY")
-        ]:
-            patch.delenv(name)
-        patch.setenv("AWS_ENDPOINT_URL", f"http://{LOOPBACK}:{store.port}")
-        patch.setenv("AWS_METADATA_ENDPOINT", f"http://{LOOPBACK}:{store.port}")
-        patch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
-        patch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+    with variables_of(store.port):
         try:
             store.start()
             yield store
         finally:
             store.stop()
+
+
+@contextmanager
+def variables_of(port):
+    """Point this process and its new children to a server on loopback."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in [
+            name for name in os.environ if name.startswith("AWS_") or name.upper().endswith("_PROXY")
+        ]:
+            patch.delenv(name)
+        patch.setenv("AWS_ENDPOINT_URL", f"http://{LOOPBACK}:{port}")
+        patch.setenv("AWS_METADATA_ENDPOINT", f"http://{LOOPBACK}:{port}")
+        patch.setenv("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+        patch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+        yield

@@ -1,6 +1,7 @@
 """Wherever a file of a backup is named, an object in a real S3 server works too."""
 
 import random
+from contextlib import nullcontext
 
 import pytest
 
@@ -9,6 +10,7 @@ from tests.integration.cluster import Cluster
 from tests.integration.commands import address, done
 from tests.integration.groups import Sharded
 from tests.integration.object_store import ACCESS_KEY, BUCKET, SECRET_KEY, running_store
+from tests.integration.restores.bucket import running_bucket
 from tests.integration.test_point_in_time import keys_in, run
 
 pytestmark = pytest.mark.requires_tool("rclone")
@@ -20,9 +22,10 @@ def store(tmp_path_factory):
         yield running
 
 
-@pytest.fixture(params=["directory", "bucket"])
+@pytest.fixture(params=["directory", "bucket", "mock"])
 def place(request, tmp_path):
-    return place_of(tmp_path / "new" if request.param == "directory" else f"{BUCKET}//{tmp_path.name} ü/")
+    with running_bucket() if request.param == "mock" else nullcontext():
+        yield place_of(tmp_path / "new" if request.param == "directory" else f"{BUCKET}//{tmp_path.name} ü/")
 
 
 @pytest.mark.parametrize("size", [0, 1, 20 << 20])

@@ -1,0 +1,1 @@
+"""Restores from a backup place, and the buckets that hold one."""
