@@ -37,9 +37,6 @@ TURN_BYTES: Final = 2 << 20
 BARRIER_S: Final = 0.5
 """How long a segment or a backup waits for its read barrier."""
 
-DEADLINE_S: Final = 60.0
-"""A call fails if `backup.directory` does not answer for so long."""
-
 CHECK_S: Final = 1800.0
 """How often a node looks whether its segments since the newest backup are still there. It looks at once if
 the last one is gone."""
@@ -90,7 +87,7 @@ class Confirmed:
 class Archiver:
     """Create it before the node starts, so that no entry is compacted meanwhile."""
 
-    def __init__(self, node: ConsensusNode[Any], confirmed: Confirmed) -> None:
+    def __init__(self, node: ConsensusNode[Any], confirmed: Confirmed, outside: OutsidePath) -> None:
         self.span: Span | None = None
         """What this node has archived since its last gap. None: the next backup decides where to go on."""
         self.newest: Point | None = None
@@ -100,7 +97,7 @@ class Archiver:
         self._node = node
         self._log = log = node.replica.applied_log
         self._confirmed = confirmed
-        self._outside = OutsidePath(f"the archive in {node.config.backup.directory}", deadline_s=DEADLINE_S)
+        self._outside = outside
         self._files: NodeArchive | None = None
         self._checked_s: float | None = None
         self._one_step = asyncio.Lock()

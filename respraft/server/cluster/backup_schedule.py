@@ -12,11 +12,11 @@ import asyncio
 import logging
 import math
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -34,7 +34,7 @@ from respraft.config.outside import OutsidePath
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
-from respraft.server.cluster.archiver import DEADLINE_S, Archiver, Confirmed
+from respraft.server.cluster.archiver import Archiver, Confirmed
 from respraft.server.stats import metrics
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin
@@ -44,6 +44,9 @@ from respraft.storage.state_files import StateFiles, read_row
 
 TICK_S: Final = 0.5
 """How often a node checks whether a backup is due."""
+
+DEADLINE_S: Final = 60.0
+"""A call fails if `backup.directory` does not answer for so long."""
 
 LOOK_S: Final = 60.0
 """How often it looks whether its backups are still there."""
@@ -72,15 +75,34 @@ class _Stopped(Exception):
     """The node stops, or has given this backup up."""
 
 
+class Host:
+    """What the schedule and the archiver use besides the node and the event loop. Tests simulate it."""
+
+    def place(self, name: str) -> Place:
+        return place_of(name)
+
+    def outside(self, name: str) -> OutsidePath:
+        return OutsidePath(name, deadline_s=DEADLINE_S)
+
+    def now(self) -> datetime:
+        return datetime.now(UTC)
+
+    async def point_of(self, snapshot: Path, history: str, confirmed_ms: int) -> Point:
+        return await asyncio.to_thread(point_of, partial(read_row, snapshot), history, confirmed_ms)
+
+
 class BackupSchedule:
-    def __init__(self, node: ConsensusNode[KeyspaceMachine]) -> None:
+    def __init__(self, node: ConsensusNode[KeyspaceMachine], host: Host | None = None) -> None:
         """Prepare for `run`, before the node starts. Its configuration has a directory."""
         self._node = node
         self._config = config = node.config.backup
-        self._directory = place_of(config.directory)
-        self._outside = OutsidePath(f"backup.directory ({config.directory})", deadline_s=DEADLINE_S)
+        self._host = host = host or Host()
+        self._clock = asyncio.get_running_loop().time
+        self._directory = host.place(config.directory)
+        self._outside = host.outside(f"backup.directory ({config.directory})")
         self._confirmed = Confirmed(node)
-        self._archiver = Archiver(node, self._confirmed) if config.archive else None
+        of_archive = host.outside(f"the archive in {config.directory}")
+        self._archiver = Archiver(node, self._confirmed, of_archive) if config.archive else None
         self._backups: list[Saved] = []
         self._has_looked = asyncio.Event()
         self._had_no_log = not node.log_store.last_index()
@@ -89,7 +111,7 @@ class BackupSchedule:
         self._archived_ms = 0  # The end of the last span that had a backup.
         self._share: Share | None = None
         self._looked_s = self._moved_s = self._rested_s = -math.inf
-        self._matched_s = time.monotonic()  # When the newest backup last had the slots of the group.
+        self._matched_s = self._clock()  # When the newest backup last had the slots of the group.
         self.pins: list[Pin] = []
         """The backup that is being written."""
 
@@ -168,7 +190,7 @@ class BackupSchedule:
                 retry_s = min(2 * retry_s, RETRY_S_MAX)
 
     async def _step(self, own: OwnBackups) -> None:
-        began_s = time.monotonic()
+        began_s = self._clock()
         if self._failure or began_s - self._looked_s >= (NOTE_S if self._note_of_empty_start() else LOOK_S):
             await self._look(own)
         now_ms = self._confirmed.now_ms()
@@ -185,7 +207,7 @@ class BackupSchedule:
             raise SnapshotFailed(f"{file} was written, but cannot be read")
         metrics.BACKUPS_COMPLETED.inc()
         _log.info("saved all data in %s", file)
-        self._matched_s = ended_s = time.monotonic()
+        self._matched_s = ended_s = self._clock()
         self._rested_s = ended_s + max(SETTLED_S, ended_s - began_s)
         await self._prune(own)
 
@@ -203,7 +225,7 @@ class BackupSchedule:
             return backups
 
         self._backups = await self._outside.call(look)
-        self._looked_s = time.monotonic()
+        self._looked_s = self._clock()
         if self._archiver is not None:
             self._archiver.newest = self._newest_point()
         self._has_looked.set()
@@ -240,12 +262,10 @@ class BackupSchedule:
         confirmed_ms = self._confirmed.time_ms
         offer, files = await node.states.take_snapshot()
         try:
-            point = await asyncio.to_thread(
-                point_of, partial(read_row, files.path), own.history, confirmed_ms
-            )
+            point = await self._host.point_of(files.path, own.history, confirmed_ms)
             if self._archiver is not None:
                 self._archiver.note_snapshot(point)
-            taken = datetime.now(UTC)
+            taken = self._host.now()
             manifest = Manifest(
                 format=FORMAT,
                 version=version.VERSION,
