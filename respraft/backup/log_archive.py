@@ -158,7 +158,10 @@ class NodeArchive:
             self._write(self._place / _DECISIONS / f"{_name_of(Stamp.of(entry))}{_SUFFIX}", [entry], 0)
 
     def outdated(self, oldest: Stamp) -> Iterator[Place]:
-        """Yield the files, and then their folders, that no replay from the entry `oldest` on needs."""
+        """Yield the segments, and then their folders, that no replay from the entry `oldest` on needs.
+
+        Decisions stay. They are tiny, and a replay from an older backup of another node may need them.
+        """
         if not self._place.is_dir():
             return
         starts = self.starts()
@@ -167,7 +170,6 @@ class NodeArchive:
             yield from [file for segment, file in self._segments_in(folder) if segment.last < oldest]
             if start != starts[-1] and not any(folder.files()) and not folder.folders():
                 yield folder
-        yield from [file for stamp, file in self.decisions() if stamp < oldest]
 
     def starts(self) -> list[Stamp]:
         """Return the entry in front of each folder, in order."""
