@@ -4,8 +4,11 @@
     archive/HISTORY/node-N/decisions/STAMP.entries                  a ruling, or what `respraft skip` has left
 
 A file is one zstandard frame with a checksum, around the msgpack of `_Content`. It never changes. The names
-say all that is needed to choose files (`Segment`). A folder has the name of its first segment, and at most
-`FOLDER_FILES` of them, so that no reader has all names in memory.
+say all that is needed to choose files (`Segment`). A folder has the name of its first segment. After
+`FOLDER_FILES` of them the next entry ends it, so that no reader has all names in memory.
+
+A segment without entries is a *proof* that nothing was written. The next segment replaces it, if the place
+allows deletions.
 
 A decision changes how an *earlier* entry is applied. So a replay reads all decisions before it begins.
 
@@ -14,6 +17,7 @@ All functions block, and raise OSError if the place fails.
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
@@ -59,6 +63,10 @@ class Segment(NamedTuple):
     @property
     def name(self) -> str:
         return f"{_name_of(self.after)}_{_name_of(self.last)}_{self.until_ms}_{self.offset_ms}{_SUFFIX}"
+
+    def replaces(self, proof: "Segment") -> bool:
+        """Tell whether it covers all that an earlier proof does. After a gap it does not."""
+        return self != proof and self.after == proof.last and self.until_ms >= proof.until_ms
 
     @classmethod
     def named(cls, name: str) -> "Segment | None":
@@ -107,10 +115,14 @@ class NodeArchive:
         """`directory` is `backup.directory`."""
         self.history: Final = history
         self.node_id: Final = node_id
+        self.refusal = ""
+        """Why a proof could not be deleted. All proofs stay then, until `resume`."""
         self._place = directory / ARCHIVE / history / f"node-{node_id}"
         self._folder = self._place
         self._room = 0  # For more files in that folder.
-        self._empty: Place | None = None  # The last segment that was written, if it has no entries.
+        self._proof: tuple[Segment, Place] | None = (
+            None  # The last segment that was written, if it has no entries.
+        )
         self._filled: Place | None = None  # The last one with entries.
 
     @classmethod
@@ -133,25 +145,32 @@ class NodeArchive:
 
     def resume(self) -> None:
         """Remove what an interrupted write has left. The next segment begins a folder."""
-        self._room, self._filled = 0, None
+        self._room, self._filled, self.refusal = 0, None, ""
         for name in (_DECISIONS, *map(_name_of, self.starts()[-1:])):
-            (self._place / name).remove_unfinished(".*")
+            with suppress(OSError):  # No reader minds such a file.
+                (self._place / name).remove_unfinished(".*")
 
     def append(self, segment: Segment, entries: list[Entry], offset_ms: int) -> None:
         """Write the next segment. `offset_ms` holds in front of it."""
-        if not self._room:
-            self._folder, self._room = self._place / _name_of(segment.after), FOLDER_FILES
+        if self._room <= 0 and self._folder != self.folder(segment.after):
+            self._folder, self._room = self.folder(segment.after), FOLDER_FILES
         file = self._folder / segment.name
         self._write(file, entries, offset_ms)
-        self._room -= bool(entries)
+        self._room -= 1
         self._filled = file if entries else self._filled
-        outdated, self._empty = self._empty, None if entries else file
-        if outdated is not None and outdated != file:
-            outdated.delete()
+        before, self._proof = self._proof, None if entries else (segment, file)
+        if before is not None and segment.replaces(before[0]) and not self.refusal:
+            try:
+                before[1].delete()
+                self._room += before[1].parent == self._folder
+            except OSError as error:
+                self.refusal = error.strerror or str(error)
 
     def has_lost_its_end(self) -> bool:
         """Tell whether the entries that were written last are gone."""
-        return self._filled is not None and not self._filled.is_file()
+        with suppress(PermissionError):  # The login may only write.
+            return self._filled is not None and not self._filled.is_file()
+        return False
 
     def add_decisions(self, entries: Sequence[Entry]) -> None:
         for entry in entries:

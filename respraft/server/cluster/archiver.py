@@ -100,6 +100,7 @@ class Archiver:
         self._outside = outside
         self._files: NodeArchive | None = None
         self._checked_s: float | None = None
+        self._has_warned = False
         self._one_step = asyncio.Lock()
         skipped = filter(None, map(log.entry, skipped_indexes(node.config.node.data_dir)))
         self._emptied = [
@@ -202,6 +203,13 @@ class Archiver:
         await self._outside.call(write)
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)
+        if files.refusal and not self._has_warned:
+            self._has_warned = True
+            _log.warning(
+                "an outdated file of the archive in %s cannot be deleted. The archive goes on: %s",
+                self._node.config.backup.directory,
+                files.refusal,
+            )
         return last.entry < end
 
     async def _read(self, after: Index, end: Index) -> list[Entry]:
