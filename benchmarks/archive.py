@@ -18,10 +18,11 @@ from typing import Final, NamedTuple
 
 from benchmarks.machine import end_servers_on_sigterm, family_cpu_seconds, stopped
 from respraft import version
-from respraft.server.cluster.archiver import INTERVAL_S
+from respraft.config.schema import BackupConfig
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
 
+INTERVAL_S: Final = BackupConfig().archive_interval_ms / 1000
 MEMORY_BYTES: Final = 512 << 20
 
 

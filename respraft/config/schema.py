@@ -757,6 +757,10 @@ class BackupConfig:
     """Also copy each applied log entry to the directory, within seconds. `respraft restore --until` can then
     restore any moment since the oldest backup."""
 
+    archive_interval_ms: int = limit(2000, 100, 60_000)
+    """How long a write may wait until it is copied to the archive. Object storage charges for each copy.
+    After 20 s without a write, a node writes to the archive only once a minute."""
+
     def __post_init__(self) -> None:
         check_ranges("backup", self)
         if "://" in self.directory:

@@ -3,6 +3,9 @@
 Each node archives what it has applied, whether it leads or not, so a failover changes nothing here. The Raft
 log is the only queue: compaction keeps the entries that are not archived yet, within a limit. Beyond it they
 are lost to the archive. That is a *gap*, and `backup_schedule.py` ends it with a backup.
+
+Without new entries, a node writes proofs (`backup/log_archive.py`): one each interval until the archive is
+*quiet*, then one each `IDLE_MS`, and one when it stops. It makes no request between them.
 """
 
 import asyncio
@@ -12,7 +15,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from respraft.backup.catalog import Span, segment_of, spans_of
-from respraft.backup.log_archive import BEGINNING, NodeArchive, Segment
+from respraft.backup.log_archive import BEGINNING, IDLE_MS, QUIET_MS, NodeArchive, Segment
 from respraft.backup.points import Point, Stamp
 from respraft.config.outside import OutsidePath
 from respraft.node.node import ConsensusNode
@@ -24,8 +27,9 @@ from respraft.replica.payload import KIND_OFFSET, KIND_RULING, kind_of, newest_o
 from respraft.server.cluster.skipping import emptied, skipped_indexes
 from respraft.server.stats import metrics
 
-INTERVAL_S: Final = 2.0
-"""From one segment to the next. Object storage charges for each request."""
+WATCH_S: Final = 2.0
+"""The pause after a failure. Also the longest one of a quiet archive, whatever the interval is: a restore
+presumes that a quiet group has had no write."""
 
 SEGMENT_BYTES: Final = 8 << 20
 """A segment ends when it has so much."""
@@ -38,8 +42,8 @@ BARRIER_S: Final = 0.5
 """How long a segment or a backup waits for its read barrier."""
 
 CHECK_S: Final = 1800.0
-"""How often a node looks whether its segments since the newest backup are still there. It looks at once if
-the last one is gone."""
+"""How often a node looks whether its segments since the newest backup are still there. Before each segment it
+looks for the last one."""
 
 STOP_S: Final = 2.0
 """How long a node that stops may take for its last segment."""
@@ -126,37 +130,62 @@ class Archiver:
     async def run(self, files: NodeArchive) -> None:
         """Archive until the task is cancelled. The node has caught up with its cluster."""
         self._files = files
+        clock, interval_s = (
+            asyncio.get_running_loop().time,
+            self._node.config.backup.archive_interval_ms / 1000,
+        )
         while True:
+            began_s = clock()
             await self._catch_up()
-            await asyncio.sleep(INTERVAL_S)
+            step_s = min(interval_s, WATCH_S) if self.span is None or _is_quiet(self.span) else interval_s
+            await asyncio.sleep(WATCH_S if self.failure else began_s + step_s - clock())
 
     async def finish(self) -> None:
-        """Archive the last entries, because the node stops."""
+        """Archive the last entries or a last proof, because the node stops."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STOP_S):
-                await self._catch_up()
+                await self._catch_up(is_last=True)
 
     def _needed(self) -> list[Index]:
         """Return the entry behind which the log should stay. `replica/retention.py` has the limit."""
         return [max(self._log.base_index, self.span.last.entry if self.span else 0)]
 
-    async def _catch_up(self) -> None:
+    async def _catch_up(self, *, is_last: bool = False) -> None:
         if (files := self._files) is None:
             return
         async with self._one_step:
             try:
-                now_s = asyncio.get_running_loop().time()
-                is_due = self._checked_s is None or now_s - self._checked_s > CHECK_S
-                if self.failure or is_due or await self._outside.call(files.has_lost_its_end):
+                if self.failure or self._checked_s is None:
                     await self._check(files)
-                    self._checked_s = now_s
-                await self._confirmed.renew()
-                end = self._log.last_index
-                while self.span is not None and await self._append(files, self.span, end):
-                    self._note("")
+                await self._confirmed.renew()  # Also if no proof is due: at a stop, the quorum may be gone.
+                if self._is_due(may_rest=not is_last and not self.failure):
+                    await self._write(files)
                 self._note("")
             except OSError as error:
                 self._note(error.strerror or str(error))
+
+    def _is_due(self, *, may_rest: bool) -> bool:
+        """Tell whether there is a segment to write."""
+        if (span := self.span) is None:
+            return False
+        if self._log.last_index > span.last.entry:
+            return True
+        is_fresh = self._confirmed.now_ms() - span.until_ms < IDLE_MS
+        rests = may_rest and _is_quiet(span) and is_fresh and not self._emptied
+        return not rests and self._proven_ms(span.last) > span.until_ms
+
+    def _proven_ms(self, last: Stamp) -> int:
+        """Return the time before which no write of a later entry was acknowledged."""
+        return max(last.time_ms, self._confirmed.time_ms if last.entry >= self._confirmed.index else 0)
+
+    async def _write(self, files: NodeArchive) -> None:
+        assert self._checked_s is not None, "a check comes first"
+        is_unchecked = asyncio.get_running_loop().time() - self._checked_s > CHECK_S
+        if is_unchecked or await self._outside.call(files.has_lost_its_end):
+            await self._check(files)
+        end = self._log.last_index
+        while self.span is not None and await self._append(files, self.span, end):
+            self._note("")
 
     async def _check(self, files: NodeArchive) -> None:
         """Find out from the files where to go on."""
@@ -169,6 +198,8 @@ class Archiver:
 
         since, known = self.newest.last if self.newest else BEGINNING, self.span
         found = await self._outside.call(lambda: spans_of(archived())[-1:])
+        was_reported = self._checked_s is not None and (known is None or known.after == known.last)
+        self._checked_s = asyncio.get_running_loop().time()
         if self.span is not known:
             return  # A backup has begun meanwhile.
         others = spans_of([segment_of(self.newest)]) if self.newest else []
@@ -177,7 +208,6 @@ class Archiver:
         # If disks were set back, the files have entries that the log lacks. No segment may pass them by.
         others = [span for span in others if not found or span.last >= found[0].last]
         self.span = next((span for span in found + others if self._log.continues(*span.last)), None)
-        was_reported = self._checked_s is not None and (known is None or known.after == known.last)
         if found and self.span is not found[0] and not was_reported:
             self._report_gap(found[0])
 
@@ -187,9 +217,9 @@ class Archiver:
             self.span = None
             self._report_gap(span)
             return False
-        entries, confirmed = await self._read(span.last.entry, end), self._confirmed
+        entries = await self._read(span.last.entry, end)
         last, before_ms = Stamp.of(entries[-1]) if entries else span.last, span.offset_ms
-        until_ms = max(span.until_ms, last.time_ms, confirmed.time_ms if last.entry >= confirmed.index else 0)
+        until_ms = max(span.until_ms, self._proven_ms(last))
         if not entries and until_ms == span.until_ms:
             return False
         segment = Segment(span.last, last, until_ms, newest_offset(entries[-1:], before_ms))
@@ -240,3 +270,7 @@ class Archiver:
         elif self.failure and not failure:
             _log.info("log entries are archived in %s again", directory)
         self.failure = failure
+
+
+def _is_quiet(span: Span) -> bool:
+    return span.until_ms - span.last.time_ms >= QUIET_MS

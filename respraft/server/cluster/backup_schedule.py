@@ -25,7 +25,7 @@ from respraft import version
 from respraft.backup.archive import FORMAT, Manifest, pack
 from respraft.backup.catalog import Saved
 from respraft.backup.empty_start import EmptyStart, began_empty
-from respraft.backup.log_archive import BEGINNING, NodeArchive
+from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
 from respraft.backup.places import Place, place_of
 from respraft.backup.points import Point, Share, history_of, point_of
 from respraft.backup.retention import OwnBackups
@@ -63,7 +63,7 @@ UNSETTLED_S_MAX: Final = 900.0
 """A rebalance makes thousands of moves. So a backup waits until they rest, but not for ever."""
 
 LATE_S: Final = 60
-"""The newest point may be so old with an archive. Without one, two intervals more."""
+"""The newest point may be so much older than `IDLE_MS` with an archive, or two intervals without one."""
 
 STOP_S: Final = 1.0
 """How long a node that stops waits for an unfinished backup to remove its file."""
@@ -153,7 +153,7 @@ class BackupSchedule:
         newest_ms = self._newest_ms(now_ms, with_extra=True)
         return BackupStatus(
             age_ms=None if newest_ms is None else max(0, now_ms - max(newest_ms, self._archived_ms)),
-            age_ms_max=1000 * (LATE_S + (0 if archiver else 2 * self._config.interval_s)),
+            age_ms_max=1000 * LATE_S + (IDLE_MS if archiver else 2000 * self._config.interval_s),
             archives=archiver is not None,
             has_gap=has_gap,
             failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],

@@ -293,7 +293,7 @@ BACKUP_AGE_SECONDS: Final = _gauge(
 )
 BACKUP_AGE_LIMIT_SECONDS: Final = _gauge(
     "respraft_backup_age_limit_seconds",
-    "Above this, that point is too old: a minute, and without an archive two intervals more.",
+    "Above this, that point is too old: two minutes with an archive, or else two intervals and a minute.",
     ["kind"],  # archive | backups
 )
 ARCHIVE_GAPS: Final = _counter(
