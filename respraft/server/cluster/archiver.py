@@ -6,6 +6,9 @@ are lost to the archive. That is a *gap*, and `backup_schedule.py` ends it with 
 
 Without new entries, a node writes proofs (`backup/log_archive.py`): one each interval until the archive is
 *quiet*, then one each `IDLE_MS`, and one when it stops. It makes no request between them.
+
+While a key has a TTL, an idle leader logs the time (`replica/wall_offset.py`). These *clock entries* are no
+writes, so a proof may pass them. They wait for the next write, or for a proof that is `QUIET_MS` later.
 """
 
 import asyncio
@@ -23,7 +26,8 @@ from respraft.raft.message import Entry, Index
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.compaction import ENTRY_BYTES
-from respraft.replica.payload import KIND_OFFSET, KIND_RULING, kind_of, newest_offset
+from respraft.replica.payload import KIND_OFFSET, KIND_RULING, TIME_PAYLOAD, kind_of, newest_offset
+from respraft.replica.wall_offset import STAMP_MS
 from respraft.server.cluster.skipping import emptied, skipped_indexes
 from respraft.server.stats import metrics
 
@@ -37,6 +41,9 @@ SEGMENT_BYTES: Final = 8 << 20
 TURN_ENTRIES: Final = 500
 TURN_BYTES: Final = 2 << 20
 """How much of the log is read in one turn of the event loop."""
+
+CLOCK_ENTRIES_MAX: Final = 32
+"""So many may wait. That is twice as many as a quiet archive needs."""
 
 BARRIER_S: Final = 0.5
 """How long a segment or a backup waits for its read barrier."""
@@ -168,23 +175,36 @@ class Archiver:
         """Tell whether there is a segment to write."""
         if (span := self.span) is None:
             return False
-        if self._log.last_index > span.last.entry:
+        if self._log.last_index - len(self._clock_entries(span)) > span.last.entry:
             return True
         is_fresh = self._confirmed.now_ms() - span.until_ms < IDLE_MS
         rests = may_rest and _is_quiet(span) and is_fresh and not self._emptied
-        return not rests and self._proven_ms(span.last) > span.until_ms
+        return not rests and self._proven_ms() > span.until_ms
 
-    def _proven_ms(self, last: Stamp) -> int:
-        """Return the time before which no write of a later entry was acknowledged."""
-        return max(last.time_ms, self._confirmed.time_ms if last.entry >= self._confirmed.index else 0)
+    def _proven_ms(self) -> int:
+        """Return a time before which the applied log has every acknowledged write."""
+        return self._confirmed.time_ms if self._log.last_index >= self._confirmed.index else 0
+
+    def _clock_entries(self, span: Span) -> list[Entry]:
+        """Return those at the end of the applied log that may wait. The archive must reach each backup."""
+        last, saved = self._log.last_index, self.newest.last.entry if self.newest else 0
+        found: list[Entry] = []
+        for index in range(last, max(span.last.entry, saved, last - CLOCK_ENTRIES_MAX), -1):
+            if (entry := self._log.entry(index)) is None or entry.payload != TIME_PAYLOAD:
+                break
+            if entry.time_ms - (self._log.entry(index - 1) or span.last).time_ms < STAMP_MS:
+                break  # Keys expire in it.
+            found.append(entry)
+        return found
 
     async def _write(self, files: NodeArchive) -> None:
         assert self._checked_s is not None, "a check comes first"
         is_unchecked = asyncio.get_running_loop().time() - self._checked_s > CHECK_S
         if is_unchecked or await self._outside.call(files.has_lost_its_end):
             await self._check(files)
-        end = self._log.last_index
-        while self.span is not None and await self._append(files, self.span, end):
+        until_ms, waiting = self._proven_ms(), self._clock_entries(self.span) if self.span else []
+        end = self._log.last_index - sum(until_ms - each.time_ms < QUIET_MS for each in waiting)
+        while self.span is not None and await self._append(files, self.span, end, until_ms):
             self._note("")
 
     async def _check(self, files: NodeArchive) -> None:
@@ -211,15 +231,15 @@ class Archiver:
         if found and self.span is not found[0] and not was_reported:
             self._report_gap(found[0])
 
-    async def _append(self, files: NodeArchive, span: Span, end: Index) -> bool:
-        """Write the next segment. Tell whether there are more entries up to `end`."""
+    async def _append(self, files: NodeArchive, span: Span, end: Index, proven_ms: int) -> bool:
+        """Write the next segment. Tell whether there are more entries up to `end`, which has the proof."""
         if span.last.entry < self._log.base_index:
             self.span = None
             self._report_gap(span)
             return False
         entries = await self._read(span.last.entry, end)
         last, before_ms = Stamp.of(entries[-1]) if entries else span.last, span.offset_ms
-        until_ms = max(span.until_ms, self._proven_ms(last))
+        until_ms = max(span.until_ms, last.time_ms, proven_ms if last.entry >= end else 0)
         if not entries and until_ms == span.until_ms:
             return False
         segment = Segment(span.last, last, until_ms, newest_offset(entries[-1:], before_ms))
