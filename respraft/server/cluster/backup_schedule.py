@@ -12,17 +12,18 @@ import asyncio
 import logging
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from respraft import version
-from respraft.backup.archive import FORMAT, Manifest, pack
+from respraft.backup.archive import FORMAT, BadBackup, Manifest, opened, pack
 from respraft.backup.catalog import Saved
 from respraft.backup.empty_start import EmptyStart, began_empty
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
@@ -104,6 +105,8 @@ class BackupSchedule:
         of_archive = host.outside(f"the archive in {config.directory}")
         self._archiver = Archiver(node, self._confirmed, of_archive) if config.archive else None
         self._backups: list[Saved] = []
+        self._unread: list[Saved] = []  # The last regular and extra one, if they are there but unreadable.
+        self._why_unread = ""
         self._has_looked = asyncio.Event()
         self._had_no_log = not node.log_store.last_index()
         self._empty_start: EmptyStart | None = None
@@ -196,17 +199,23 @@ class BackupSchedule:
         now_ms = self._confirmed.now_ms()
         last_ms = self._newest_ms(now_ms, with_extra=False)
         is_due = last_ms is None or now_ms - last_ms >= 1000 * self._config.interval_s
-        if not is_due and not self._needs_extra(began_s):
-            return
+        if is_due or self._needs_extra(began_s):
+            await self._save(own, began_s, is_extra=not is_due)
+        elif self._unread:  # Another upload would not help.
+            raise SnapshotFailed(self._why_unread)
+
+    async def _save(self, own: OwnBackups, began_s: float, *, is_extra: bool) -> None:
         if self._failure and self._backups:  # A lower `keep` makes room in a place that is full.
             with suppress(OSError):
                 await self._prune(own)
-        file = await self._make(own, is_extra=not is_due)
+        made = await self._make(own, is_extra=is_extra)
+        self._unread = [*[each for each in self._unread if each.point.is_extra != is_extra], made]
         await self._look(own)
-        if file not in [each.file for each in self._backups]:
-            raise SnapshotFailed(f"{file} was written, but cannot be read")
+        if made.file not in [each.file for each in self._backups]:
+            raise SnapshotFailed(self._why_unread or f"{made.file} was written, but is gone or damaged")
+        self._unread = []
         metrics.BACKUPS_COMPLETED.inc()
-        _log.info("saved all data in %s", file)
+        _log.info("saved all data in %s", made.file)
         self._matched_s = ended_s = self._clock()
         self._rested_s = ended_s + max(SETTLED_S, ended_s - began_s)
         await self._prune(own)
@@ -217,26 +226,33 @@ class BackupSchedule:
         )
 
     async def _look(self, own: OwnBackups) -> None:
-        def look() -> list[Saved]:
+        def look() -> tuple[list[Saved], list[tuple[Saved, str]]]:
             backups = own.look(self._outside.note_progress)
             assert self._empty_start is not None, "`run` has made it"
             with suppress(OSError):  # The next look tries again. No backup may fail for a foreign file.
                 self._empty_start.look(self._outside.note_progress)
-            return backups
+            missed = [each for each in self._unread if all(each.file != other.file for other in backups)]
+            return backups, [(each, why) for each in missed if (why := _why_unread(each.file))]
 
-        self._backups = await self._outside.call(look)
+        self._backups, unread = await self._outside.call(look)
+        self._unread, self._why_unread = [each for each, _ in unread], unread[-1][1] if unread else ""
         self._looked_s = self._clock()
         if self._archiver is not None:
             self._archiver.newest = self._newest_point()
         self._has_looked.set()
 
+    def _points(self) -> Iterator[Point]:
+        """Yield those of all backups, the newest one first."""
+        return (each.point for each in chain(reversed(self._unread), reversed(self._backups)))
+
     def _newest_point(self) -> Point | None:
-        return next((each.point for each in self._backups[-1:] if each.point.last != BEGINNING), None)
+        point = next(self._points(), None)
+        return point if point and point.last != BEGINNING else None
 
     def _newest_ms(self, now_ms: int, *, with_extra: bool) -> int | None:
         """Return the time of the newest backup. One that claims to be of the future does not count."""
         offset_ms = self._node.machine.wall_offset_ms or 0
-        for _, point in reversed(self._backups):
+        for point in self._points():
             time_ms = point.until_ms - (offset_ms if point.last == BEGINNING else 0)
             if (with_extra or not point.is_extra) and time_ms <= now_ms + 1000 * LATE_S:
                 return time_ms
@@ -256,7 +272,7 @@ class BackupSchedule:
         is_regrouped = self._config.archive and (share and share.origins) != (saved and saved.origins)
         return now_s >= self._rested_s and (has_gap or is_regrouped or (has_moved and is_settled))
 
-    async def _make(self, own: OwnBackups, *, is_extra: bool) -> Place:
+    async def _make(self, own: OwnBackups, *, is_extra: bool) -> Saved:
         node, stopped = self._node, threading.Event()
         await self._confirmed.renew()
         confirmed_ms = self._confirmed.time_ms
@@ -265,7 +281,7 @@ class BackupSchedule:
             point = await self._host.point_of(files.path, own.history, confirmed_ms)
             if self._archiver is not None:
                 self._archiver.note_snapshot(point)
-            taken = self._host.now()
+            point, taken = replace(point, is_extra=is_extra), self._host.now()
             manifest = Manifest(
                 format=FORMAT,
                 version=version.VERSION,
@@ -273,7 +289,7 @@ class BackupSchedule:
                 node_id=node.node_id,
                 taken=taken.isoformat(timespec="seconds"),
                 files=offer.files,
-                point=replace(point, is_extra=is_extra),
+                point=point,
                 peer=node.config.announced[0],
             )
 
@@ -282,7 +298,7 @@ class BackupSchedule:
                     pack(file, manifest, self._reader(files, stopped))
                 return place
 
-            return await self._unless_aborted(files, write)
+            return Saved(await self._unless_aborted(files, write), point)
         except asyncio.CancelledError:
             stopped.set()
             self._outside.join(STOP_S)
@@ -322,3 +338,14 @@ class BackupSchedule:
             return files.read(name, offset, size)
 
         return read
+
+
+def _why_unread(file: Place) -> str:
+    """Return why a look has missed a new backup. Empty: it is gone or damaged, so another one is needed."""
+    try:
+        with file.open() as stream, opened(stream):
+            return f"{file} was written, but is not listed yet"
+    except (BadBackup, FileNotFoundError):
+        return ""
+    except OSError as error:
+        return f"{file} was written, but cannot be read: {error.strerror or error}"
