@@ -6,15 +6,18 @@ Before the first backup of such a cluster, a node writes a note into the backup 
 
 So the finding outlasts restarts, and the operator ends it on all nodes by deleting that file. A history that
 has gone on since belongs to another cluster with the same name. No clocks are compared.
+
+A backup that cannot be read now, as in Glacier, is not absent. It counts by its name.
 """
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 
 import msgspec
 
-from respraft.backup.archive import BadBackup, Manifest
-from respraft.backup.catalog import SUFFIX, manifest_of
+from respraft.backup.archive import BadBackup, Manifest, opened
+from respraft.backup.catalog import SUFFIX
 from respraft.backup.log_archive import END, NodeArchive
 from respraft.backup.new_cluster import GAP_MIN
 from respraft.backup.places import Place
@@ -54,6 +57,7 @@ class EmptyStart:
         history: str,
         is_own: Callable[[Manifest], bool],
         *,
+        prefix: str,
         may_note: bool,
         has_founded: bool,
     ) -> None:
@@ -63,6 +67,7 @@ class EmptyStart:
             directory: `backup.directory`.
             history: The present one.
             is_own: Tells whether a backup is of this cluster, in any history.
+            prefix: Of the names of this node's backups.
             may_note: See `began_empty`.
             has_founded: This process has founded the cluster. So backups without a history are older, too.
         """
@@ -70,9 +75,12 @@ class EmptyStart:
         self._history = history
         self._note = directory / note_name(history)
         self._is_own = is_own
+        self._prefix = prefix
         self._may_note = may_note
         self._has_founded = has_founded
         self._manifests: dict[str, Manifest] = {}
+        self._unread: list[str] = []
+        self._first: set[str] | None = None  # The backups that were there at the first look.
         self._older: dict[str, Older] = {}
 
     def finding(self, slots: Slots | None) -> str:
@@ -86,29 +94,63 @@ class EmptyStart:
     def look(self, progress: Callable[[], object]) -> None:
         """Write the note if it is due, or read it. This blocks, and raises OSError."""
         if self._may_note:
-            found = self._histories(progress, with_single=self._has_founded)
-            has_backup = found.pop(self._history, None) is not None
-            if found and (self._has_founded or not has_backup):
-                self._older = found  # Also if the note cannot be written.
-                self._note.write_bytes(msgspec.json.encode(found))
-            self._may_note = False
+            self._note_if_due(progress)
         noted: dict[str, Older] = {}
         if self._note.is_file():
             with suppress(msgspec.DecodeError):
                 noted = msgspec.json.decode(self._note.read_bytes(), type=dict[str, Older])
-        found = self._histories(progress, with_single=True) if noted else {}
-        self._older = {name: each for name, each in noted.items() if name in found and found[name] <= each}
+        found = self._histories(self._read(progress), progress, with_single=False) if noted else {}
+        self._older = {
+            name: each
+            for name, each in noted.items()
+            if (found[name].until_ms <= each.until_ms if name in found else self._may_be_there(name))
+        }
 
-    def _histories(self, progress: Callable[[], object], *, with_single: bool) -> dict[str, Older]:
-        """Return those of this cluster that have a backup. A single backup goes by the name of its file."""
-        known, self._manifests = self._manifests, {}
-        for name in [name for name in self._directory.files() if name.endswith(SUFFIX)]:
+    def _note_if_due(self, progress: Callable[[], object]) -> None:
+        names = self._read(progress)
+        self._first = names = names if self._first is None else names & self._first
+        found = self._histories(names, progress, with_single=self._has_founded)
+        unread = [_history_in(name) for name in self._unread if name in names]
+        has_backup = found.pop(self._history, None) is not None or self._history in unread
+        if found and (self._has_founded or not (has_backup or "" in unread)):
+            self._older = found  # Also if the note cannot be written.
+            self._note.write_bytes(msgspec.json.encode(found))
+            self._may_note = False
+        else:
+            self._may_note = bool(unread) and (self._has_founded or not has_backup)
+
+    def _may_be_there(self, noted: str) -> bool:
+        """Tell whether a single backup is there, or an unreadable one that may be of a history."""
+        if noted.endswith(SUFFIX):
+            return noted in self._manifests or noted in self._unread
+        return any(_history_in(name) in (noted, "") for name in self._unread)
+
+    def _read(self, progress: Callable[[], object]) -> set[str]:
+        """Read the manifests of new backups. Return the names of all."""
+        names = sorted(name for name in self._directory.files() if name.endswith(SUFFIX))
+        self._manifests = {name: self._manifests[name] for name in names if name in self._manifests}
+        self._unread = []
+        for name in [name for name in names if name not in self._manifests]:
             progress()
-            with suppress(BadBackup):
-                self._manifests[name] = known.get(name) or manifest_of(self._directory / name)
+            try:
+                with (self._directory / name).open() as stream, opened(stream) as backup:
+                    self._manifests[name] = backup.manifest
+            except (BadBackup, FileNotFoundError):
+                continue
+            except OSError:
+                self._unread.append(name)
+        return {*self._manifests, *self._unread}
+
+    def _histories(
+        self, names: set[str], progress: Callable[[], object], *, with_single: bool
+    ) -> dict[str, Older]:
+        """Return those of this cluster in some backups. A single backup goes by the name of its file."""
         found: dict[str, Older] = {}
+        for name in self._unread:
+            if name in names and name.startswith(self._prefix) and (with_single or _history_in(name)):
+                found[_history_in(name) or name] = Older()
         for name, manifest in self._manifests.items():
-            if not self._is_own(manifest):
+            if name not in names or not self._is_own(manifest):
                 continue
             if (point := manifest.point) is not None:
                 end = Older(point.until_ms, point.share.group if point.share else 0)
@@ -122,3 +164,9 @@ class EmptyStart:
                 end = found[archive.history]
                 found[archive.history] = Older(max(end.until_ms, segment.until_ms), end.group)
         return found
+
+
+def _history_in(name: str) -> str:
+    """Return the history in the name of a backup (`retention.py`), or "" if it has none."""
+    found = re.search(rf"Z-([0-9a-f]{{16}}){re.escape(SUFFIX)}$", name)
+    return found[1] if found else ""

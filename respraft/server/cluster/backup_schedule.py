@@ -134,6 +134,7 @@ class BackupSchedule:
             self._directory,
             history,
             self._is_own,
+            prefix=f"{node.cluster_id}-node-{node.node_id}-",
             may_note=began_empty(state.raft.configuration, state.applied_index),
             has_founded=self._had_no_log and node.origin() == node.log_store.identity().incarnation,
         )
