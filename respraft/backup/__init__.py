@@ -14,9 +14,11 @@ Scheduled backups (`server/cluster/backup_schedule.py`) and archived log entries
     points.py           where a backup stands in the history of its cluster
     retention.py        which backups stay
     log_archive.py      the files with the entries
-    catalog.py          what a place can restore
+    catalog.py          what a backup directory holds
+    planner.py          chooses histories, backups and ends, or the nearest point that works
+    reader.py           reads the directory, and its archive (`log_reader.py`), in parallel (`parallel.py`)
     replay.py           applies entries to the state of a backup
-    point_in_time.py    chooses backups and ends, also for the groups of a sharded cluster
+    point_in_time.py    follows a plan, also for the groups of a sharded cluster
     logged_commands.py  finds commands in the entries
 
 `cli/data/commands.py` has the commands.

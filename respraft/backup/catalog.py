@@ -1,32 +1,51 @@
-"""What a place of scheduled backups can restore: its histories (`points.py`), and the spans of each.
+"""What a backup directory holds: its histories (`points.py`), and the spans of each. There is no I/O here.
 
-The archives of all nodes count together, so one fills the gaps of another. All functions block, and raise
-OSError if the place fails.
+`reader.py` fills a catalog from names and manifests, and `planner.py` chooses from it. The archives of all
+nodes count together, so one fills the gaps of another.
 """
 
 import heapq
 import re
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property, partial
-from operator import itemgetter
+from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
-from respraft.backup.archive import BadBackup, Manifest, opened
-from respraft.backup.log_archive import BEGINNING, NodeArchive, Segment, read_entries
+from respraft.backup.archive import Manifest
+from respraft.backup.log_archive import Segment
 from respraft.backup.places import Place
-from respraft.backup.points import Point, Stamp
-from respraft.raft.message import Entry
+from respraft.backup.points import Point, Stamp, history_of
+from respraft.keyspace.shard_map import FIRST_GROUP
 
 SUFFIX: Final = ".backup"
 
+TIME_FORMAT: Final = "%Y-%m-%dT%H-%M-%SZ"
+TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ"
+
+_NAME: Final = re.compile(rf"(.*)-node-([0-9]{{1,20}})-({TIME_PATTERN})(?:-([0-9a-f]{{16}}))?\.backup")
 _GROUP: Final = re.compile(r"group-([0-9]{1,3})")
 
 
-class OtherBranch(BadBackup):
-    """The next entries are of disks that were set back, or of a copy of them."""
+class Label(NamedTuple):
+    """What the name of a scheduled backup says (`retention.py`). That of another file says nothing."""
+
+    cluster_id: str = ""
+    node_id: int = 0
+    unix_ms: int = 0
+    """By the clock of its host."""
+    history: str = ""
+    """Only if its node has an archive."""
+
+    @classmethod
+    def of(cls, file: Place) -> "Label":
+        with suppress(ValueError):
+            if found := _NAME.fullmatch(file.name):
+                taken = datetime.strptime(found[3], TIME_FORMAT).replace(tzinfo=UTC)
+                return cls(found[1], int(found[2]), int(taken.timestamp() * 1000), found[4] or "")
+        return cls()
 
 
 class Saved(NamedTuple):
@@ -34,6 +53,15 @@ class Saved(NamedTuple):
 
     file: Place
     point: Point
+
+
+class Unusable(NamedTuple):
+    """A backup that is damaged, or cannot be read."""
+
+    file: Place
+    reason: str
+    may_return: bool
+    """It only cannot be read now, as in a cold storage class."""
 
 
 @dataclass(slots=True)
@@ -47,6 +75,8 @@ class Span:
     """Each offset of Unix time, with the entry after which it holds."""
     backups: list[Saved] = field(default_factory=list)
     """The oldest one first."""
+    damage: str = ""
+    """Why a replay did not get past its last entry, although the archive goes on."""
 
     @property
     def offset_ms(self) -> int:
@@ -67,6 +97,14 @@ class Span:
         if segment.last > self.last and segment.offset_ms != self.offset_ms:
             self.offsets.append((segment.last, segment.offset_ms))
         self.last, self.until_ms = max(self.last, segment.last), max(self.until_ms, segment.until_ms)
+
+    def split(self, stamp: Stamp, damage: str) -> tuple["Span", "Span"]:
+        """Return the part up to an entry, and the part after it."""
+        before = [each for each in self.backups if each.point.last <= stamp]
+        until_ms = max([stamp.time_ms, *[each.point.until_ms for each in before]])
+        offsets = self.offsets[:1] + [each for each in self.offsets[1:] if each[0] <= stamp]
+        rest = Span(stamp, self.last, self.until_ms, self.offsets, self.backups[len(before) :])
+        return Span(self.after, stamp, until_ms, offsets, before, damage), rest
 
     def log_times(self, unix_ms: int) -> list[int]:
         """Return each moment at which the cluster's clock showed a time, or else jumped over it."""
@@ -99,146 +137,12 @@ def spans_of(segments: Iterable[Segment]) -> list[Span]:
     return spans
 
 
-class History:
-    def __init__(self, name: str) -> None:
-        self.name: Final = name
-        self.cluster_id = ""
-        self.group = 0
-        """0: it is not sharded."""
-        self.backups: Final[list[Saved]] = []
-        self.archives: Final[list[NodeArchive]] = []
-
-    @cached_property
-    def logged(self) -> list[Span]:
-        """All spans in order, also those without a backup."""
-        backups = sorted(self.backups, key=lambda each: segment_of(each.point))
-        segments = (segment for segment, _ in self.segments(BEGINNING))
-        spans = spans_of(heapq.merge(segments, [segment_of(each.point) for each in backups]))
-        for span in spans:
-            span.backups = [each for each in backups if span.after <= each.point.last <= span.last]
-        return spans
-
-    @property
-    def spans(self) -> list[Span]:
-        """Those that can be restored."""
-        return [span for span in self.logged if span.backups]
-
-    def moments(self, unix_ms: int) -> list[tuple[Span, int]]:
-        """Return the log's times for a Unix time, in order. There are several if the clocks were set back."""
-        return [(span, time_ms) for span in self.spans for time_ms in span.log_times(unix_ms)]
-
-    def end_of(self, span: Span, time_ms: int) -> Stamp:
-        """Return an entry behind which a replay up to a time need not read."""
-        points = [each.point for each in span.backups]
-        ends = [span.last, *[each.last for each in points if each.until_ms >= time_ms]]
-        base = max((each.last for each in points if each.last.time_ms < time_ms), default=span.after)
-        for segment, file in self.segments(base):
-            if segment.after.time_ms >= time_ms:
-                break
-            if segment.until_ms >= time_ms:
-                with suppress(BadBackup, OSError):  # The name of a foreign file proves nothing.
-                    read_entries(file, self.name)
-                    ends.append(segment.last)
-        return min(ends)
-
-    def segments(self, since: Stamp) -> Iterator[tuple[Segment, Place]]:
-        """See `NodeArchive.segments`."""
-        return heapq.merge(*[each.segments(since) for each in self.archives], key=itemgetter(0))
-
-    def entries_after(self, stamp: Stamp, towards: Stamp | None = None) -> Iterator[list[Entry]]:
-        """Yield the entries up to the next gap, in lists.
-
-        If all disks were set back, an entry has two successors. `towards` is an entry of the wanted branch.
-
-        Raises:
-            BadBackup: No node has a sound copy of the next entry.
-        """
-        segments = self.segments(stamp)
-        following = next(segments, None)
-        copies: list[tuple[Segment, Place]] = []
-        while True:
-            copies = [each for each in copies if each[0].last > stamp]
-            while following is not None and following[0].after <= stamp:
-                if following[0].last > stamp:
-                    copies.append(following)
-                following = next(segments, None)
-            if not copies:
-                return
-            # The longest one first, so that few files are read.
-            copies.sort(key=lambda c: (towards is None or c[0].last <= towards, c[0].last), reverse=True)
-            entries = _first_sound([partial(self._read_after, stamp, *each) for each in copies])
-            stamp = Stamp.of(entries[-1])
-            yield entries
-
-    def decisions(self, after: Stamp) -> list[Entry]:
-        """Return the decisions (`log_archive.py`) behind an entry, in order. Raises BadBackup."""
-        copies: defaultdict[Stamp, list[Place]] = defaultdict(list)
-        for archive in self.archives:
-            for stamp, file in archive.decisions():
-                if after < stamp:
-                    copies[stamp].append(file)
-        return [_first_sound([partial(self._read, f) for f in copies[each]])[0] for each in sorted(copies)]
-
-    def _read(self, file: Place) -> list[Entry]:
-        return read_entries(file, self.name)[0]
-
-    def _read_after(self, stamp: Stamp, segment: Segment, file: Place) -> list[Entry]:
-        entries, known = self._read(file), stamp.entry - segment.after.entry
-        if stamp != (Stamp.of(entries[known - 1]) if 0 < known < len(entries) else segment.after):
-            raise OtherBranch(
-                f"{file} does not continue entry {stamp.entry}, as after disks were set back or copied"
-            )
-        return entries[known:]
-
-
-def _first_sound(copies: list[Callable[[], list[Entry]]]) -> list[Entry]:
-    for read in copies[:-1]:
-        with suppress(BadBackup, OSError):
-            return read()
-    return copies[-1]()
-
-
-class Catalog:
-    """A directory, and its subdirectories for groups."""
-
-    def __init__(self, place: Place) -> None:
-        self.histories: Final[dict[str, History]] = {}
-        self.single: Final[list[tuple[Place, Manifest]]] = []
-        """Backups without a point: made by hand, or before 0.5.0."""
-        self.unusable: Final[list[tuple[Place, str]]] = []
-        for directory in directories_in(place):
-            for name in sorted(name for name in directory.files() if name.endswith(SUFFIX)):
-                self._add(directory / name)
-            for archive in NodeArchive.all_in(directory):
-                self._history(archive.history, directory).archives.append(archive)
-
-    def _history(self, name: str, directory: Place) -> History:
-        history = self.histories.setdefault(name, History(name))
-        history.group = history.group or group_of(directory)
-        return history
-
-    def _add(self, file: Place) -> None:
-        try:
-            manifest = manifest_of(file)
-        except BadBackup as error:
-            self.unusable.append((file, str(error)))
-            return
-        if (point := manifest.point) is None:
-            self.single.append((file, manifest))
-            return
-        history = self._history(point.history, file.parent)
-        history.backups.append(Saved(file, point))
-        history.cluster_id = manifest.cluster_id
-        history.group = point.share.group if point.share else history.group
-
-
-def manifest_of(file: Place) -> Manifest:
-    """Read the beginning of a backup. Raises BadBackup."""
-    try:
-        with file.open() as stream, opened(stream) as backup:
-            return backup.manifest
-    except (FileNotFoundError, PermissionError) as error:
-        raise BadBackup(f"it cannot be read: {error.strerror}") from error
+def other_groups(point: Point) -> dict[str, int]:
+    """Return the other groups that a backup knows, by the names of their histories."""
+    share = point.share
+    return (
+        {history_of(o): group for group, o in share.origins.items() if group != share.group} if share else {}
+    )
 
 
 def group_of(directory: Place) -> int:
@@ -247,6 +151,110 @@ def group_of(directory: Place) -> int:
     return int(found[1]) if found else 0
 
 
-def directories_in(place: Place) -> list[Place]:
-    """Return a directory, and its subdirectories for groups."""
-    return [place, *[place / name for name in sorted(place.folders()) if _GROUP.fullmatch(name)]]
+@dataclass(slots=True, eq=False)
+class History:
+    name: str
+    cluster_id: str = ""
+    """Empty: it has no backup, not even an unusable one."""
+    group: int = 0
+    """0: it is not sharded."""
+    has_subdirectory: bool = False
+    """Its files are in `group-N`, where `node.group` puts them."""
+    is_archived: bool = False
+    backups: list[Saved] = field(default_factory=list)
+    """The oldest one first."""
+    discarded: list[Point] = field(default_factory=list)
+    """The backups that have turned out to be unusable."""
+    others: dict[str, int] = field(default_factory=dict)
+    """The `other_groups` of all its backups."""
+    cuts: dict[Stamp, str] = field(default_factory=dict)
+    """The entries that a replay did not get past, and why."""
+    logged: list[Span] = field(default_factory=list)
+    """All spans in order, also those without a backup."""
+
+    @property
+    def spans(self) -> list[Span]:
+        """Those that can be restored."""
+        return [span for span in self.logged if span.backups]
+
+    def join(self, segments: Iterable[Segment]) -> None:
+        """Work out the spans from sorted segments. Those that are left out leave gaps."""
+        points = [*[each.point for each in self.backups], *self.discarded]
+        stamps, self.logged = [each.point.last for each in self.backups], []
+        for span in spans_of(heapq.merge(segments, sorted(map(segment_of, points)))):
+            span.backups = self.backups[bisect_left(stamps, span.after) : bisect_right(stamps, span.last)]
+            self.logged.append(span)
+            for stamp, damage in sorted(self.cuts.items()):
+                if span.after <= stamp < span.last:
+                    self.logged[-1:] = self.logged[-1].split(stamp, damage)
+
+    def moments(self, unix_ms: int) -> list[tuple[Span, int]]:
+        """Return the log's times for a Unix time, in order. There are several if the clocks were set back."""
+        return [(span, time_ms) for span in self.spans for time_ms in span.log_times(unix_ms)]
+
+
+class Catalog:
+    """A directory, and its subdirectories for groups."""
+
+    def __init__(
+        self, backups: Iterable[tuple[Place, Manifest | Unusable]], archives: Iterable[tuple[Place, str]]
+    ) -> None:
+        """`archives` has the directory and the history of each. Spans are unknown until `History.join`."""
+        self.histories: Final[dict[str, History]] = {}
+        self.single: Final[list[tuple[Place, Manifest]]] = []
+        """Backups without a point: made by hand, or before 0.5.0."""
+        self.unusable: Final[list[Unusable]] = []
+        for file, manifest in backups:
+            self._add(file, manifest)
+        for directory, name in archives:
+            self._history(name, directory).is_archived = True
+        for history in self.histories.values():
+            history.backups.sort(key=lambda each: segment_of(each.point))
+        self._infer_groups()
+
+    def discard(self, unusable: Unusable) -> None:
+        """Note that a backup is of no use, although its manifest is sound."""
+        self.unusable.append(unusable)
+        for history in self.histories.values():
+            history.discarded += [each.point for each in history.backups if each.file == unusable.file]
+            history.backups = [each for each in history.backups if each.file != unusable.file]
+
+    def unusable_of(self, history: History) -> list[Unusable]:
+        """Return the unusable backups that may be of a history, the oldest one first."""
+        names = ((history.cluster_id, history.name), (history.cluster_id, ""))
+        labelled = sorted([(Label.of(each.file), each) for each in self.unusable], key=lambda e: e[0].unix_ms)
+        return [each for label, each in labelled if (label.cluster_id, label.history) in names]
+
+    def _history(self, name: str, directory: Place) -> History:
+        history = self.histories.setdefault(name, History(name))
+        history.group = history.group or group_of(directory)
+        history.has_subdirectory |= group_of(directory) > 0
+        return history
+
+    def _add(self, file: Place, manifest: Manifest | Unusable) -> None:
+        if isinstance(manifest, Unusable):
+            self.unusable.append(manifest)
+            if (label := Label.of(file)).history:
+                history = self._history(label.history, file.parent)
+                history.cluster_id = history.cluster_id or label.cluster_id
+        elif (point := manifest.point) is None:
+            self.single.append((file, manifest))
+        else:
+            history = self._history(point.history, file.parent)
+            history.backups.append(Saved(file, point))
+            history.cluster_id = manifest.cluster_id
+            history.group = point.share.group if point.share else history.group
+            history.others |= other_groups(point)
+
+    def _infer_groups(self) -> None:
+        """Number the histories that have no backup with a map, such as that of an emptied group."""
+        named = {name: group for each in self.histories.values() for name, group in each.others.items()}
+        by_id: defaultdict[str, set[int]] = defaultdict(set)
+        for history in self.histories.values():
+            history.group = history.group or named.get(history.name, 0)
+            if history.group and history.cluster_id:
+                by_id[history.cluster_id].add(history.group)
+        for history in self.histories.values():
+            groups = by_id[history.cluster_id]
+            if not history.group and len(groups) == 1 and FIRST_GROUP not in groups:
+                [history.group] = groups

@@ -85,14 +85,6 @@ class _Content(msgspec.Struct):
     entries: list[Entry]
 
 
-def read_entries(file: Place, history: str) -> tuple[list[Entry], int]:
-    """See `unpack_entries`."""
-    try:
-        return unpack_entries(file.read_bytes(), file, history)
-    except FileNotFoundError as error:
-        raise BadBackup(f"{file} was deleted meanwhile") from error
-
-
 def unpack_entries(packed: bytes, file: Place, history: str) -> tuple[list[Entry], int]:
     """Return the entries of a file, and the offset of Unix time in front of them. Raises BadBackup."""
     try:

@@ -1,13 +1,17 @@
 """The commands in log entries, as an operator looks for them (`respraft find`, `respraft skip`)."""
 
+import heapq
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import History
-from respraft.backup.log_archive import BEGINNING, Segment, read_entries
+from respraft.backup.log_archive import END
+from respraft.backup.log_reader import Piece
 from respraft.backup.points import Stamp, time_text
+from respraft.backup.reader import Reader
 from respraft.commands.registry import KEYSPACE
 from respraft.engine.acl.users import AS, DEFAULT, original
 from respraft.engine.catalog.definition import INTERNAL, Definition, Kind
@@ -48,6 +52,10 @@ class Query:
         self._patterns = [compile_glob(pattern, has_limit=False) for pattern in keys]
         self._users = users
 
+    def unknown_commands(self) -> list[bytes]:
+        """Return the names that cannot match."""
+        return sorted(name for name in self._commands if KEYSPACE.find(name.split(b"|")) is None)
+
     def user_of(self, logged: Command) -> bytes | None:
         """Return the user of a command if it matches, and else None."""
         args = original(logged)
@@ -65,36 +73,44 @@ class Query:
         return user if not self._users or user in self._users else None
 
 
-def find(history: History, query: Query, damaged: Callable[[str], object]) -> Iterator[Found]:
+def find(
+    reader: Reader,
+    histories: Sequence[History],
+    query: Query,
+    damaged: Callable[[str], object],
+    *,
+    backwards: bool = False,
+) -> Iterator[Found]:
     """Yield the archived commands that match, in order. `damaged` is told of all that is left out."""
-    last, listed, before = BEGINNING, BEGINNING, None
-    for segment, file in history.segments(BEGINNING):
-        gap = segment._replace(after=listed, last=segment.after)
-        if BEGINNING < gap.after < gap.last and _overlaps(gap, query.unix_ms):
-            since, until = (time_text(end.time_ms + gap.offset_ms) for end in (gap.after, gap.last))
-            damaged(f"history {history.name} has a gap after entry {listed.entry}, from {since} to {until}")
-        listed = max(listed, segment.last)
-        if segment.last <= max(last, segment.after):
-            continue
-        has_one_offset = before is not None and before.offset_ms == segment.offset_ms
-        before = segment
-        if has_one_offset and not _overlaps(segment, query.unix_ms):
-            continue
-        try:
-            entries, offset_ms = read_entries(file, history.name)
-        except BadBackup as error:
-            damaged(str(error))
-            continue
-        for entry in entries:
-            if Stamp.of(entry) > last and (unix_ms := entry.time_ms + offset_ms) in query.unix_ms:
-                for match in _matches(entry, query):
-                    yield Found(unix_ms, history.name, history.group, entry.index, *match)
-        last = segment.last
+    searches = [_search(reader, each, query, damaged, backwards=backwards) for each in histories]
+    return (found for _, found in heapq.merge(*searches, key=itemgetter(0), reverse=backwards) if found)
 
 
-def _overlaps(segment: Segment, unix_ms: range) -> bool:
-    first_ms, last_ms = segment.after.time_ms + segment.offset_ms, segment.last.time_ms + segment.offset_ms
-    return first_ms < unix_ms.stop and last_ms >= unix_ms.start
+def _search(
+    reader: Reader, history: History, query: Query, damaged: Callable[[str], object], *, backwards: bool
+) -> Iterator[tuple[int, Found | None]]:
+    """Yield the matches with their times, and how far the search is, so that no other history waits."""
+    offsets_ms = reader.offsets_ms(history) or [0]
+    since, until = (
+        Stamp(query.unix_ms.start - max(offsets_ms), 0),
+        Stamp(query.unix_ms.stop - min(offsets_ms), 0),
+    )
+    offset_ms = offsets_ms[-1]
+    for part in reader.logs[history.name].parts(since, min(until, END), backwards=backwards):
+        if isinstance(part, BadBackup):
+            damaged(str(part))
+        elif isinstance(part, Piece):
+            first, last = (time_text(end.time_ms + offset_ms) for end in (part.after, part.last))
+            where = f" after entry {part.after.entry}," if part.after.entry else ""
+            damaged(f"history {history.name} has a gap{where} from {first} to {last}")
+        elif part.entries:
+            offset_ms = part.offset_ms
+            yield part.entries[0].time_ms + offset_ms, None
+            for entry in part.entries:
+                if (unix_ms := entry.time_ms + offset_ms) in query.unix_ms:
+                    matches = list(_matches(entry, query))
+                    for match in reversed(matches) if backwards else matches:
+                        yield unix_ms, Found(unix_ms, history.name, history.group, entry.index, *match)
 
 
 def _matches(entry: Entry, query: Query) -> Iterator[tuple[int, int, bytes, Command]]:

@@ -1,4 +1,4 @@
-"""Point-in-time restore: choose a history and its backup, and replay the archive in a scratch directory.
+"""Point-in-time restore: follows a plan (`planner.py`), and plans again when a replay finds damage.
 
 The groups of a sharded cluster are replayed to the same time. Their clocks differ a little, so the source of
 a move may have deleted keys that its target has not taken yet. That target then goes on until it has them.
@@ -6,57 +6,43 @@ Every other cut through a move leaves the keys in a group, and `shard repair` ma
 """
 
 import shutil
-from bisect import bisect
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
-from dataclasses import dataclass, replace
-from datetime import UTC, tzinfo
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from itertools import chain, takewhile
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol, TypeAlias
 
-from respraft.backup.archive import BadBackup, opened
-from respraft.backup.catalog import Catalog, History, OtherBranch, Saved, Span
+from respraft.backup.archive import Backup, BadBackup
+from respraft.backup.catalog import History, Saved
+from respraft.backup.log_reader import OtherBranch
 from respraft.backup.logged_commands import commands_of
-from respraft.backup.points import Point, Stamp, history_of, time_text
+from respraft.backup.planner import OWN_INDEXES, Plan, Planner, Step, Target
+from respraft.backup.points import Stamp, history_of, time_text
+from respraft.backup.reader import Reader, open_backup, unusable
 from respraft.backup.replay import LostRuling, Replay
 from respraft.backup.restore import open_state, unpack
 from respraft.commands import first_release
 from respraft.commands.registry import lookup
 from respraft.config import StorageConfig
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.shard_map import FIRST_GROUP, ShardMap
-from respraft.raft.message import Entry, Index
+from respraft.keyspace.shard_map import Phase, ShardMap
 from respraft.replica.feature_level import UnsupportedLevel
 from respraft.replica.payload import UnknownPayload
 from respraft.sharding.owners import lacking_groups, newest_cards
+from respraft.storage.directory import make_directory
 from respraft.storage.state_directory import StateDirectories
 from respraft.worker.inline import InPlaceWorkers
 
 SKEW_MS_MAX: Final = 600_000
 """The clocks of two groups may differ by so much."""
 
-BEHIND_MS_MAX: Final = 60_000
-"""If the newest point of all groups is so much older than that of one, a restore warns."""
-
-_LISTED: Final = "`respraft backups` lists what can be restored"
-
-
-class Target(NamedTuple):
-    """Where a restore ends. Without a time and an index: at the newest point."""
-
-    unix_ms: int | None = None
-    """It has what was written before this time."""
-    entry: Index | None = None
-    position: int = 0
-    """It has what is in front of this command of that entry."""
-    history: str = ""
-    """The beginning of a name."""
-    group: int = 0
-    """0: all groups."""
-    zone: tzinfo | None = UTC
-    """For the times in errors."""
+Load: TypeAlias = Callable[
+    [Backup, Callable[[int], object]], AbstractContextManager[tuple[KeyspaceMachine, Path]]
+]
+"""Unpacks and opens the state of a backup. Its context closes the state, and after an error removes it."""
 
 
 class Reporter(Protocol):
@@ -89,348 +75,229 @@ class Replayed:
         return stamp.time_ms + (self.machine.wall_offset_ms or 0)
 
 
+class _PlanAgain(Exception):
+    """The catalog or the planner has learned something."""
+
+
 class PointInTime:
     """Its methods raise BadBackup, OSError and StorageFailed."""
 
-    def __init__(self, catalog: Catalog, target: Target, storage: StorageConfig, reporter: Reporter) -> None:
-        """Choose the history. Nothing is written yet."""
-        self._catalog = catalog
+    def __init__(self, reader: Reader, target: Target, reporter: Reporter) -> None:
+        """Plan. Nothing is written yet."""
+        self._reader = reader
         self._target = target
-        self._scratch = Path()
-        self._storage = storage
         self._reporter = reporter
-        self._branches = 0  # How many replays were given up. Their states are still open.
-        self._stores = ExitStack()
-        self._needed: set[str] = set()  # The histories of the other groups that a replayed map has named.
-        self._choices = self._matching()
-        self._first = self._choose(self._choices)
-        self.is_sharded: Final = self._first.group > 0
+        self._warned: set[str] = set()
+        self._open: dict[History, tuple[Step, Replayed, ExitStack]] = {}
+        self._planner = Planner(reader.catalog, target)
+        self.plan: Final = reader.plan(self._planner)
+        """The first one."""
+        self.group: Final = self._planner.group
+        """The only group that is restored, or 0."""
 
-    def replay(self, scratch: Path) -> list[Replayed]:
-        """Return the state of each wanted group, in an empty directory. They are durable and closed."""
-        self._scratch = scratch
-        with self._stores:
-            target, first = self._target, self._first
-            if target.entry is not None:
-                states = [self._up_to_index(first, target.entry)]
-            elif target.unix_ms is not None:
-                states = self._with_other_states(self._up_to_time(first, target.unix_ms))
-            elif target.group:
-                states = [self._up_to_end(first)]
-            elif len(groups := self._newest_groups()) == 1:
-                states = self._with_other_states(self._up_to_end(first))
-            else:
-                states = self._with_other_states(self._up_to_time(first, self._newest_ms(groups)))
+    def replay(self, load: Load, *, unpacked: bool = False) -> list[Replayed]:
+        """Return the state of each wanted group. They are durable and closed.
+
+        With `unpacked`, a group that has just taken slots goes on until their keys are in its keyspace.
+        """
+        try:
+            states = self._follow(self._planner, self.plan, load)
+            if self.group and self._target.unix_ms is not None and self._takes_slots_soon(states[0]):
+                states = [self._as_among_all_groups(states[0], load)]
             for state in states:
+                while unpacked and state.map and state.map.move and state.map.move.phase is Phase.UNPACKING:
+                    if not _advance(state, unix_ms := state.unix_ms):
+                        raise self._lost_slots(state.map.group, unix_ms)
                 state.machine.flush()
+                self._open.pop(state.history)[2].close()
+            return states
+        finally:
+            for history in list(self._open):
+                self._drop(history)
+
+    def _follow(self, planner: Planner, plan: Plan, load: Load) -> list[Replayed]:
+        while True:
+            try:
+                states = self._all_groups(planner, plan, load)
+            except _PlanAgain:
+                plan = self._reader.plan(planner)
+                continue
+            for warning in plan.warnings:
+                self._warn(warning)
             return states
 
-    # -- Choosing ------------------------------------------------------------------------------------
-
-    def _matching(self) -> list[History]:
-        target = self._target
-        found = [each for each in self._catalog.histories.values() if each.backups]
-        if not found:
-            raise BadBackup(
-                "it has no scheduled backup of respraft 0.5.0 or later, and no groups.json of a complete "
-                f"sharded backup. Name a file, or the backup.directory of a node. {_LISTED}"
-            )
-        found = [each for each in found if each.name.startswith(target.history)]
-        if target.group or not target.history:
-            found = [each for each in found if max(each.group, FIRST_GROUP) == max(target.group, FIRST_GROUP)]
-        if not found:
-            what = (
-                f"the history {target.history}" if target.history else f"group {target.group or FIRST_GROUP}"
-            )
-            raise BadBackup(f"it has no backup of {what}. Check --history and --group. {_LISTED}")
-        return found
-
-    def _choose(self, found: list[History]) -> History:
-        target = self._target
-        if target.unix_ms is not None:
-            covering = [each for each in found if each.moments(target.unix_ms)]
-        else:
-            covering = [each for each in found if target.entry is None or _spans_with(each, target.entry)]
-        if len(covering) > 1:
-            named = [f"{each.name} (until {self._text(each.spans[-1].last_unix_ms)})" for each in covering]
-            raise BadBackup(
-                f"it has several histories, as after a restore or a loss of data: {', '.join(named)}. "
-                "Choose one with --history. After a loss, take the one that ends then: nodes that have "
-                f"started empty since have begun a newer one. {_LISTED}"
-            )
-        if covering:
-            return covering[0]
-        if target.unix_ms is not None:
-            raise self._uncovered("", target.unix_ms, found)
-        wanted = target.entry or 0
-        ends = [
-            (stamp.entry + 1, each)
-            for each in found
-            for span in each.spans
-            for stamp in (span.backups[0].point.last, span.last)
-        ]
-        nearest = self._before(*min(ends, key=lambda end: abs(end[0] - wanted)))
-        raise BadBackup(f"entry {wanted} is not covered. The nearest point that works is {nearest}")
-
-    def _newest_groups(self) -> list[History]:
-        """Return the histories of the groups that the newest backup knows."""
-        share = self._first.spans[-1].backups[-1].point.share
-        others = [each for each in share.origins.items() if each[0] != share.group] if share else []
-        return [self._first, *[self._of_group(*each) for each in others]]
-
-    def _of_group(self, group: int, origin: int) -> History:
-        history = self._catalog.histories.get(history_of(origin))
-        if history is None or not history.backups:
-            raise BadBackup(
-                f"it has no backup of group {group} (history {history_of(origin)}). Copy that group's "
-                f"directory into it as group-{group}, or restore single groups with --group"
-            )
-        return history
-
-    def _newest_ms(self, groups: Sequence[History]) -> int:
-        times = [end for end in _ends_of(groups) if all(each.moments(end) for each in groups)]
-        if not times:
-            raise BadBackup(
-                "its groups have no point in common, which needs backup.archive. Restore each one with "
-                "--group. `shard repair` then tells whether slots are missing"
-            )
-        # The log's time decides, because the clocks may have been set back.
-        unix_ms = max(times, key=lambda end: sum(each.moments(end)[-1][1] for each in groups))
-        for each in groups:
-            span = each.spans[-1]
-            if span is not each.logged[-1]:
-                raise BadBackup(
-                    f"the archive of group {each.group} lacks entry {span.last.entry + 1}. The nearest point "
-                    f"that works is {self._until(unix_ms, self._first)}"
-                )
-            if span.until_ms - each.moments(unix_ms)[-1][1] > BEHIND_MS_MAX:
-                self._reporter.warn(
-                    f"group {each.group} is saved until {self._text(span.last_unix_ms)}, but all groups only "
-                    f"until {self._text(unix_ms)}. --group restores the newest point of one"
-                )
-        return unix_ms
-
-    def _uncovered(self, whose: str, unix_ms: int, histories: Iterable[History]) -> BadBackup:
-        times = {time_ms: each for each in histories for time_ms in self._covered_times(each)}
-        before, after = [t for t in times if t < unix_ms], [t for t in times if t > unix_ms]
-        nearest = [self._until(t, times[t]) for t in (*sorted(before)[-1:], *sorted(after)[:1])]
-        remedy = f"The nearest point that works is {', or after it '.join(nearest)}. " if nearest else ""
-        return BadBackup(f"{self._text(unix_ms)} is not covered{whose}. {remedy}{_LISTED}")
-
-    def _covered_times(self, history: History, *more: int) -> Iterator[int]:
-        """Yield those times of backups, ends of spans and of `more` that all groups of that time cover.
-
-        Between two backups, the groups of both count, because only a replay tells when one came or left.
-        """
-        known, points = self._catalog.histories, [each.point for s in history.spans for each in s.backups]
-        names = [set() if self._target.group else _other_histories(each) for each in points]
-        ends = _ends_of([history, *[known[name] for name in self._needed.union(*names) if name in known]])
-        times = [each.last.time_ms + 1 for each in points]
-        for unix_ms in ends.union(more, [each.last.time_ms + 1 + each.offset_ms for each in points]):
-            for _, time_ms in history.moments(unix_ms)[:1]:
-                around = [*names, self._needed][bisect(times, time_ms) - 1 :][: 1 if time_ms in times else 2]
-                if all(name in known and known[name].moments(unix_ms) for name in chain(*around)):
-                    yield unix_ms
-
-    def _until(self, unix_ms: int, history: History) -> str:
-        """Return the options that name a point."""
-        return f"--until {self._text(unix_ms)}{self._naming(history)}"
-
-    def _before(self, index: Index, history: History) -> str:
-        group = f" --group {history.group}" if history.group and not self._target.group else ""
-        return f"--before {index}{group}{self._naming(history)}"
-
-    def _naming(self, history: History) -> str:
-        return f" --history {history.name}" if len(self._choices) > 1 else ""
-
-    def _text(self, unix_ms: int) -> str:
-        return time_text(unix_ms, self._target.zone)
+    def _warn(self, line: str) -> None:
+        if line not in self._warned:
+            self._warned.add(line)
+            self._reporter.warn(line)
 
     # -- One history ---------------------------------------------------------------------------------
 
-    def _up_to_index(self, history: History, index: Index) -> Replayed:
-        *earlier, span = _spans_with(history, index)
-        if earlier:
-            self._reporter.warn(
-                f"entry {index} was logged twice, because disks were set back. The last one counts. For the "
-                "other, use --until"
-            )
-        state = self._up_to(history, span, lambda stamp: stamp.entry < index, span.last)
-        if state.map is not None and len(state.map.groups()) > 1 and not self._target.group:
-            raise BadBackup("each group has its own indexes. Use --until, or name the group with --group")
-        if self._target.position:
-            state.replay.apply_part(self._target.position)
-        state.unix_ms = state.unix_of(state.replay.last) + 1
+    def _state_after(self, step: Step, load: Load) -> Replayed:
+        """Replay a step, unless that was done for an earlier plan."""
+        history, log = step.history, self._reader.logs[step.history.name]
+        if history in self._open:
+            done, state, _ = self._open[history]
+            if done._replace(end=step.end) == step:
+                return state
+            self._drop(history)
+        if step.before_ms is not None:
+            step = step._replace(end=max(step.backup.point.last, min(step.end, log.end_at(step.before_ms))))
+        file, start = step.backup.file, step.backup.point.last
+        with ExitStack() as stack:
+            try:
+                decisions = [log.decision(each) for at, each in log.decision_files().items() if at > start]
+                with (
+                    open_backup(file) as backup,
+                    self._reporter.shown(f"Reading {file.name}", backup.manifest.size) as advance,
+                ):
+                    machine, path = stack.enter_context(load(backup, advance))
+                replay = Replay(machine, partial(log.entries_after, towards=step.end), decisions)
+            except BadBackup as error:
+                raise self._discarded(step.backup, error) from error
+            self._replay(step, replay)
+            state = Replayed(history, step.backup, path, machine, replay)
+            state.unix_ms = step.unix_ms or state.unix_of(replay.last) + 1
+            self._open[history] = step, state, stack.pop_all()
         return state
 
-    def _up_to_end(self, history: History) -> Replayed:
-        span, logged = history.spans[-1], history.logged[-1]
-        if logged is not span:
-            raise BadBackup(
-                f"the archive goes on until {self._text(logged.last_unix_ms)}, but lacks entry "
-                f"{span.last.entry + 1}. The nearest point that works is "
-                f"{self._before(span.last.entry + 1, history)}, or {self._until(span.last_unix_ms, history)}"
-            )
-        state = self._up_to(history, span, lambda _stamp: True, span.last)
-        state.unix_ms = span.last_unix_ms
-        return state
-
-    def _up_to_time(self, history: History, unix_ms: int) -> Replayed:
-        moments, is_newest = history.moments(unix_ms), self._target.unix_ms is None
-        if not moments:
-            whose = f"group {history.group}" if history.group else f"history {history.name}"
-            raise self._uncovered(f" for {whose}", unix_ms, [self._first])
-        if len(moments) > 1 and not is_newest:
-            self._reporter.warn(
-                f"the clocks were set back, and have shown {self._text(unix_ms)} twice. The first time "
-                "counts. For the other, use --before"
-            )
-        span, end_ms = moments[-1 if is_newest else 0]
-        state = self._up_to(history, span, lambda stamp: stamp.time_ms < end_ms, history.end_of(span, end_ms))
-        state.unix_ms = unix_ms
-        return state
-
-    def _up_to(
-        self, history: History, span: Span, is_wanted: Callable[[Stamp], bool], end: Stamp
-    ) -> Replayed:
-        """Replay the wanted entries. None of them lies behind `end`."""
-        state = self._open_newest(history, span, is_wanted, end)
-        replay, index = state.replay, self._target.entry
-
-        def wants(entry: Entry) -> bool:
-            return (stamp := Stamp.of(entry)) <= end and is_wanted(stamp)
-
+    def _replay(self, step: Step, replay: Replay) -> None:
         def goes_on() -> bool:
-            return replay.last < end and replay.last.entry + 1 != index
+            return replay.last < step.end and replay.last.entry + 1 != step.before_index
 
+        total = max(0, (step.before_index - 1 if step.before_index else step.end.entry) - replay.last.entry)
         try:
-            total = max(0, (index - 1 if index else end.entry) - replay.last.entry)
             with self._reporter.counted("Replaying entries", total) as advance:
-                while goes_on() and (count := replay.step(wants)):
+                while goes_on() and (count := replay.step(lambda entry: step.wants(Stamp.of(entry)))):
                     advance(count)
             if goes_on() and replay.following() is None:
                 raise BadBackup(f"entry {replay.last.entry + 1} is missing")
-        except LostRuling as error:
-            nearest = self._before(error.index, history)
-            raise BadBackup(f"{error}. The nearest point that works is {nearest}") from error
         except (BadBackup, UnknownPayload, UnsupportedLevel) as error:
-            if isinstance(error, OtherBranch) and (
-                earlier := span.backups[: span.backups.index(state.backup)]
-            ):
-                self._reporter.warn(f"{state.backup.file} cannot be used: {error}")
-                self._branches += 1
-                return self._up_to(history, replace(span, backups=earlier), is_wanted, end)
-            is_base, following = replay.last.time_ms == state.backup.point.last.time_ms, replay.last.entry + 1
-            sound_ms = state.unix_of(replay.last) + is_base
-            covered = [each for each in self._covered_times(self._first, sound_ms) if each <= sound_ms]
-            nearest = self._until(max(covered, default=sound_ms), self._first)
-            is_alone = history is self._first and (state.map is None or self._target.group)
-            if is_alone and _spans_with(history, following)[-1:] == [span]:
-                nearest = f"{self._before(following, history)}, or {nearest}"
-            raise BadBackup(f"{error}. The nearest point that works is {nearest}") from error
-        return state
+            raise self._lesson_of(step, replay.last, error) from error
+        if self._target.position:
+            replay.apply_part(self._target.position)
+        replay.rest()
 
-    def _open_newest(
-        self, history: History, span: Span, is_wanted: Callable[[Stamp], bool], end: Stamp
-    ) -> Replayed:
-        usable = [each for each in span.backups if is_wanted(each.point.last)]
-        for saved in reversed(usable):
-            try:
-                return self._open(history, saved, end)
-            except BadBackup as error:
-                self._reporter.warn(f"{saved.file} cannot be used: {error}")
-                shutil.rmtree(self._directory(history), ignore_errors=True)
-        others = [each.point for each in history.backups if each not in usable]
-        others.sort(key=lambda point: abs(point.until_ms - usable[-1].point.until_ms))
-        nearest = [self._until(point.until_ms + point.offset_ms, self._first) for point in others[:1]]
-        remedy = f"The nearest point with another one is {nearest[0]}" if nearest else "It has no other"
-        raise BadBackup(f"no backup in front of that point is sound. {remedy}")
+    def _lesson_of(self, step: Step, last: Stamp, error: Exception) -> Exception:
+        """Tell the catalog why a replay has stopped after the entry `last`. Return what is to be raised."""
+        history, start = step.history, step.backup.point.last
+        if isinstance(error, OtherBranch) and history.backups[0].point.last < start:
+            return self._discarded(step.backup, error)
+        if isinstance(error, LostRuling):
+            if error.index <= start.entry:
+                return self._discarded(step.backup, error)
+            entries = chain.from_iterable(self._reader.logs[history.name].entries_after(start, last))
+            stamps = chain([start], map(Stamp.of, entries))
+            last = next((each for each in stamps if each.entry + 1 == error.index), start)
+        if last in history.cuts:
+            return BadBackup(str(error))
+        history.cuts[last] = str(error)
+        return _PlanAgain()
 
-    def _directory(self, history: History) -> Path:
-        return self._scratch / f"{history.name}-{self._branches}"
+    def _discarded(self, backup: Saved, error: BadBackup) -> _PlanAgain:
+        self._warn(f"{backup.file} cannot be used: {error}")
+        self._reader.catalog.discard(unusable(backup.file, error))
+        return _PlanAgain()
 
-    def _open(self, history: History, saved: Saved, end: Stamp) -> Replayed:
-        directories = StateDirectories(self._directory(history))
-        decisions = history.decisions(saved.point.last)
-        with (
-            saved.file.open() as file,
-            opened(file) as backup,
-            self._reporter.shown(f"Reading {saved.file.name}", backup.manifest.size) as advance,
-        ):
-            path = directories.path(unpack(backup, directories, advance))
-        with ExitStack() as undo:
-            store = open_state(path)
-            undo.callback(store.close)
-            machine = KeyspaceMachine(
-                store,
-                lookup=lookup,
-                replay=first_release.replay,
-                workers=InPlaceWorkers(),
-                read_bytes_max=self._storage.row_cache_bytes,
-                changed_bytes_max=self._storage.state_write_buffer_bytes,
-            )
-            replay = Replay(machine, partial(history.entries_after, towards=end), decisions)
-            self._stores.push(undo.pop_all())
-        return Replayed(history, saved, path, machine, replay)
+    def _drop(self, history: History) -> None:
+        """Close and remove a state."""
+        with suppress(_PlanAgain), self._open.pop(history)[2]:
+            raise _PlanAgain
 
     # -- The groups of a sharded cluster -------------------------------------------------------------
 
-    def _with_other_states(self, first: Replayed) -> list[Replayed]:
-        """Replay the other groups to the same time. The maps name them, also those that no backup knows."""
-        unix_ms = first.unix_ms
-        if first.map is None or (self._target.group and not _takes_slots_soon(first)):
+    def _all_groups(self, planner: Planner, plan: Plan, load: Load) -> list[Replayed]:
+        """Replay the groups that the maps name, also those that no backup knows."""
+        first, unix_ms = self._state_after(plan.steps[0], load), plan.steps[0].unix_ms
+        if first.map is None or planner.group or len(first.map.groups()) == 1:
             return [first]
-        states = {first.map.group: first}
+        if unix_ms is None:
+            raise BadBackup(OWN_INDEXES)
+        steps, states = {each.history.name: each for each in plan.steps}, {first.map.group: first}
         while True:
             maps = [state.map for state in states.values() if state.map is not None]
             cards = [card for card in newest_cards(maps).values() if not card.is_removed]
-            self._needed = {history_of(each.origin) for each in cards if each.group != first.map.group}
             if card := next((each for each in cards if each.group not in states), None):
-                states[card.group] = self._up_to_time(self._of_group(card.group, card.origin), unix_ms)
-            elif late := [each for each in states if states[each].map is None] or lacking_groups(maps):
-                self._advance(late[0], states.get(late[0]), unix_ms)
-            else:
-                return [first] if self._target.group else [states[each.group] for each in cards]
+                if (name := history_of(card.origin)) not in steps:
+                    planner.needed[name] = card.group
+                    raise _PlanAgain
+                states[card.group] = self._state_after(steps[name], load)
+            elif not (late := [each for each in states if states[each].map is None] or lacking_groups(maps)):
+                return [states[each.group] for each in cards]
+            elif late[0] not in states or not _advance(states[late[0]], unix_ms):
+                if not planner.may_presume:
+                    raise self._lost_slots(late[0], unix_ms)
+                planner.may_presume = False  # That group was not quiet.
+                raise _PlanAgain
 
-    def _advance(self, group: int, state: Replayed | None, unix_ms: int) -> None:
-        """Replay a group until its map changes."""
-        before = state and state.map
-        while state is not None and (entry := state.replay.following()) is not None:
-            state.unix_ms = state.unix_of(Stamp.of(entry)) + 1
-            if state.unix_ms > unix_ms + SKEW_MS_MAX:
-                break
-            state.replay.step(entry.__eq__)
-            if state.map is not before:
-                return
-        raise BadBackup(
-            f"at {self._text(unix_ms)}, group {group} was given slots, and its archive does not have their "
-            "arrival. Choose a time that is a few seconds earlier"
+    def _lost_slots(self, group: int, unix_ms: int) -> BadBackup:
+        return BadBackup(
+            f"at {time_text(unix_ms, self._target.zone)}, group {group} was given slots, and its archive "
+            "does not have their arrival. Choose a time that is a few seconds earlier"
         )
 
+    def _as_among_all_groups(self, state: Replayed, load: Load) -> Replayed:
+        """Return the state that one group has if all are restored."""
+        step = self._open[state.history][0]
+        target = Target(self._target.unix_ms, history=state.history.name, zone=self._target.zone)
+        try:
+            planner = Planner(self._reader.catalog, target)
+            self._follow(planner, self._reader.plan(planner), load)
+        except BadBackup as error:
+            self._warn(
+                f"this group may lack slots that were moving, because not all can be restored: {error}"
+            )
+            self._drop(state.history)
+            return self._follow(self._planner, Plan([step], []), load)[0]
+        return self._open[state.history][1]
 
-def _spans_with(history: History, index: Index) -> list[Span]:
-    """Return the spans that can be restored up to the entry in front of `index`."""
-    return [each for each in history.spans if each.backups[0].point.last.entry < index <= each.last.entry + 1]
+    def _takes_slots_soon(self, state: Replayed) -> bool:
+        """Tell whether the states of other groups may decide where this one ends."""
+        if state.map is None:
+            return False
+        last = state.replay.last
+        end_ms = last.time_ms + state.unix_ms - state.unix_of(last) + SKEW_MS_MAX
+        later = chain.from_iterable(self._reader.logs[state.history.name].entries_after(last))
+        with suppress(BadBackup):
+            for entry in takewhile(lambda entry: entry.time_ms <= end_ms, later):
+                if any(command[:2] == [b"SHARD", b"TAKE"] for command in commands_of(entry)[0]):
+                    return True
+        return False
 
 
-def _ends_of(histories: Iterable[History]) -> set[int]:
-    """Return the first and the last Unix time of each span."""
-    spans = [span for each in histories for span in each.spans]
-    return {end for span in spans for end in (span.first_unix_ms, span.last_unix_ms)}
+def _advance(state: Replayed, unix_ms: int) -> bool:
+    """Replay a group until its map changes. Tell whether it has."""
+    before = state.map
+    while state.map is before and (entry := state.replay.following()) is not None:
+        state.unix_ms = state.unix_of(Stamp.of(entry)) + 1
+        if state.unix_ms > unix_ms + SKEW_MS_MAX:
+            break
+        state.replay.step(entry.__eq__)
+    return state.map is not before
 
 
-def _other_histories(point: Point) -> set[str]:
-    share = point.share
-    return {history_of(o) for group, o in share.origins.items() if group != share.group} if share else set()
+def loader(scratch: Path, storage: StorageConfig) -> Load:
+    """Return what unpacks states into a directory."""
 
+    @contextmanager
+    def load(backup: Backup, advance: Callable[[int], object]) -> Iterator[tuple[KeyspaceMachine, Path]]:
+        make_directory(scratch)
+        home = Path(tempfile.mkdtemp(dir=scratch))
+        try:
+            directories = StateDirectories(home)
+            path = directories.path(unpack(backup, directories, advance))
+            with closing(open_state(path)) as store:
+                machine = KeyspaceMachine(
+                    store,
+                    lookup=lookup,
+                    replay=first_release.replay,
+                    workers=InPlaceWorkers(),
+                    read_bytes_max=storage.row_cache_bytes,
+                    changed_bytes_max=storage.state_write_buffer_bytes,
+                )
+                yield machine, path
+        except BaseException:
+            shutil.rmtree(home, ignore_errors=True)
+            raise
 
-def _takes_slots_soon(state: Replayed) -> bool:
-    """Tell whether the states of other groups may decide where this one ends."""
-    last = state.replay.last
-    end_ms = last.time_ms + state.unix_ms - state.unix_of(last) + SKEW_MS_MAX
-    later = chain.from_iterable(state.history.entries_after(last))
-    with suppress(BadBackup):
-        for entry in takewhile(lambda entry: entry.time_ms <= end_ms, later):
-            if any(command[:2] == [b"SHARD", b"TAKE"] for command in commands_of(entry)[0]):
-                return True
-    return False
+    return load

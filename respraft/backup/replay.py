@@ -115,6 +115,10 @@ class Replay:
         del self._waiting[:count]
         return count
 
+    def rest(self) -> None:
+        """Let go of all that was read ahead. A later step reads it again."""
+        self._lists, self._waiting = self._entries_after(self.last), []
+
     def apply_part(self, count: int) -> None:
         """End the replay with the first commands of the next entry. Raises BadBackup."""
         entry = self.following()

@@ -14,10 +14,11 @@ from datetime import UTC, datetime
 from typing import Final
 
 from respraft.backup.archive import BadBackup
-from respraft.backup.catalog import SUFFIX, Catalog, Saved, group_of, manifest_of
+from respraft.backup.catalog import SUFFIX, Saved, group_of
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.places import Place
 from respraft.backup.points import Point, Share, history_of
+from respraft.backup.reader import Reader, manifest_of
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.sharding.owners import owners_of
 
@@ -97,7 +98,7 @@ class OwnBackups:
         place = self._directory.parent if group_of(self._directory) else self._directory
         others = {history_of(origin) for origin in share.origins.values()} - {self.history}
         with suppress(OSError):
-            histories = Catalog(place).histories
+            histories = Reader(place, at_once=1).catalog.histories
             backups = [each for name in others & histories.keys() for each in histories[name].backups]
             return [each for each in backups if each.point.share]
         return []

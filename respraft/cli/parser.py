@@ -27,6 +27,8 @@ _FIRST_OPTIONS: Final = (
 )
 """The options that 0.2.0 has in subcommands that have got further ones."""
 
+STANDARD_STREAM: Final = "-"
+
 
 class Parser(argparse.ArgumentParser):
     """A parser whose errors show only words that cannot be a password."""

@@ -12,10 +12,11 @@ import pytest
 import redis
 
 from respraft.backup import download
-from respraft.backup.catalog import Catalog
 from respraft.backup.places import place_of
-from respraft.backup.point_in_time import PointInTime, Target
+from respraft.backup.planner import Target
+from respraft.backup.point_in_time import PointInTime, loader
 from respraft.backup.points import point_of, time_text
+from respraft.backup.reader import Reader
 from respraft.backup.restore import open_state
 from respraft.cli.data.times import parse_time
 from respraft.commands.registry import lookup
@@ -79,7 +80,7 @@ def replayed(place, target, scratch):
     # It may warn: an rclone that is killed leaves half of an object.
     reporter = SimpleNamespace(shown=quiet, counted=quiet, warn=print)
     shutil.rmtree(scratch, ignore_errors=True)
-    return PointInTime(Catalog(place_of(place)), target, StorageConfig(), reporter).replay(scratch)
+    return PointInTime(Reader(place_of(place)), target, reporter).replay(loader(scratch, StorageConfig()))
 
 
 @pytest.fixture(scope="module")

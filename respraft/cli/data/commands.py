@@ -11,7 +11,8 @@ import argparse
 import contextlib
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
@@ -19,18 +20,15 @@ from respraft.cli import settings
 from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
 from respraft.cli.data.times import EXAMPLES
 from respraft.cli.output import Failed, add_json, plural, print_json, run_tool, say, warn
-from respraft.cli.parser import file_name, place_name
+from respraft.cli.parser import STANDARD_STREAM, file_name, place_name
 from respraft.config import MIB, Config, ConfigError
 from respraft.config.buckets import is_in_bucket
-from respraft.exit_codes import EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.exit_codes import EXIT_OK, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
 if TYPE_CHECKING:
     from respraft.backup.places import Place
-    from respraft.migration.export import Exported
     from respraft.net.client import Server
-    from respraft.storage.state import RocksStateStore
-    from respraft.storage.state_directory import StateDirectories
 
 
 SPEED_MIB: Final = 32
@@ -43,8 +41,6 @@ EXPORT_VERSIONS: Final = {
     "valkey": VALKEY_9,
 }
 """The newest RDB version for each value of --for."""
-
-STANDARD_STREAM: Final = "-"
 
 
 def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
@@ -85,16 +81,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     restore.add_argument(
         "file", type=place_name, metavar="FILE", help="the backup, or a backup.directory; - is standard input"
     )
-    point = restore.add_mutually_exclusive_group()
-    point.add_argument("--until", metavar="TIME", help=f"restore what was written before a time: {EXAMPLES}")
-    point.add_argument(
-        "--before",
-        type=_place_in_log,
-        default=(None, 0),
-        metavar="INDEX",
-        help="restore what is in front of a log entry, or of a command as `respraft find` numbers it",
-    )
-    _add_history(restore)
+    _add_point(restore)
     restore.add_argument(
         "--nodes",
         type=int,
@@ -112,7 +99,10 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         description="Restore a backup into a scratch directory, compare the checksum of each file, and read "
         "every row. The scratch directory is removed at the end.",
     )
-    verify.add_argument("file", type=place_name, metavar="FILE", help="the backup; - is standard input")
+    verify.add_argument(
+        "file", type=place_name, metavar="FILE", help="the backup, or a backup.directory; - is standard input"
+    )
+    verify.set_defaults(history="")
     _add_scratch(verify)
     add_json(verify)
     verify.set_defaults(run=_verify)
@@ -135,6 +125,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         help=f"the server that is to load the file: {', '.join(EXPORT_VERSIONS)}. What it cannot hold is "
         "left out (default: %(default)s, which holds everything)",
     )
+    export.set_defaults(history="")
     _add_one_group(export)
     _add_scratch(export)
     export.set_defaults(run=_export)
@@ -151,7 +142,7 @@ def _add_points(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     find = commands.add_parser(
         "find",
         help="find writes in the archive of the log",
-        description="Print the archived writes that match all conditions, the oldest one first. Give its "
+        description="Print the archived writes that match all conditions, as they are found. Give the "
         "column `before` to `respraft restore --before`. --command, --key and --user can be repeated.",
     )
     find.set_defaults(run=_find)
@@ -169,12 +160,31 @@ def _add_points(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     find.add_argument(
         "--limit", type=int, default=100, metavar="N", help="at most so many (default: %(default)s)"
     )
+    find.add_argument(
+        "--newest-first", action="store_true", help="begin with the newest entries, and not with the oldest"
+    )
     _add_history(find)
+
+
+def _add_point(parser: argparse.ArgumentParser) -> None:
+    point = parser.add_mutually_exclusive_group()
+    point.add_argument("--until", metavar="TIME", help=f"take what was written before a time: {EXAMPLES}")
+    point.add_argument(
+        "--before",
+        type=_place_in_log,
+        metavar="INDEX",
+        help="take what is before a log entry, or before a command as `respraft find` numbers it",
+    )
+    _add_history(parser)
 
 
 def _add_history(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--history", default="", metavar="NAME", help="one of those that `respraft backups` lists"
+        "--history",
+        type=str.lower,
+        default="",
+        metavar="NAME",
+        help="one of those that `respraft backups` lists",
     )
 
 
@@ -329,24 +339,22 @@ def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
 
 
 def _restore(arguments: argparse.Namespace) -> None:
-    from respraft.backup.archive import opened
-    from respraft.backup.group_set import is_set
     from respraft.backup.restore import check_empty, restore
+    from respraft.cli.data.sources import Source, backup_in, source_of
     from respraft.cli.node.running_cluster import refuse_if_running
-    from respraft.cli.progress import shown
     from respraft.node.preflight import check_data_dir
 
     config: Config = arguments.node_config
     for warning in config.warnings:
         warn(f"warning: {warning}")
-    has_point = arguments.until is not None or arguments.before[0] is not None or arguments.history
-    if has_point or (_is_directory(arguments.file) and not is_set(arguments.file)):
+    source = source_of(arguments.file, arguments)
+    if source is Source.SCHEDULED:
         from respraft.cli.data.points import restore_point
 
         if (node := restore_point(arguments)) is not None:
             _say_how_to_start(arguments, node.id)
         return
-    if _is_directory(arguments.file):
+    if source is Source.GROUPS:
         from respraft.cli.data.groups import restore_groups
 
         restore_groups(arguments)
@@ -359,11 +367,7 @@ def _restore(arguments: argparse.Namespace) -> None:
     if not arguments.even_if_running:  # First: nobody should empty a directory only to be refused.
         refuse_if_running([config])
     check_empty(config.node.data_dir)
-    with (
-        _existing_file(arguments.file) as file,
-        opened(file) as backup,
-        shown(f"Restoring into {config.node.data_dir}", backup.manifest.size) as advance,
-    ):
+    with backup_in(arguments.file, f"Restoring into {config.node.data_dir}") as (backup, advance):
         node = restore(backup, config, advance)
     manifest = backup.manifest
     say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
@@ -397,30 +401,25 @@ def _list_points(arguments: argparse.Namespace) -> int:
 
 
 def _find(arguments: argparse.Namespace) -> int:
-    from respraft.cli.data.points import find_commands
+    from respraft.cli.data.finding import find_commands
 
     return find_commands(arguments)
 
 
-def _is_directory(backup: "Place") -> bool:
-    return str(backup) != STANDARD_STREAM and backup.is_dir()
+def _verify(arguments: argparse.Namespace) -> int:
+    from respraft.cli.data.groups import verify_groups
+    from respraft.cli.data.sources import Source, source_of
+
+    source = source_of(arguments.file, arguments)
+    (verify_groups if source is not Source.FILE else _verify_file)(arguments)
+    return EXIT_OK
 
 
-def _verify(arguments: argparse.Namespace) -> None:
-    from respraft.backup.archive import opened
+def _verify_file(arguments: argparse.Namespace) -> None:
     from respraft.backup.verify import verify
-    from respraft.cli.progress import shown
+    from respraft.cli.data.sources import backup_in
 
-    if _is_directory(arguments.file):
-        from respraft.cli.data.groups import verify_groups
-
-        verify_groups(arguments)
-        return
-    with (
-        _existing_file(arguments.file) as file,
-        opened(file) as backup,
-        shown(f"Checking {arguments.file}", backup.manifest.size) as advance,
-    ):
+    with backup_in(arguments.file, f"Checking {arguments.file}") as (backup, advance):
         report = verify(backup, arguments.scratch, advance)
     manifest = backup.manifest
     if arguments.json:
@@ -436,21 +435,22 @@ def _verify(arguments: argparse.Namespace) -> None:
 
 def _export(arguments: argparse.Namespace) -> None:
     from respraft.cli.connect import reach_for_all_databases
-    from respraft.net.client import Server
+    from respraft.cli.data.exporting import live_states, saved_states, write_rdb
 
     backup = _backup_file(arguments)
     servers = [] if backup else _servers_before_file(arguments)
-    with _new_file(arguments.file) as file:
-        source = backup or reach_for_all_databases(servers)
-        if arguments.one_group and not isinstance(source, Server):
-            raise ConfigError("--one-group needs the address of a node. Or name the file of one group")
-        if arguments.one_group and isinstance(source, Server):
-            _warn_of_other_groups(source)
-        newest = EXPORT_VERSIONS[arguments.loader]
-        exported = _write_rdb(
-            source, file, arguments.scratch, newest, one_group=arguments.one_group, given=servers
-        )
+    if backup and arguments.one_group:
+        raise ConfigError("--one-group needs the address of a node. Or name the file of one group")
     tell = warn if str(arguments.file) == STANDARD_STREAM else say
+    with _new_file(arguments.file) as file:
+        if backup:
+            states = partial(saved_states, backup, arguments)
+        else:
+            server = reach_for_all_databases(servers)
+            if arguments.one_group:
+                _warn_of_other_groups(server)
+            states = partial(live_states, [server, *servers], SPEED_MIB * MIB, one_group=arguments.one_group)
+        exported = write_rdb(states, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
     tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")
     condition = " if they have the module RedisJSON: it has JSON documents" if exported.has_json else ""
     tell(f"{exported.server} and later versions load it{condition}.")
@@ -477,87 +477,13 @@ def _backup_file(arguments: argparse.Namespace) -> "Place | None":
     return place_of(word) if not is_address or Path(word).is_file() or Path(word).is_dir() else None
 
 
-def _write_rdb(
-    source: "Server | Place",
-    file: BinaryIO,
-    directory: Path | None,
-    newest: int = REDIS_8_8,
-    *,
-    one_group: bool = False,
-    given: "Sequence[Server]" = (),
-) -> "Exported":
-    """Write the data of a node, or of a backup, as an RDB file.
-
-    `directory` is for scratch files. `given` may have nodes of other groups.
-    """
-    import tempfile
-
-    from respraft.backup.group_set import naming, read_set
-    from respraft.backup.restore import open_state
-    from respraft.cli.connect import is_sharded
-    from respraft.cli.progress import counted
-    from respraft.migration.export import export_groups
-    from respraft.net.client import Server
-    from respraft.storage.state_directory import StateDirectories
-
-    with contextlib.ExitStack() as stack:
-        scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="respraft-export-", dir=directory))
-        states: list[RocksStateStore] = []
-
-        def add(origin: "Server | Place") -> None:
-            directories = StateDirectories(Path(tempfile.mkdtemp(dir=scratch)))
-            states.append(open_state(directories.path(_fetch(origin, directories))))
-            stack.callback(states[-1].close)
-
-        if not isinstance(source, Server) and _is_directory(source):
-            for part in read_set(source).parts:
-                with naming(part):
-                    add(source / part.file)
-                    part.check(states[-1])
-        elif not isinstance(source, Server) or one_group or not is_sharded(source):
-            add(source)
-        else:
-            from respraft.cli.data.paused_moves import paused_moves
-
-            with paused_moves([source, *given]) as pause:
-                for group in pause.groups.values():
-                    add(group.server)
-                pause.confirm()
-        with counted("Exporting keys", None) as advance:
-            exported = export_groups(states, file, advance, newest)
-    if exported.libraries_differ:
-        warn(
-            "the groups have different function libraries. Only those of the first group with slots are taken"
-        )
-    return exported
-
-
-def _fetch(source: "Server | Place", directories: "StateDirectories") -> int:
-    """Write the state of a node, or of a backup, to a new directory. Return its number."""
-    from respraft.backup import archive, download
-    from respraft.backup.restore import unpack
-    from respraft.cli.progress import shown
-    from respraft.net.client import Server
-
-    if not isinstance(source, Server):
-        with (
-            _existing_file(source) as file,
-            archive.opened(file) as backup,
-            shown(f"Reading {source}", backup.manifest.size) as advance,
-        ):
-            return unpack(backup, directories, advance)
-    with (
-        download.opened(source, bytes_per_second=SPEED_MIB * MIB) as snapshot,
-        shown(f"Reading {source.address}", snapshot.manifest.size) as advance,
-    ):
-        return snapshot.save(directories, advance)
-
-
 def _import(arguments: argparse.Namespace) -> int:
+    from respraft.cli.data.exporting import live_states, write_rdb
     from respraft.cli.data.importing import run_import
 
     return run_import(
-        arguments, lambda nodes, file: _write_rdb(nodes[0], file, arguments.scratch, given=nodes)
+        arguments,
+        lambda nodes, file: write_rdb(partial(live_states, nodes, SPEED_MIB * MIB), file, arguments.scratch),
     )
 
 
@@ -586,18 +512,3 @@ def _check_new(path: "Place") -> None:
         raise ConfigError(f"{path} exists already. Choose another name, or delete it. Nothing was changed")
     if isinstance(path, LocalPlace) and not path.parent.is_dir():
         raise ConfigError(f"{path} cannot be written: {path.parent} is no directory. Create it first")
-
-
-@contextlib.contextmanager
-def _existing_file(path: "Place") -> Iterator[BinaryIO]:
-    if str(path) == STANDARD_STREAM:
-        if sys.stdin is None:
-            raise ConfigError("standard input is closed. Name a file")
-        yield sys.stdin.buffer
-        return
-    try:
-        file = path.open()
-    except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
-    with file:
-        yield file

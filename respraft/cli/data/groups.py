@@ -10,13 +10,16 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from respraft.backup import archive, download
-from respraft.backup.group_set import GroupSet, SavedGroup, naming, new_set, read_set
+from respraft.backup.group_set import GroupSet, SavedGroup, new_set, read_set
 from respraft.backup.new_cluster import Founder, founder
 from respraft.backup.places import Place
+from respraft.backup.planner import own_group
+from respraft.backup.reader import manifest_of
 from respraft.backup.restore import check_empty, clear, restore
 from respraft.backup.verify import verify
 from respraft.cli import settings
 from respraft.cli.data.paused_moves import paused_moves
+from respraft.cli.data.sources import backup_in
 from respraft.cli.node import cluster
 from respraft.cli.node.running_cluster import refuse_if_running
 from respraft.cli.output import plural, print_json, say
@@ -55,12 +58,7 @@ def verify_groups(arguments: argparse.Namespace) -> None:
     path: Place = arguments.file
     content, groups, keys, size = read_set(path), [], 0, 0
     for part in content.parts:
-        with (
-            naming(part),
-            (path / part.file).open() as file,
-            archive.opened(file) as backup,
-            shown(f"Checking group {part.group}", backup.manifest.size) as advance,
-        ):
+        with backup_in(path, f"Checking group {part.group}", part) as (backup, advance):
             report = verify(backup, arguments.scratch, advance, check=part.check)
         groups.append({"group": part.group, "slots": part.slots, "index": report.index, "keys": report.keys})
         keys, size = keys + report.keys, size + backup.manifest.size
@@ -80,22 +78,27 @@ def restore_groups(arguments: argparse.Namespace) -> None:
     parts = {part.group: part for part in content.parts}
 
     def found(number: int, config: Config) -> Founder:
-        with (
-            naming(part := parts[number]),
-            (arguments.file / part.file).open() as file,
-            archive.opened(file) as backup,
-            shown(f"Restoring into {config.node.data_dir}", backup.manifest.size) as advance,
-        ):
+        part = parts[number]
+        with backup_in(arguments.file, f"Restoring into {config.node.data_dir}", part) as (backup, advance):
             return restore(backup, config, advance, part.check)
 
-    found_groups(arguments, list(parts), content.taken, found)
+    node, cluster_id = arguments.node_config.node, arguments.node_config.cluster.id
+    chosen = node.group
+    if node.sharded and not chosen:
+        ids = [(number, manifest_of(arguments.file / part.file).cluster_id) for number, part in parts.items()]
+        chosen = own_group(ids, cluster_id)
+    found_groups(arguments, list(parts), chosen, content.taken, found)
 
 
 def found_groups(
-    arguments: argparse.Namespace, numbers: list[int], as_of: str, found: Callable[[int, Config], Founder]
+    arguments: argparse.Namespace,
+    numbers: list[int],
+    chosen: int,
+    as_of: str,
+    found: Callable[[int, Config], Founder],
 ) -> None:
-    """Let `found` fill the data directory of each wanted group, and print the next steps."""
-    chosen = arguments.node_config.node.group
+    """Let `found` fill the data directory of each group, or of the chosen one. Print the next steps."""
+    given: Config = arguments.node_config
     if chosen and chosen not in numbers:
         raise ConfigError(f"node.group is {chosen}, but the backup has only the groups {_listed(numbers)}")
     if arguments.nodes is not None:
@@ -104,11 +107,14 @@ def found_groups(
         say(f"Restored {plural(len(numbers), 'group')} as of {as_of}.")
         say(f"Next: `{plan.command()}`.")
         return
-    configs = {number: _config_of(arguments, number) for number in ([chosen] if chosen else numbers)}
+    configs = {chosen: given} if chosen else {number: _config_of(arguments, number) for number in numbers}
     nodes = _restore_each(arguments, found, configs)
     for number, config in configs.items():
         say(f"Restored group {number} as of {as_of} into {config.node.data_dir}.")
-    say(f"Next: `respraft server --group N` with the same settings, for N = {_listed(list(configs))}.")
+    if chosen and not given.node.group:
+        say("Next: `respraft server` with the same settings. Restore each other group with its own ones.")
+    else:
+        say(f"Next: `respraft server --group N` with the same settings, for N = {_listed(list(configs))}.")
     if any(len(config.cluster.members) > 1 for config in configs.values()):
         say("Start the other nodes of each group with empty data directories. The first node adds them.")
     say("If groups were added after this backup, stop them for good, or add them to the next command.")

@@ -7,10 +7,10 @@ import pytest
 
 from respraft.backup import log_archive
 from respraft.backup.archive import FORMAT, BadBackup, Manifest, pack
-from respraft.backup.catalog import Catalog
 from respraft.backup.log_archive import NodeArchive, Segment
 from respraft.backup.places import place_of
 from respraft.backup.points import Point, Share, Stamp, history_of
+from respraft.backup.reader import Reader
 from respraft.backup.retention import OwnBackups
 from respraft.raft.message import Entry
 
@@ -84,7 +84,7 @@ def test_a_file_with_the_name_of_the_archive_stops_neither_retention_nor_a_resto
     node.save(1)
     (tmp_path / "group-1/archive").touch()
     assert node.left(1) == [1]
-    assert Catalog(place_of(tmp_path)).histories
+    assert Reader(place_of(tmp_path)).catalog.histories
 
 
 def test_entries_from_before_and_after_disks_were_set_back_are_never_joined(node, tmp_path):
@@ -94,11 +94,11 @@ def test_entries_from_before_and_after_disks_were_set_back_are_never_joined(node
     entries = [Entry(index, 1, 1000 * index + 9000 * (index > 3), 0, b"") for index in range(2, 8)]
     other = NodeArchive(place_of(tmp_path), node.own.history, 2)
     other.append(Segment(stamp(1), Stamp.of(entries[-1]), 16_000, 0), entries, 0)
-    [history] = Catalog(place_of(tmp_path)).histories.values()
-    assert list(history.entries_after(stamp(1))) == [entries]
+    [log] = Reader(place_of(tmp_path)).logs.values()
+    assert list(log.entries_after(stamp(1))) == [entries]
     with pytest.raises(BadBackup, match="does not continue entry 5"):
-        list(history.entries_after(stamp(5)))
-    parts = history.entries_after(stamp(1), towards=stamp(5))
+        list(log.entries_after(stamp(5)))
+    parts = log.entries_after(stamp(1), towards=stamp(5))
     assert list(map(Stamp.of, next(parts) + next(parts))) == list(map(stamp, range(2, 6)))
 
 
@@ -108,8 +108,8 @@ def test_another_copy_replaces_one_that_the_disk_cannot_read(node, tmp_path):
     bad = tmp_path / sound.relative_to(tmp_path / "group-1")
     bad.parent.mkdir(parents=True)
     bad.symlink_to("/proc/self/mem")  # Reading its first byte gives EIO.
-    [history] = Catalog(place_of(tmp_path)).histories.values()
-    assert len(next(history.entries_after(stamp(1)))) == 2
+    [log] = Reader(place_of(tmp_path)).logs.values()
+    assert len(next(log.entries_after(stamp(1)))) == 2
 
 
 def test_a_burst_of_extra_backups_deletes_no_regular_one(node):
@@ -142,13 +142,12 @@ def test_archived_entries_go_with_the_backup_in_front_of_them(node, tmp_path, mo
     node.save(1)
     node.save(12)
     assert node.left(1) == [12]
-    [history] = Catalog(place_of(tmp_path)).histories.values()
+    reader = Reader(place_of(tmp_path))
+    [history], [log] = reader.whole_catalog().histories.values(), reader.logs.values()
     assert [(span.after, span.last) for span in history.logged] == [(stamp(11), stamp(21))]
     assert len(list(tmp_path.glob("*/archive/*/node-1/*"))) == 3
     for after in range(12, 22):
-        assert [e.index for part in history.entries_after(stamp(after)) for e in part] == [
-            *range(after + 1, 22)
-        ]
+        assert [e.index for part in log.entries_after(stamp(after)) for e in part] == [*range(after + 1, 22)]
 
 
 @pytest.mark.parametrize(
@@ -168,5 +167,5 @@ def test_a_time_is_found_across_steps_of_the_clocks(node, tmp_path, offsets, uni
     node.log(1, 10, offsets[0])
     node.log(10, 20, offsets[1])
     node.log(20, 30, offsets[1])
-    [span] = Catalog(place_of(tmp_path)).histories[node.own.history].spans
+    [span] = Reader(place_of(tmp_path)).whole_catalog().histories[node.own.history].spans
     assert min(span.log_times(unix_ms), default=None) == log_ms

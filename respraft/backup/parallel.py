@@ -1,0 +1,85 @@
+"""Makes blocking requests ahead of their use, because each one waits for a bucket much longer than it works.
+
+The threads are daemons, unlike those of `ThreadPoolExecutor`: Ctrl-C must not wait for minutes of retries.
+"""
+
+import threading
+import weakref
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, Final, TypeAlias, TypeVar
+
+AHEAD_BYTES: Final = 32 << 20
+"""Of all results that wait for their use. A larger one is fetched alone."""
+
+FIRST_REQUESTS: Final = 8
+"""One more runs ahead for each result that is used, so a short read wastes little."""
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+_Jobs: TypeAlias = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]
+
+
+class Requests:
+    def __init__(self, at_once: int) -> None:
+        """With 1, there are no threads, and nothing is requested ahead."""
+        self._at_once = at_once
+        self._threads = 0
+        self._bytes = 0
+        self._jobs: _Jobs = SimpleQueue()
+        weakref.finalize(self, self._jobs.put, None)
+
+    def ahead(
+        self, request: Callable[[_Item], _Result], items: Iterable[_Item], size_of: Callable[[_Item], int]
+    ) -> Iterator[tuple[_Item, Callable[[], _Result]]]:
+        """Yield each item in order, with a function that returns the result of its request, or raises."""
+        if self._at_once == 1:
+            yield from ((item, partial(request, item)) for item in items)
+            return
+        waiting: deque[tuple[_Item, Future[_Result]]] = deque()
+        most = FIRST_REQUESTS
+
+        def oldest() -> tuple[_Item, Callable[[], _Result]]:
+            item, future = waiting.popleft()
+            self._bytes -= size_of(item)
+            return item, future.result
+
+        try:
+            for item in items:
+                while waiting and (len(waiting) >= most or self._bytes + size_of(item) > AHEAD_BYTES):
+                    yield oldest()
+                    most = min(most + 1, 2 * self._at_once)
+                self._bytes += size_of(item)
+                waiting.append((item, self._submit(partial(request, item), len(waiting) + 1)))
+            while waiting:
+                yield oldest()
+        finally:
+            for item, future in waiting:
+                future.cancel()
+                self._bytes -= size_of(item)
+
+    def _submit(self, call: Callable[[], _Result], threads: int) -> Future[_Result]:
+        if self._threads < min(threads, self._at_once):
+            self._threads += 1
+            threading.Thread(target=_work, args=[self._jobs], name="respraft-reader", daemon=True).start()
+        future = Future[_Result]()
+        self._jobs.put((future, call))
+        return future
+
+
+def _work(jobs: _Jobs) -> None:
+    while job := jobs.get():
+        _run(*job)
+        del job  # A thread that waits keeps no result in memory.
+    jobs.put(None)
+
+
+def _run(future: Future[Any], call: Callable[[], Any]) -> None:
+    if future.set_running_or_notify_cancel():
+        try:
+            future.set_result(call())
+        except BaseException as error:
+            future.set_exception(error)

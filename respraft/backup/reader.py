@@ -1,0 +1,116 @@
+"""Reads a backup directory for the planner, and for all that follows a plan.
+
+All methods block. A file that fails is a BadBackup, and a place that fails is an OSError.
+"""
+
+import io
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, BinaryIO, Final, cast
+
+from respraft.backup.archive import CHUNK_BYTES, Backup, BadBackup, Manifest, opened
+from respraft.backup.catalog import SUFFIX, Catalog, History, Unusable, group_of
+from respraft.backup.log_archive import BEGINNING, END, NodeArchive
+from respraft.backup.log_reader import Deleted, LogReader, Unreadable, failure_of
+from respraft.backup.parallel import Requests
+from respraft.backup.places import Place
+from respraft.backup.planner import Plan, Planner, Uncovered, part_to_list
+from respraft.backup.points import Stamp
+
+REQUESTS_AT_ONCE: Final = 64
+
+OPENING_BYTES: Final = 6 * CHUNK_BYTES
+"""The buffers of a backup whose manifest is read."""
+
+
+class Reader:
+    def __init__(self, place: Place, at_once: int = REQUESTS_AT_ONCE) -> None:
+        """Read the manifests in a directory, and in its subdirectories for groups."""
+        self.place: Final = place
+        requests = Requests(at_once)
+        directories = [place, *filter(group_of, [place / name for name in sorted(place.folders())])]
+        files = [
+            each / name for each in directories for name in sorted(each.files()) if name.endswith(SUFFIX)
+        ]
+        backups: list[tuple[Place, Manifest | Unusable]] = []
+        for file, manifest in requests.ahead(manifest_of, files, lambda _: OPENING_BYTES):
+            try:
+                with suppress(Deleted):
+                    backups.append((file, manifest()))
+            except BadBackup as error:
+                backups.append((file, unusable(file, error)))
+        archives = [(each, archive) for each in directories for archive in NodeArchive.all_in(each)]
+        self.catalog: Final = Catalog(backups, [(each, archive.history) for each, archive in archives])
+        self.logs: Final = {
+            name: LogReader(name, [each for _, each in archives if each.history == name], requests)
+            for name in self.catalog.histories
+        }
+
+    def survey(self, history: History, since: Stamp = BEGINNING, until: Stamp = END) -> None:
+        """Give a history its spans: those between two entries, and the last one."""
+        history.join(each.segment for each in self.logs[history.name].copies(since, until, with_end=True))
+
+    def whole_catalog(self) -> Catalog:
+        """Return the catalog with all spans."""
+        for history in self.catalog.histories.values():
+            self.survey(history)
+        return self.catalog
+
+    def offsets_ms(self, history: History) -> list[int]:
+        """Return the offsets of Unix time that a history is known to have had, without listing all of it."""
+        return [
+            *self.logs[history.name].recent_offsets_ms,
+            *[each.point.offset_ms for each in history.backups],
+        ]
+
+    def plan(self, planner: Planner) -> Plan:
+        """Plan with the archive from the nearest backups on. List all of it only if that is not enough."""
+        target, listed = planner.target, {}
+        for history in planner.histories():
+            offsets_ms = [] if target.unix_ms is None else self.offsets_ms(history)
+            listed[history], until = part_to_list(history, target, self.logs[history.name].starts, offsets_ms)
+            self.survey(history, listed[history], until)
+        with suppress(Uncovered):
+            plan = planner.plan()
+            if all(step.backup.point.last >= listed[step.history] for step in plan.steps):
+                return plan
+        for history in listed:
+            self.survey(history)
+        return planner.plan()
+
+
+def unusable(file: Place, error: BadBackup) -> Unusable:
+    return Unusable(file, str(error), isinstance(error, Unreadable))
+
+
+def manifest_of(file: Place) -> Manifest:
+    """Read the beginning of a backup."""
+    with open_backup(file) as backup:
+        return backup.manifest
+
+
+@contextmanager
+def open_backup(file: Place) -> Iterator[Backup]:
+    """Open a backup of which there may be others. Only the failures of this file become BadBackup."""
+    with _reading(file):
+        stream = file.open()
+    with stream, opened(cast(BinaryIO, _Source(file, stream))) as backup:
+        yield backup
+
+
+class _Source(io.RawIOBase):
+    def __init__(self, file: Place, stream: BinaryIO) -> None:
+        self._file = file
+        self._stream = stream
+
+    def read(self, size: int = -1, /) -> Any:
+        with _reading(self._file):
+            return self._stream.read(size)
+
+
+@contextmanager
+def _reading(file: Place) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise failure_of(error, file.parent, "it") from error
