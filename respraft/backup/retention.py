@@ -5,25 +5,32 @@
 
 They are ordered by the log's time, so a wrong clock changes only their names. The backups of other nodes and
 of other histories (`points.py`) are never deleted: after a loss of data, they may be all that is left.
+
+A backup may become unreadable for a time, as in a cold storage class. So a node with an archive notes the
+points of its backups in `CLUSTER-node-1-HISTORY.json`. An unreadable backup that is not noted there stays,
+and all of the archive with it.
 """
 
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import cache
 from typing import Final
+from zlib import crc32
+
+import msgspec
 
 from respraft.backup.archive import BadBackup
-from respraft.backup.catalog import SUFFIX, Saved, group_of
+from respraft.backup.catalog import SUFFIX, TIME_FORMAT, TIME_PATTERN, Label, Saved, group_of
 from respraft.backup.log_archive import BEGINNING, NodeArchive
+from respraft.backup.log_reader import Unreadable
 from respraft.backup.places import Place
+from respraft.backup.planner import oldest_needed
 from respraft.backup.points import Point, Share, history_of
 from respraft.backup.reader import Reader, manifest_of
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.sharding.owners import owners_of
-
-_TIME: Final = "%Y-%m-%dT%H-%M-%SZ"
-_TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ"
 
 _ALL_SLOTS: Final = SlotRange(0, SLOTS - 1, 0, -1)
 """What a backup from before `shard enable` has."""
@@ -42,13 +49,15 @@ class OwnBackups:
         self._prefix = f"{cluster_id}-node-{node_id}-"
         self._suffix = f"-{history}{SUFFIX}" if names_history else SUFFIX
         self._points: dict[str, Point | None] = {}  # By name. None: the file is no backup.
+        self._unread: dict[str, str] = {}  # By name: why the point of a backup is unknown.
+        self._note = directory / f"{self._prefix}{history}.json" if names_history else None
 
     def new_file(self, now: datetime) -> Place:
         """Return a free name."""
         second = int(now.timestamp())
         while True:
             taken = datetime.fromtimestamp(second, UTC)
-            file = self._directory / f"{self._prefix}{taken:{_TIME}}{self._suffix}"
+            file = self._directory / f"{self._prefix}{taken:{TIME_FORMAT}}{self._suffix}"
             if not file.is_file() and not file.is_dir():
                 return file
             second += 1
@@ -58,18 +67,26 @@ class OwnBackups:
 
         One from before 0.5.0 stands at `BEGINNING`, and its `until_ms` is the Unix time in its name.
         """
-        pattern = re.compile(f"{re.escape(self._prefix)}{_TIME_PATTERN}(-{self.history})?{re.escape(SUFFIX)}")
+        pattern = re.compile(f"{re.escape(self._prefix)}{TIME_PATTERN}(-{self.history})?{re.escape(SUFFIX)}")
         self._directory.remove_unfinished(pattern.pattern)
-        known, points = self._points, {}
+        known, noted, points, unread = self._points, cache(self._noted), {}, {}
         for name in filter(pattern.fullmatch, self._directory.files()):
             progress()
-            points[name] = known.get(name) or self._read(name)
-        self._points = points
+            try:
+                points[name] = known.get(name) or self._read(name)
+            except Unreadable as error:
+                if name in noted():
+                    points[name] = noted()[name]
+                else:
+                    unread[name] = str(error)
+            except BadBackup:
+                points[name] = None
+        self._points, self._unread = points, unread
         own = [Saved(self._directory / n, p) for n, p in points.items() if p and p.history == self.history]
         return sorted(own, key=lambda each: (each.point.last, each.point.until_ms, each.file.name))
 
-    def prune(self, backups: Sequence[Saved], keep: int, progress: Callable[[], object]) -> None:
-        """Delete the backups that are too many, and the archived entries in front of the others."""
+    def prune(self, backups: Sequence[Saved], keep: int, progress: Callable[[], object]) -> list[str]:
+        """Delete the backups that are too many, and the archive before the others. Return warnings."""
         kept = kept_by_count(backups, keep)
         names = {each.file.name for each in kept}
         old = [each for each in backups if each.file.name not in names]
@@ -78,20 +95,40 @@ class OwnBackups:
             old = [each for each in old if each not in needed]
         is_full = len(kept) >= keep
         unusable = [n for n, point in self._points.items() if point is None and is_full and n < min(names)]
+        warnings = [
+            f"{self._directory / name} stays beyond backup.keep, and so does the archive, until you make it "
+            f"readable or delete it: {reason}"
+            for name, reason in sorted(self._unread.items())[:1]
+        ]
+        refused = {}
         for file in [*[each.file for each in old], *[self._directory / name for name in unusable]]:
-            progress()
-            file.delete()
-        for file in self._archive.outdated(kept[0].point.last):
-            progress()
-            file.delete()
+            if refusal := _delete([file], progress):
+                refused[file.name] = refusal
+        self._write_note(backups)
+        staying = [each.point for each in backups if each.file.name in names or each.file.name in refused]
+        oldest = oldest_needed([*staying, *[None for _ in self._unread]])
+        refusals = [*refused.values(), _delete(self._archive.outdated(oldest), progress)]
+        return warnings + list(filter(None, refusals[:1]))
 
     def _read(self, name: str) -> Point | None:
-        with suppress(BadBackup, ValueError):
-            if point := manifest_of(self._directory / name).point:
-                return point
-            taken = datetime.strptime(name[len(self._prefix) : -len(SUFFIX)], _TIME).replace(tzinfo=UTC)
-            return Point(self.history, BEGINNING, int(taken.timestamp() * 1000), 0)
-        return None
+        file = self._directory / name
+        unix_ms = Label.of(file).unix_ms
+        return manifest_of(file).point or (Point(self.history, BEGINNING, unix_ms, 0) if unix_ms else None)
+
+    def _noted(self) -> dict[str, Point]:
+        with suppress(OSError, msgspec.DecodeError, UnicodeError):
+            if self._note is not None:
+                content, checksum = msgspec.json.decode(self._note.read_bytes(), type=tuple[msgspec.Raw, int])
+                if crc32(content) == checksum:
+                    return msgspec.json.decode(content, type=dict[str, Point])
+        return {}
+
+    def _write_note(self, backups: Sequence[Saved]) -> None:
+        if self._note is not None:
+            points = {name: point for name, point in self._noted().items() if name in self._unread}
+            content = msgspec.json.encode(points | {each.file.name: each.point for each in backups})
+            with suppress(OSError):
+                self._note.write_bytes(b"[%b,%d]\n" % (content, crc32(content)))
 
     def _of_other_groups(self, share: Share) -> list[Saved]:
         """Return those that this node can see."""
@@ -102,6 +139,17 @@ class OwnBackups:
             backups = [each for name in others & histories.keys() for each in histories[name].backups]
             return [each for each in backups if each.point.share]
         return []
+
+
+def _delete(files: Iterable[Place], progress: Callable[[], object]) -> str:
+    """Delete files in order, until one is refused, as by a protected bucket. Return that warning, or ""."""
+    for file in files:
+        progress()
+        try:
+            file.delete()
+        except OSError as error:
+            return f"{file} stays beyond backup.keep, because it cannot be deleted: {error.strerror or error}"
+    return ""
 
 
 def kept_by_count(backups: Sequence[Saved], keep: int) -> list[Saved]:

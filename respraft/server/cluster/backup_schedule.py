@@ -222,9 +222,9 @@ class BackupSchedule:
         await self._prune(own)
 
     async def _prune(self, own: OwnBackups) -> None:
-        await self._outside.call(
-            partial(own.prune, self._backups, self._config.keep, self._outside.note_progress)
-        )
+        prune = partial(own.prune, self._backups, self._config.keep, self._outside.note_progress)
+        for warning in await self._outside.call(prune):
+            _log.warning("%s", warning)
 
     async def _look(self, own: OwnBackups) -> None:
         def look() -> tuple[list[Saved], list[tuple[Saved, str]]]:
