@@ -20,9 +20,11 @@ from respraft.engine.context import Context
 from respraft.keyspace.indexes import indexes_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.record import DATABASES, HASH, JSON, META, STREAM, Record, without_place
+from respraft.keyspace.slots import slot_of
 from respraft.rdb.file_writer import RdbWriter
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
 from respraft.replica.applier import META_APPLIED, decode_applied
+from respraft.sharding.owners import holders_of
 from respraft.storage.state_interface import StateStore
 from respraft.version import VERSION
 
@@ -86,7 +88,7 @@ def export(
 def export_groups(
     stores: Sequence[StateStore], file: BinaryIO, advance: Callable[[int], object], newest: int
 ) -> Exported:
-    """Do what `export` does, for the states of all groups of a cluster. None may have the keys of another."""
+    """Do what `export` does, for the states of all groups of a cluster. A moving key is written once."""
     exported, states = Exported(), [_opened(store) for store in stores]
     for ctx, keyspace in states:
         _survey(ctx, keyspace, newest, exported)
@@ -102,6 +104,7 @@ def export_groups(
     exported.libraries_differ = any(set(other) != set(codes) for other in others)
     for code in codes:
         writer.library(code)
+    holders = holders_of([each.slots.map for _, each in states if each.slots]) if len(states) > 1 else []
     for number in range(DATABASES):
         for ctx, _ in states:
             ctx.use(number)
@@ -109,6 +112,9 @@ def export_groups(
             writer.database(number, count, sum([ctx.data.expiring for ctx, _ in states]))
             for ctx, keyspace in states:
                 for key, record in _records(ctx, keyspace, advance):
+                    holder = holders[slot_of(key)] if holders else None
+                    if holder and keyspace.slots and holder.group != keyspace.slots.group:
+                        continue
                     value = TYPES[record.type].export(ctx, key, record, exported.version)
                     writer.entry(key, ctx.unix_time.from_log(record.expire_at), value)
                     exported.keys += 1

@@ -45,12 +45,16 @@ def own_ranges(known: ShardMap) -> list[SlotRange]:
     return [each for each in known.ranges if each.group == known.group]
 
 
-def lacking_groups(maps: Sequence[ShardMap]) -> list[int]:
-    """Return the groups that have not taken some of their slots, of which the source has no copy left."""
+def holders_of(maps: Sequence[ShardMap]) -> list[SlotRange | None]:
+    """Return for each slot the range of the group that has the newest whole copy of its keys."""
     given = [each.move for each in maps if each.move is not None and each.move.phase is Phase.GIVEN]
     kept = [SlotRange(move.first, move.last, move.source, move.epoch) for move in given]
-    kept += [each for known in maps for each in own_ranges(known)]
-    pairs = zip(owners_of(newest_ranges(maps)), owners_of(kept), strict=True)
+    return owners_of(kept + [each for known in maps for each in own_ranges(known)])
+
+
+def lacking_groups(maps: Sequence[ShardMap]) -> list[int]:
+    """Return the groups that have not taken some of their slots, of which the source has no copy left."""
+    pairs = zip(owners_of(newest_ranges(maps)), holders_of(maps), strict=True)
     return sorted(
         {named.group for named, copy in pairs if named and not (copy and copy.epoch >= named.epoch)}
     )

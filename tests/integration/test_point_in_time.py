@@ -446,6 +446,7 @@ def test_each_cut_through_a_move_has_each_key_although_the_clocks_differ(tmp_pat
         run("restore", place, "--dir", tmp_path / "all", "--until", moment)
         rows = [row for n in (1, 2) for row in state_in(tmp_path / f"all/group-{n}/state/2")[1].values()]
         assert all(key.encode() in b"".join(rows) for key in keys), moment
+        assert "Wrote 300 keys" in run("export", place, tmp_path / "all/dump.rdb", "--until", moment)
     purged = time_text(parse_time("", end["time"]).unix_ms + 500)
     text = run("restore", place, "--dir", tmp_path / "both", "--until", purged)
     assert "when moving slots had arrived" in text

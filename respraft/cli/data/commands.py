@@ -114,7 +114,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         description="Write an RDB file with all keys, their TTLs and the function libraries. "
         "The file has the oldest format that holds the data. The cluster serves clients meanwhile.",
     )
-    add_address(export, ". Or the file of a backup")
+    add_address(export, ". Or a backup, or a backup.directory")
     export.add_argument("file", type=place_name, metavar="FILE.rdb", help="a new file; - is standard output")
     export.add_argument(
         "--for",
@@ -125,7 +125,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         help=f"the server that is to load the file: {', '.join(EXPORT_VERSIONS)}. What it cannot hold is "
         "left out (default: %(default)s, which holds everything)",
     )
-    export.set_defaults(history="")
+    _add_point(export)
     _add_one_group(export)
     _add_scratch(export)
     export.set_defaults(run=_export)
@@ -436,15 +436,18 @@ def _verify_file(arguments: argparse.Namespace) -> None:
 def _export(arguments: argparse.Namespace) -> None:
     from respraft.cli.connect import reach_for_all_databases
     from respraft.cli.data.exporting import live_states, saved_states, write_rdb
+    from respraft.cli.data.sources import names_point
 
     backup = _backup_file(arguments)
     servers = [] if backup else _servers_before_file(arguments)
     if backup and arguments.one_group:
         raise ConfigError("--one-group needs the address of a node. Or name the file of one group")
+    if not backup and names_point(arguments):
+        raise ConfigError("--until, --before and --history need a backup.directory in place of the address")
     tell = warn if str(arguments.file) == STANDARD_STREAM else say
     with _new_file(arguments.file) as file:
         if backup:
-            states = partial(saved_states, backup, arguments)
+            states = partial(saved_states, backup, arguments, tell)
         else:
             server = reach_for_all_databases(servers)
             if arguments.one_group:

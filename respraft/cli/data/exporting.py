@@ -10,10 +10,11 @@ from typing import BinaryIO
 from respraft.backup import download
 from respraft.backup.group_set import read_set
 from respraft.backup.places import Place
+from respraft.backup.points import time_text
 from respraft.backup.restore import open_state, unpack
 from respraft.cli.connect import is_sharded
 from respraft.cli.data.paused_moves import paused_moves
-from respraft.cli.data.sources import Source, backup_in, source_of
+from respraft.cli.data.sources import Source, backup_in, planned, replayed, source_of, target_of
 from respraft.cli.output import warn
 from respraft.cli.progress import counted, shown
 from respraft.migration.export import Exported, export_groups
@@ -59,10 +60,19 @@ def live_states(
         pause.confirm()
 
 
-def saved_states(place: Place, arguments: argparse.Namespace, scratch: Path) -> Iterator[Path]:
+def saved_states(
+    place: Place, arguments: argparse.Namespace, tell: Callable[[str], object], scratch: Path
+) -> Iterator[Path]:
     """Yield the states that `restore` would give."""
     source = source_of(place, arguments)
-    for part in read_set(place).parts if source is not Source.FILE else [None]:
+    if source is Source.SCHEDULED:
+        target = target_of(arguments, tell)
+        states = replayed(planned(place, target), scratch, unpacked=True)
+        as_of = time_text(min(state.unix_ms for state in states), target.zone)
+        tell(f"Read the data of cluster {states[0].history.cluster_id!r} as of {as_of}.")
+        yield from [state.path for state in states]
+        return
+    for part in read_set(place).parts if source is Source.GROUPS else [None]:
         directories = _new_directories(scratch)
         with backup_in(place, f"Reading {part.file if part else place}", part) as (backup, advance):
             path = directories.path(unpack(backup, directories, advance))
