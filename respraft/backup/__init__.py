@@ -19,6 +19,7 @@ Scheduled backups (`server/cluster/backup_schedule.py`) and archived log entries
     reader.py           reads the directory, and its archive (`log_reader.py`), in parallel (`parallel.py`)
     replay.py           applies entries to the state of a backup
     point_in_time.py    follows a plan, also for the groups of a sharded cluster
+    inspection.py       finds all that is damaged or missing
     logged_commands.py  finds commands in the entries
 
 `cli/data/commands.py` has the commands.

@@ -68,14 +68,21 @@ def verify(
     """
     with tempfile.TemporaryDirectory(prefix="respraft-verify-", dir=scratch) as path:
         directories = StateDirectories(Path(path))
-        store = open_state(directories.path(unpack(backup, directories, advance)))
-        try:
-            check(store)
-            return _report(store, read)
-        except (StorageFailed, ValueError, IndexError) as error:
-            raise BadBackup(f"its state is damaged: {error}") from error
-        finally:
-            store.close()
+        return verify_state(directories.path(unpack(backup, directories, advance)), read, check)
+
+
+def verify_state(
+    path: Path, read: Callable[[int], object] = lambda _rows: None, check: Check = lambda _store: None
+) -> Report:
+    """Check a closed state. See `verify`."""
+    store = open_state(path)
+    try:
+        check(store)
+        return _report(store, read)
+    except (StorageFailed, ValueError, IndexError) as error:
+        raise BadBackup(f"its state is damaged: {error}") from error
+    finally:
+        store.close()
 
 
 def _report(store: RocksStateStore, read: Callable[[int], object]) -> Report:

@@ -95,14 +95,19 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
     verify = commands.add_parser(
         "verify",
-        help="check a backup",
+        help="check a backup, or a backup directory with its archive",
         description="Restore a backup into a scratch directory, compare the checksum of each file, and read "
-        "every row. The scratch directory is removed at the end.",
+        "every row. Of a backup.directory, read each backup and all of the archive, and restore the newest "
+        "point of each history. The exit code is 2 if something is damaged or missing, and 3 if files only "
+        "cannot be read now. The scratch directory is removed at the end.",
     )
     verify.add_argument(
         "file", type=place_name, metavar="FILE", help="the backup, or a backup.directory; - is standard input"
     )
-    verify.set_defaults(history="")
+    verify.add_argument(
+        "--since", metavar="TIME", help=f"check only the points from this time on: {EXAMPLES}"
+    )
+    _add_history(verify)
     _add_scratch(verify)
     add_json(verify)
     verify.set_defaults(run=_verify)
@@ -408,10 +413,13 @@ def _find(arguments: argparse.Namespace) -> int:
 
 def _verify(arguments: argparse.Namespace) -> int:
     from respraft.cli.data.groups import verify_groups
+    from respraft.cli.data.inspecting import verify_directory
     from respraft.cli.data.sources import Source, source_of
 
     source = source_of(arguments.file, arguments)
-    (verify_groups if source is not Source.FILE else _verify_file)(arguments)
+    if source is Source.SCHEDULED:
+        return verify_directory(arguments)
+    (verify_groups if source is Source.GROUPS else _verify_file)(arguments)
     return EXIT_OK
 
 
