@@ -20,29 +20,29 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: respraft-g1
+  name: "respraft-g1"
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: respraft-sharded, group: "1"}
+    matchLabels: {app: "respraft-sharded", group: "1"}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: respraft-g2
+  name: "respraft-g2"
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: respraft-sharded, group: "2"}
+    matchLabels: {app: "respraft-sharded", group: "2"}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: respraft-g3
+  name: "respraft-g3"
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: respraft-sharded, group: "3"}
+    matchLabels: {app: "respraft-sharded", group: "3"}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -146,10 +146,10 @@ data:
 apiVersion: v1
 kind: Service
 metadata:
-  name: respraft-sharded
-  labels: {app: respraft-sharded}
+  name: "respraft-sharded"
+  labels: {app: "respraft-sharded"}
 spec:
-  selector: {app: respraft-sharded}
+  selector: {app: "respraft-sharded"}
   ports:
     - {name: redis, port: 7001}
 ---
@@ -157,11 +157,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: respraft-g1-nodes
-  labels: {app: respraft-sharded, group: "1"}
+  labels: {app: "respraft-sharded", group: "1"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: respraft-sharded, group: "1"}
+  selector: {app: "respraft-sharded", group: "1"}
   ports:
     - {name: redis, port: 7001}
     - {name: peer, port: 7101}
@@ -171,11 +171,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: respraft-g2-nodes
-  labels: {app: respraft-sharded, group: "2"}
+  labels: {app: "respraft-sharded", group: "2"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: respraft-sharded, group: "2"}
+  selector: {app: "respraft-sharded", group: "2"}
   ports:
     - {name: redis, port: 7001}
     - {name: peer, port: 7101}
@@ -185,11 +185,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: respraft-g3-nodes
-  labels: {app: respraft-sharded, group: "3"}
+  labels: {app: "respraft-sharded", group: "3"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: respraft-sharded, group: "3"}
+  selector: {app: "respraft-sharded", group: "3"}
   ports:
     - {name: redis, port: 7001}
     - {name: peer, port: 7101}
@@ -198,8 +198,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: respraft-g1
-  labels: {app: respraft-sharded}
+  name: "respraft-g1"
+  labels: {app: "respraft-sharded"}
 spec:
   serviceName: respraft-g1-nodes
   replicas: 3
@@ -207,10 +207,10 @@ spec:
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 5
   selector:
-    matchLabels: {app: respraft-sharded, group: "1"}
+    matchLabels: {app: "respraft-sharded", group: "1"}
   template:
     metadata:
-      labels: {app: respraft-sharded, group: "1"}
+      labels: {app: "respraft-sharded", group: "1"}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7201"
@@ -228,7 +228,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app: respraft-sharded, group: "1"}
+                matchLabels: {app: "respraft-sharded", group: "1"}
       containers:
         - name: respraft
           image: "respraft"
@@ -243,13 +243,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-g1-nodes:7001"}
-            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
-            - {name: RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX, value: "0"}
-            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
-            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
-            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-g1-nodes:7101"}
-            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
+            - {name: "RESPRAFT_CLIENT_ANNOUNCE", value: "$(POD_NAME).respraft-g1-nodes:7001"}
+            - {name: "RESPRAFT_CLIENT_LISTEN", value: "*:7001"}
+            - {name: "RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX", value: "0"}
+            - {name: "RESPRAFT_HTTP_LISTEN", value: "*:7201"}
+            - {name: "RESPRAFT_NODE_DRAIN_MS", value: "8000"}
+            - {name: "RESPRAFT_PEER_ANNOUNCE", value: "$(POD_NAME).respraft-g1-nodes:7101"}
+            - {name: "RESPRAFT_PEER_LISTEN", value: "*:7101"}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
@@ -302,8 +302,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: respraft-g2
-  labels: {app: respraft-sharded}
+  name: "respraft-g2"
+  labels: {app: "respraft-sharded"}
 spec:
   serviceName: respraft-g2-nodes
   replicas: 3
@@ -311,10 +311,10 @@ spec:
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 5
   selector:
-    matchLabels: {app: respraft-sharded, group: "2"}
+    matchLabels: {app: "respraft-sharded", group: "2"}
   template:
     metadata:
-      labels: {app: respraft-sharded, group: "2"}
+      labels: {app: "respraft-sharded", group: "2"}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7201"
@@ -332,7 +332,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app: respraft-sharded, group: "2"}
+                matchLabels: {app: "respraft-sharded", group: "2"}
       containers:
         - name: respraft
           image: "respraft"
@@ -347,13 +347,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-g2-nodes:7001"}
-            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
-            - {name: RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX, value: "0"}
-            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
-            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
-            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-g2-nodes:7101"}
-            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
+            - {name: "RESPRAFT_CLIENT_ANNOUNCE", value: "$(POD_NAME).respraft-g2-nodes:7001"}
+            - {name: "RESPRAFT_CLIENT_LISTEN", value: "*:7001"}
+            - {name: "RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX", value: "0"}
+            - {name: "RESPRAFT_HTTP_LISTEN", value: "*:7201"}
+            - {name: "RESPRAFT_NODE_DRAIN_MS", value: "8000"}
+            - {name: "RESPRAFT_PEER_ANNOUNCE", value: "$(POD_NAME).respraft-g2-nodes:7101"}
+            - {name: "RESPRAFT_PEER_LISTEN", value: "*:7101"}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
@@ -406,8 +406,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: respraft-g3
-  labels: {app: respraft-sharded}
+  name: "respraft-g3"
+  labels: {app: "respraft-sharded"}
 spec:
   serviceName: respraft-g3-nodes
   replicas: 3
@@ -415,10 +415,10 @@ spec:
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 5
   selector:
-    matchLabels: {app: respraft-sharded, group: "3"}
+    matchLabels: {app: "respraft-sharded", group: "3"}
   template:
     metadata:
-      labels: {app: respraft-sharded, group: "3"}
+      labels: {app: "respraft-sharded", group: "3"}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7201"
@@ -436,7 +436,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app: respraft-sharded, group: "3"}
+                matchLabels: {app: "respraft-sharded", group: "3"}
       containers:
         - name: respraft
           image: "respraft"
@@ -451,13 +451,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-g3-nodes:7001"}
-            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
-            - {name: RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX, value: "0"}
-            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
-            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
-            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-g3-nodes:7101"}
-            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
+            - {name: "RESPRAFT_CLIENT_ANNOUNCE", value: "$(POD_NAME).respraft-g3-nodes:7001"}
+            - {name: "RESPRAFT_CLIENT_LISTEN", value: "*:7001"}
+            - {name: "RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX", value: "0"}
+            - {name: "RESPRAFT_HTTP_LISTEN", value: "*:7201"}
+            - {name: "RESPRAFT_NODE_DRAIN_MS", value: "8000"}
+            - {name: "RESPRAFT_PEER_ANNOUNCE", value: "$(POD_NAME).respraft-g3-nodes:7101"}
+            - {name: "RESPRAFT_PEER_LISTEN", value: "*:7101"}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}

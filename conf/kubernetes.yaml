@@ -22,11 +22,11 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: respraft
+  name: "respraft"
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: respraft}
+    matchLabels: {app: "respraft"}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -69,10 +69,10 @@ data:
 apiVersion: v1
 kind: Service
 metadata:
-  name: respraft
-  labels: {app: respraft}
+  name: "respraft"
+  labels: {app: "respraft"}
 spec:
-  selector: {app: respraft}
+  selector: {app: "respraft"}
   ports:
     - {name: redis, port: 7001}
 ---
@@ -81,11 +81,11 @@ apiVersion: v1
 kind: Service
 metadata:
   name: respraft-nodes
-  labels: {app: respraft}
+  labels: {app: "respraft"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: respraft}
+  selector: {app: "respraft"}
   ports:
     - {name: redis, port: 7001}
     - {name: peer, port: 7101}
@@ -94,8 +94,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: respraft
-  labels: {app: respraft}
+  name: "respraft"
+  labels: {app: "respraft"}
 spec:
   serviceName: respraft-nodes
   replicas: 3
@@ -107,10 +107,10 @@ spec:
   # roll.sh stops the next pod when the last one has been ready for so long.
   minReadySeconds: 5
   selector:
-    matchLabels: {app: respraft}
+    matchLabels: {app: "respraft"}
   template:
     metadata:
-      labels: {app: respraft}
+      labels: {app: "respraft"}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7201"
@@ -130,7 +130,7 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
-                matchLabels: {app: respraft}
+                matchLabels: {app: "respraft"}
       containers:
         - name: respraft
           image: "respraft"
@@ -147,13 +147,13 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7001"}
-            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
-            - {name: RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX, value: "0"}
-            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
-            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
-            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7101"}
-            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
+            - {name: "RESPRAFT_CLIENT_ANNOUNCE", value: "$(POD_NAME).respraft-nodes:7001"}
+            - {name: "RESPRAFT_CLIENT_LISTEN", value: "*:7001"}
+            - {name: "RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX", value: "0"}
+            - {name: "RESPRAFT_HTTP_LISTEN", value: "*:7201"}
+            - {name: "RESPRAFT_NODE_DRAIN_MS", value: "8000"}
+            - {name: "RESPRAFT_PEER_ANNOUNCE", value: "$(POD_NAME).respraft-nodes:7101"}
+            - {name: "RESPRAFT_PEER_LISTEN", value: "*:7101"}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}

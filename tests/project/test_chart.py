@@ -58,6 +58,12 @@ def test_values_become_settings_that_exist() -> None:
     assert {name: settings[name] for name in wanted} == wanted
 
 
+def test_names_that_yaml_would_misread_stay_text() -> None:
+    words = ["helm", "template", "no", str(CHART), "--set", "env.ON=a,env.12=b"]
+    for resource in yaml.safe_load_all(subprocess.check_output(words)):
+        kubernetes_validate.validate(resource, "1.31", strict=True)
+
+
 def test_growing_changes_no_pod() -> None:
     before, after = (
         stateful_sets(rendered(each))["respraft-g1"] for each in ("groups=1", "groups=2,nodes=5")

@@ -3,10 +3,10 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $app }}
-  labels: {app: {{ $app }}}
+  name: {{ quote $app }}
+  labels: {app: {{ quote $app }}}
 spec:
-  selector: {app: {{ $app }}}
+  selector: {app: {{ quote $app }}}
   ports:
     - {name: redis, port: 7001}
 {{- if .Values.monitoring.podMonitor }}
@@ -14,11 +14,11 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ $app }}
+  name: {{ quote $app }}
   labels: {{ toJson .Values.monitoring.podMonitorLabels }}
 spec:
   selector:
-    matchLabels: {app: {{ $app }}}
+    matchLabels: {app: {{ quote $app }}}
   jobLabel: app
   podTargetLabels: [group]
   podMetricsEndpoints:

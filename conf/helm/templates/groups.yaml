@@ -5,9 +5,9 @@ refuses keys that it does not know. A changed variable also marks the pods as ol
 {{- $app := include "respraft.app" . }}
 {{- range $index, $name := include "respraft.sets" . | splitList " " }}
 {{- with $.Values }}
-{{- $labels := printf "{app: %s}" $app }}
+{{- $labels := printf "{app: %q}" $app }}
 {{- if .groups }}
-{{- $labels = printf "{app: %s, group: \"%d\"}" $app (add1 $index) }}
+{{- $labels = printf "{app: %q, group: \"%d\"}" $app (add1 $index) }}
 {{- end }}
 ---
 apiVersion: v1
@@ -69,7 +69,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ quote $name }}
 spec:
   maxUnavailable: 1
   selector:
@@ -78,8 +78,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  labels: {app: {{ $app }}}
+  name: {{ quote $name }}
+  labels: {app: {{ quote $app }}}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ int .nodes }}
@@ -171,7 +171,7 @@ spec:
             {{- $_ := set $variables "RESPRAFT_PEER_ANNOUNCE" (printf "$(POD_NAME).%s-nodes:7101" $name) }}
             {{- $_ = set $variables "RESPRAFT_CLIENT_ANNOUNCE" (printf "$(POD_NAME).%s-nodes:7001" $name) }}
             {{- range $variable, $value := mergeOverwrite $variables (.env | default dict) }}
-            - {name: {{ $variable }}, value: {{ quote $value }}}
+            - {name: {{ quote $variable }}, value: {{ quote $value }}}
             {{- end }}
           {{- with .backup.secret }}
           envFrom:
