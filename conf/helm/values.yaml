@@ -45,6 +45,8 @@ backup:
   url: ""
   # An existing Secret whose keys become variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION.
   secret: ""
+  # An existing Secret with the key ca.crt: the CA of the bucket's server, if that is a private one.
+  caSecret: ""
   # In place of `url`: an existing PersistentVolumeClaim with ReadWriteMany. It is mounted at /backups.
   claim: ""
   intervalSeconds: 86400

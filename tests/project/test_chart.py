@@ -21,6 +21,7 @@ MANY: Final = (
     "tls.secret=own,tls.client=required,tls.peer=optional,tls.verifyClients=true",
     "backup.url=s3://bucket/a,backup.secret=aws,backup.archive=true,backup.intervalSeconds=2592000",
     "spread.hosts=preferred,spread.zones=required,nodeSelector.disk=ssd,tolerations[0].operator=Exists",
+    "backup.caSecret=authority",
     "monitoring.podMonitor=true,env.RESPRAFT_HTTP_LISTEN=0.0.0.0:7201",
 )
 OTHERS: Final = ("backup.claim=own,spread.hosts=off,spread.zones=preferred,monitoring.annotations=false",)
@@ -44,7 +45,9 @@ def test_helm_and_kubernetes_accept_the_chart(values: tuple[str, ...]) -> None:
 
 def test_values_become_settings_that_exist() -> None:
     [container] = stateful_sets(rendered(*MANY))["respraft-g2"]["template"]["spec"]["containers"]
-    settings = {VARIABLES[each["name"]]: each["value"] for each in container["env"] if "value" in each}
+    variables = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    assert variables.pop("AWS_CA_BUNDLE") == "/bucket/ca.crt"
+    settings = {VARIABLES[name]: value for name, value in variables.items()}
     wanted = {
         "backup.directory": "s3://bucket/a",
         "backup.interval_s": "2592000",

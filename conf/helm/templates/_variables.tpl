@@ -15,6 +15,9 @@ RESPRAFT_TLS_KEY_FILE: /tls/tls.key
 RESPRAFT_TLS_CA_FILE: /tls/ca.crt
 RESPRAFT_TLS_VERIFY_CLIENTS: "{{ .tls.verifyClients }}"
 {{- end }}
+{{- if .backup.caSecret }}
+AWS_CA_BUNDLE: /bucket/ca.crt
+{{- end }}
 {{- if or .backup.url .backup.claim }}
 RESPRAFT_BACKUP_DIRECTORY: {{ .backup.url | default "/backups/" | quote }}
 RESPRAFT_BACKUP_INTERVAL_S: "{{ int .backup.intervalSeconds }}"

@@ -102,29 +102,7 @@ spec:
       {{- end }}
     spec:
       terminationGracePeriodSeconds: 30
-      # No variables such as RESPRAFT_PORT for the services. Settings have names of the same form.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        fsGroup: 10001
-        seccompProfile: {type: RuntimeDefault}
-      {{- with .serviceAccount }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
-      {{- with .imagePullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- with .nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with .tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
+      {{- include "respraft.pod" . | nindent 6 }}
       {{- if eq .spread.hosts "required" }}
       # Each pod needs a host of its own, so five replicas need five hosts.
       affinity:
@@ -173,10 +151,6 @@ spec:
             {{- range $variable, $value := mergeOverwrite $variables (.env | default dict) }}
             - {name: {{ quote $variable }}, value: {{ quote $value }}}
             {{- end }}
-          {{- with .backup.secret }}
-          envFrom:
-            - secretRef: {name: {{ quote . }}}
-          {{- end }}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
@@ -200,18 +174,11 @@ spec:
           # node.memory_bytes follows the memory limit.
           resources:
             {{- toYaml .resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          {{- include "respraft.container" . | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config}
-            - {name: secrets, mountPath: /secrets}
-            - {name: tmp, mountPath: /tmp}
-            {{- if .tls.secret }}
-            - {name: tls, mountPath: /tls}
-            {{- end }}
+            {{- include "respraft.mounts" . | nindent 12 }}
             {{- if .backup.claim }}
             - {name: backups, mountPath: /backups}
             {{- end }}
@@ -222,14 +189,7 @@ spec:
           secret: {secretName: {{ quote .secret }}, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
-        {{- with .tls.secret }}
-        - name: tls
-          secret: {secretName: {{ quote . }}, defaultMode: 0440}
-        {{- end }}
-        {{- with .backup.claim }}
-        - name: backups
-          persistentVolumeClaim: {claimName: {{ quote . }}}
-        {{- end }}
+        {{- with include "respraft.optionalVolumes" . }}{{ trim . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data
