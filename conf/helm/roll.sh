@@ -70,6 +70,11 @@ if [ -z "$names" ]; then
     echo "No StatefulSet has the label app=$app. Check the namespace, and apply the chart or the manifest first." >&2
     exit 1
 fi
+restoring=$(kubectl get statefulsets,pods "$@" -l "app=$app" -o jsonpath='{..labels.restoring}')
+if [ -n "$restoring" ]; then
+    echo "A restore is under way. Run restore.sh in place of this script." >&2
+    exit 1
+fi
 for name in $names; do
     finished=
     step "$@"

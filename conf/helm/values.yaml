@@ -54,6 +54,19 @@ backup:
   # Also copy the log, for a point-in-time restore.
   archive: false
 
+# restore.sh carries these values out. While `from` is set, a pod that starts runs no node.
+restore:
+  # The place of the backups: s3://bucket/prefix, or /backups/ for backup.claim. Or a single backup there.
+  from: ""
+  # A time with its zone, such as "2026-05-01T14:30:05.271Z". Without `until` and `before`: the newest point.
+  until: ""
+  # The column `before` of `respraft find`, in quotes.
+  before: ""
+  # One that `respraft backups` lists, in quotes. Of a sharded cluster: that of any group.
+  history: ""
+  # Only these StatefulSets, such as [2] for respraft-g2. The others keep serving. Empty: all.
+  groups: []
+
 # An existing ServiceAccount, for example one with a role for the bucket.
 serviceAccount: ""
 

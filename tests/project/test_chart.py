@@ -24,7 +24,10 @@ MANY: Final = (
     "backup.caSecret=authority",
     "monitoring.podMonitor=true,env.RESPRAFT_HTTP_LISTEN=0.0.0.0:7201",
 )
-OTHERS: Final = ("backup.claim=own,spread.hosts=off,spread.zones=preferred,monitoring.annotations=false",)
+OTHERS: Final = (
+    "backup.claim=own,spread.hosts=off,spread.zones=preferred,monitoring.annotations=false",
+    "restore.from=/backups,restore.until=2026-05-01 14:30 Europe/Berlin",
+)
 
 
 def stateful_sets(text: str) -> dict[str, Any]:
@@ -67,6 +70,19 @@ def test_names_that_yaml_would_misread_stay_text() -> None:
         kubernetes_validate.validate(resource, "1.31", strict=True)
 
 
+def test_a_group_that_restores_runs_no_node_and_no_probe_ends_it() -> None:
+    sets = stateful_sets(rendered(*MANY, "restore.from=s3://old/a b,restore.before=7.10,restore.groups={2}"))
+    assert sets["respraft-g1"] == stateful_sets(rendered(*MANY))["respraft-g1"]
+    [container] = sets["respraft-g2"]["template"]["spec"]["containers"]
+    assert [key for key in container if key.endswith("Probe")] == ["readinessProbe"]
+    assert "respraft server" not in container["args"][0]
+    assert container["args"][2:] == ["s3://old/a b", "--before=7.10"]
+
+
+def test_reused_values_of_an_earlier_chart_may_lack_keys() -> None:
+    assert rendered("restore=null,backup.caSecret=null") == rendered()
+
+
 def test_growing_changes_no_pod() -> None:
     before, after = (
         stateful_sets(rendered(each))["respraft-g1"] for each in ("groups=1", "groups=2,nodes=5")
@@ -92,6 +108,14 @@ def test_growing_changes_no_pod() -> None:
         "backup.archive=true",
         "backup.url=s3://bucket,backup.claim=own",
         "spread.zones=3",
+        "restore.from=/data/old",
+        "restore.from=/backups",
+        "restore.until=2026-05-01T14:30:05Z",
+        "restore.from=s3://bucket,restore.until=10 minutes ago",
+        "restore.from=s3://bucket,restore.until=2026-05-01T14:30:05Z,restore.before=7.1",
+        "restore.from=s3://bucket,restore.before=7.1,groups=2",
+        "restore.from=s3://bucket/one.backup,groups=2",
+        "restore.from=s3://bucket,restore.groups={3},groups=2",
     ],
 )
 def test_a_bad_value_is_refused_by_its_name(value: str) -> None:

@@ -12,8 +12,29 @@
 {{- with .Values.backup }}
   {{- if and .url .claim }}
     {{- fail "Backups have one place. Set only one of backup.url and backup.claim." }}
-  {{- else if and (or .archive .secret) (not (or .url .claim)) }}
+  {{- else if and (or .archive (and .secret (not ($.Values.restore).from))) (not (or .url .claim)) }}
     {{- fail "Backups have no place. Set backup.url or backup.claim." }}
+  {{- end }}
+{{- end }}
+{{- with .Values.restore }}
+  {{- $several := and (gt (int $.Values.groups) 1) (ne (len (.groups | default list)) 1) }}
+  {{- if not .from }}
+    {{- if or .until .before .history .groups }}
+      {{- fail "Set restore.from, or remove all values of `restore`. With --reuse-values, that is --set restore=null." }}
+    {{- end }}
+  {{- else if and (hasPrefix "/" .from) (not $.Values.backup.claim) }}
+    {{- fail "restore.from is in /backups, where nothing is mounted. Set backup.claim." }}
+  {{- else if and .until .before }}
+    {{- fail "A restore has one point. Set only one of restore.until and restore.before." }}
+  {{- else if and .until (not (regexMatch `^(\d{4}-\d\d-\d\d[T ]\d\d?:\d\d.*|\d{10}(\.\d+)?)$` .until)) }}
+    {{- fail "restore.until must mean the same whenever a pod reads it. Write it as 2026-05-01T14:30:05Z." }}
+  {{- else if and $several (or .before (hasSuffix ".backup" .from)) }}
+    {{- fail "A log index or a backup file belongs to one group. Name it in restore.groups, or use restore.until with the place of the backups." }}
+  {{- end }}
+  {{- range .groups }}
+    {{- if gt (int .) (int $.Values.groups) }}
+      {{- fail (printf "restore.groups has %v, but `groups` is %v." . $.Values.groups) }}
+    {{- end }}
   {{- end }}
 {{- end }}
 

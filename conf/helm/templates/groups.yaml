@@ -9,6 +9,8 @@ refuses keys that it does not know. A changed variable also marks the pods as ol
 {{- if .groups }}
 {{- $labels = printf "{app: %q, group: \"%d\"}" $app (add1 $index) }}
 {{- end }}
+{{- $restore := .restore | default dict }}
+{{- $restoring := and $restore.from (or (empty $restore.groups) (has (toString (add1 $index)) (toStrings $restore.groups))) }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -94,7 +96,11 @@ spec:
     matchLabels: {{ $labels }}
   template:
     metadata:
+      {{- if $restoring }}
+      labels: {{ set (fromYaml $labels) "restoring" "true" | toJson }}
+      {{- else }}
       labels: {{ $labels }}
+      {{- end }}
       {{- if .monitoring.annotations }}
       annotations:
         prometheus.io/scrape: "true"
@@ -133,6 +139,10 @@ spec:
         - name: respraft
           image: {{ quote .image }}
           command: [sh, -c]
+          {{- if $restoring }}
+          args:
+            {{- include "respraft.restore" $restore | nindent 12 }}
+          {{- else }}
           # While the file /data/hold exists, the node does not start, so that `respraft recover` can run in its pod.
           # Without the trap, the first process of a container ignores SIGTERM.
           args:
@@ -141,6 +151,7 @@ spec:
               sed "s/^id = ID/id = $((${HOSTNAME##*-} + 1))/" /config/respraft.toml > /tmp/respraft.toml &&
               while [ -e /data/hold ]; do sleep 1; done &&
               exec respraft server --config /tmp/respraft.toml
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -155,6 +166,7 @@ spec:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
             - {name: http, containerPort: 7201}
+          {{- if not $restoring }}
           # A node checks its log before it answers, and /data/hold may keep it back. Both may take an hour.
           startupProbe:
             httpGet: {path: /livez, port: http}
@@ -167,6 +179,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           readinessProbe:
             httpGet: {path: {{ .readinessPath | default (empty .groups | ternary "/readyz" "/servez") }}, port: http}
             periodSeconds: 2
