@@ -53,6 +53,16 @@ backup:
   keep: 7
   # Also copy the log, for a point-in-time restore.
   archive: false
+  # When a CronJob runs `respraft verify` on that place, such as "30 4 * * *". Empty: never.
+  verifySchedule: ""
+
+# A pod without a node, for `respraft backups`, `find`, `verify`, and to copy keys back.
+tools:
+  enabled: false
+  # Its scratch volume at /tmp: three times the data of all groups. Empty: storage.size. The CronJob gets the same.
+  size: ""
+  # Empty: those of a node. The CronJob gets the same.
+  resources: {}
 
 # restore.sh carries these values out. While `from` is set, a pod that starts runs no node.
 restore:

@@ -21,7 +21,7 @@ MANY: Final = (
     "tls.secret=own,tls.client=required,tls.peer=optional,tls.verifyClients=true",
     "backup.url=s3://bucket/a,backup.secret=aws,backup.archive=true,backup.intervalSeconds=2592000",
     "spread.hosts=preferred,spread.zones=required,nodeSelector.disk=ssd,tolerations[0].operator=Exists",
-    "backup.caSecret=authority",
+    "backup.caSecret=authority,backup.verifySchedule=@daily,tools.enabled=true,tools.size=1Ti",
     "monitoring.podMonitor=true,env.RESPRAFT_HTTP_LISTEN=0.0.0.0:7201",
 )
 OTHERS: Final = (
@@ -80,7 +80,16 @@ def test_a_group_that_restores_runs_no_node_and_no_probe_ends_it() -> None:
 
 
 def test_reused_values_of_an_earlier_chart_may_lack_keys() -> None:
-    assert rendered("restore=null,backup.caSecret=null") == rendered()
+    assert rendered("restore=null,tools=null,backup.verifySchedule=null,backup.caSecret=null") == rendered()
+
+
+def test_the_tools_reach_the_bucket_but_have_no_setting_of_a_node() -> None:
+    resources = yaml.safe_load_all(rendered(*MANY, "env.AWS_REGION=here"))
+    [pod] = [each["spec"]["template"] for each in resources if each["kind"] == "Deployment"]
+    [container] = pod["spec"]["containers"]
+    variables = {each["name"]: each["value"] for each in container["env"]}
+    assert variables == {"RESPRAFT_CONFIG": "", "AWS_CA_BUNDLE": "/bucket/ca.crt", "AWS_REGION": "here"}
+    assert container["envFrom"] == [{"secretRef": {"name": "aws"}}]
 
 
 def test_growing_changes_no_pod() -> None:
@@ -106,6 +115,7 @@ def test_growing_changes_no_pod() -> None:
         "tls.verifyClients=true",
         "backup.url=/tmp",
         "backup.archive=true",
+        "backup.verifySchedule=@daily",
         "backup.url=s3://bucket,backup.claim=own",
         "spread.zones=3",
         "restore.from=/data/old",

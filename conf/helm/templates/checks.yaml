@@ -12,7 +12,7 @@
 {{- with .Values.backup }}
   {{- if and .url .claim }}
     {{- fail "Backups have one place. Set only one of backup.url and backup.claim." }}
-  {{- else if and (or .archive (and .secret (not ($.Values.restore).from))) (not (or .url .claim)) }}
+  {{- else if and (or .archive .verifySchedule (and .secret (not (or ($.Values.restore).from ($.Values.tools).enabled)))) (not (or .url .claim)) }}
     {{- fail "Backups have no place. Set backup.url or backup.claim." }}
   {{- end }}
 {{- end }}
