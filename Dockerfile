@@ -18,7 +18,8 @@ RUN python -m venv /opt/respraft
 COPY pyproject.toml constraints.txt setup.py build_backend.py README.md LICENSE NOTICE ./
 COPY docs/respraft.1 docs/
 COPY respraft respraft
-RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]"
+# redis-py is for the script that copies keys back (docs/kubernetes.md).
+RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
 
 FROM python:3.11-slim
 # A fixed user id, so that the owner of a volume is the same for each version of the image.
