@@ -49,7 +49,7 @@ def test_helm_and_kubernetes_accept_the_chart(values: tuple[str, ...]) -> None:
 def test_values_become_settings_that_exist() -> None:
     [container] = stateful_sets(rendered(*MANY))["respraft-g2"]["template"]["spec"]["containers"]
     variables = {each["name"]: each["value"] for each in container["env"] if "value" in each}
-    assert variables.pop("AWS_CA_BUNDLE") == "/bucket/ca.crt"
+    assert variables.pop("AWS_CA_BUNDLE") == "/bucket-ca/ca.crt"
     settings = {VARIABLES[name]: value for name, value in variables.items()}
     wanted = {
         "backup.directory": "s3://bucket/a",
@@ -88,7 +88,7 @@ def test_the_tools_reach_the_bucket_but_have_no_setting_of_a_node() -> None:
     [pod] = [each["spec"]["template"] for each in resources if each["kind"] == "Deployment"]
     [container] = pod["spec"]["containers"]
     variables = {each["name"]: each["value"] for each in container["env"]}
-    assert variables == {"RESPRAFT_CONFIG": "", "AWS_CA_BUNDLE": "/bucket/ca.crt", "AWS_REGION": "here"}
+    assert variables == {"RESPRAFT_CONFIG": "", "AWS_CA_BUNDLE": "/bucket-ca/ca.crt", "AWS_REGION": "here"}
     assert container["envFrom"] == [{"secretRef": {"name": "aws"}}]
 
 

@@ -44,7 +44,7 @@ envFrom:
 - {name: tls, mountPath: /tls}
 {{- end }}
 {{- if .backup.caSecret }}
-- {name: bucket, mountPath: /bucket}
+- {name: bucket, mountPath: /bucket-ca}
 {{- end }}
 {{- end }}
 

@@ -16,7 +16,7 @@ RESPRAFT_TLS_CA_FILE: /tls/ca.crt
 RESPRAFT_TLS_VERIFY_CLIENTS: "{{ .tls.verifyClients }}"
 {{- end }}
 {{- if .backup.caSecret }}
-AWS_CA_BUNDLE: /bucket/ca.crt
+AWS_CA_BUNDLE: /bucket-ca/ca.crt
 {{- end }}
 {{- if or .backup.url .backup.claim }}
 RESPRAFT_BACKUP_DIRECTORY: {{ .backup.url | default "/backups/" | quote }}
