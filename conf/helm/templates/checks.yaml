@@ -20,7 +20,7 @@
   {{- $several := and (gt (int $.Values.groups) 1) (ne (len (.groups | default list)) 1) }}
   {{- if not .from }}
     {{- if or .until .before .history .groups }}
-      {{- fail "Set restore.from, or remove all values of `restore`. With --reuse-values, that is --set restore=null." }}
+      {{- fail `Set restore.from, or remove all values of restore: a later restore would use them. With --reuse-values, add --set-json 'restore={"from":"","until":"","before":"","history":"","groups":[]}'` }}
     {{- end }}
   {{- else if and (hasPrefix "/" .from) (not $.Values.backup.claim) }}
     {{- fail "restore.from is in /backups, where nothing is mounted. Set backup.claim." }}
