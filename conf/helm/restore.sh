@@ -74,7 +74,8 @@ if [ -z "$firsts" ]; then
             fail "$pod: the switch to the restored data was interrupted. Apply the values of the restore again, and run this script."
     done
     for pod in $to_start; do
-        inside '[ ! -e /data/restored ] || { echo failed > /tmp/state; rm -rf /data/restored; }' "$@" 2>/dev/null || true
+        inside '[ ! -e /data/restored ] || { echo failed > /tmp/state; rm -rf /data/restored
+            echo "$HOSTNAME: an unfinished restore is discarded. The node keeps its old data."; }' "$@" 2>/dev/null || true
     done
     kubectl delete pods $to_start --ignore-not-found "$@" >/dev/null
     echo "The nodes are starting."

@@ -20,6 +20,7 @@ from tests.integration.ports import LOOPBACK
 
 MANIFEST: Final = REPOSITORY / "conf/kubernetes.yaml"
 SECRETS: Final = {"client_password": "the password", "cluster_secret": "the secret of the pods"}
+MOUNTS: Final = ("data", "config", "secrets", "tmp", "tls", "backups", "bucket-ca")
 INJECTED: Final = {
     "RESPRAFT_PORT": "tcp://127.0.0.1:7001",
     "RESPRAFT_PORT_7001_TCP_ADDR": "127.0.0.1",
@@ -38,9 +39,10 @@ class Pods(Cluster):
         self._name = name
         self._programs = directory / "bin"
         self._programs.mkdir()
-        program = self._programs / "respraft"
-        program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m respraft "$@"\n')
-        program.chmod(0o700)
+        for each, words in (("respraft", "-m respraft"), ("python", "")):
+            program = self._programs / each
+            program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} {words} "$@"\n')
+            program.chmod(0o700)
 
     def launch(self, node_id: int) -> None:
         resources = {
@@ -60,7 +62,7 @@ class Pods(Cluster):
             volume.mkdir(parents=True, exist_ok=True)
             for name, text in files.get(mount["name"], {}).items():
                 (volume / name).write_text(self._local(node_id, text) if name.endswith(".toml") else text)
-        words = [self._local(node_id, word) for word in (*container["command"], *container["args"])]
+        words = [self._local(node_id, word) for word in (*container["command"], *container.get("args", ()))]
         self._container = container
         with node.output.open("ab") as output:
             node.process = subprocess.Popen(
@@ -84,34 +86,33 @@ class Pods(Cluster):
         return super().client(node_id, password=SECRETS["client_password"], **options)
 
     def _environment(self, node_id: int) -> dict[str, str]:
+        return {**os.environ, **self.variables(node_id)}
+
+    def variables(self, node_id: int) -> dict[str, str]:
         name = f"{self._name}-{node_id - 1}"
         own = {"HOSTNAME": name}
         for each in self._container.get("env", ()):
             if "valueFrom" in each:
                 own[each["name"]] = {"metadata.name": name}[each["valueFrom"]["fieldRef"]["fieldPath"]]
             else:
-                value = re.sub(r"\$\((\w+)\)", lambda found: own[found[1]], each["value"])
+                value = re.sub(r"\$\((\w+)\)", lambda found: own[found[1]], each.get("value", ""))
                 own[each["name"]] = self._local(node_id, value)
         if "RESPRAFT_NODE_DRAIN_MS" in own:
             own["RESPRAFT_NODE_DRAIN_MS"] = "100"  # No load balancer has to notice a stop.
-        return {**os.environ, **INJECTED, **own, "PATH": f"{self._programs}:{os.environ['PATH']}"}
+        return {**INJECTED, **own, "PATH": f"{self._programs}:{os.environ['PATH']}"}
+
+    def places(self, node_id: int) -> dict[str, str]:
+        """Return what stands for the paths and addresses that a pod sees."""
+        home = self.nodes[node_id].directory
+        places = {f"/{each}/": f"{home}/{each}/" for each in MOUNTS}
+        for number, node in self.nodes.items():
+            hosts = [f"{self._name}-{number - 1}.{self._name}-nodes"]
+            hosts += ["*", "0.0.0.0", LOOPBACK] if number == node_id else []
+            for port, real in {7001: node.client_port, 7101: node.peer_port, 7201: node.http_port}.items():
+                places |= {f"{host}:{port}": f"{LOOPBACK}:{real}" for host in hosts}
+        everyone = ", ".join(f'"{LOOPBACK}:{node.client_port}"' for node in self.nodes.values())
+        return {**places, f'"{self._name}-nodes:7001"': everyone}
 
     def _local(self, node_id: int, text: str) -> str:
-        """Replace the paths and addresses in a text, as the pod sees them."""
-
-        def address(pod: int, port: str) -> str:
-            node = self.nodes[pod]
-            ports = {"7001": node.client_port, "7101": node.peer_port, "7201": node.http_port}
-            return f"{LOOPBACK}:{ports[port]}"
-
-        home = self.nodes[node_id].directory
-        text = re.sub(r"/(?:data|config|secrets|tmp|tls|backups)/", lambda found: f"{home}{found[0]}", text)
-        text = re.sub(r"(?:\*|0\.0\.0\.0):(\d+)", lambda found: address(node_id, found[1]), text)
-        text = re.sub(
-            rf"{self._name}-(\d)\.{self._name}-nodes:(\d+)",
-            lambda found: address(int(found[1]) + 1, found[2]),
-            text,
-        )
-        return text.replace(
-            f'"{self._name}-nodes:7001"', ", ".join(f'"{address(n, "7001")}"' for n in self.nodes)
-        )
+        places = self.places(node_id)
+        return re.sub("|".join(map(re.escape, places)), lambda found: places[found[0]], text)

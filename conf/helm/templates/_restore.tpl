@@ -14,8 +14,9 @@ restore.sh drives it through /tmp/state, which outlives a container, but not its
   restore() {
     echo running > /tmp/state
     rm -rf /data/restored &&
-      PYTHONUNBUFFERED=1 respraft restore "$@" --config /tmp/respraft.toml --dir /data/restored &&
-      touch /tmp/complete || echo "The restore has ended with exit code $?."
+      PYTHONUNBUFFERED=1 respraft restore "$@" --config /tmp/respraft.toml --dir /data/restored ||
+      { echo "The restore has ended with exit code $?."; return; }
+    touch /tmp/complete
   }
   while :; do
     case $(cat /tmp/state) in
@@ -23,6 +24,10 @@ restore.sh drives it through /tmp/state, which outlives a container, but not its
         # The last lines of the output say how to start a node without Kubernetes.
         restore "$@" 2>&1 | sed -u '/^Next: /,$d' | tee /tmp/output &
         wait
+        if [ -e /tmp/complete ] && [ ! -d /data/restored/raft ]; then
+          echo "This backup is of a sharded cluster. Restore it into an installation with groups." | tee -a /tmp/output
+          rm /tmp/complete
+        fi
         if [ -e /tmp/complete ]; then echo restored; else echo failed; fi > /tmp/state ;;
       running)
         echo "The restore was killed. If the pod was OOMKilled, raise resources.limits.memory." | tee -a /tmp/output
