@@ -1,26 +1,31 @@
 """A `Place` in a bucket of S3, or of a server with its API. obstore reads most AWS variables itself.
 
-The text of its errors can have the access key, which some servers repeat. So only their codes are shown.
+Requests are repeated here (`retries.py`), because obstore does so in silence, and counts the time of a
+download from its beginning. Only the parts of an upload are left to it: it has no call for a single one.
 """
 
 import errno
 import io
 import os
 import re
+import select
 import threading
-from collections.abc import Iterator
-from concurrent.futures import Future
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import wait
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
-from functools import cache
+from functools import cache, partial
+from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, TypeVar
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from respraft.backup.archive import CHUNK_BYTES
+from respraft.backup.object_errors import RangeError, error_of
+from respraft.backup.retries import PAUSE_S_MAX, SLOW_S, TransientError, current_retries, on_thread
 from respraft.config import ConfigError
 from respraft.config.buckets import SCHEME
 
@@ -38,19 +43,11 @@ UNKNOWN_BYTES: Final = 256 << 30
 REQUEST_S: Final = 40
 """How long a request may take, and a download may be silent."""
 
-RETRIES: Final = 8
-RETRY_S: Final = 5
-"""How often and for how long one that fails is repeated."""
+ABORT_S: Final = 2
+"""How long an interrupted upload gets to remove its parts."""
 
 BYTES_PER_RETRY_S: Final = 256 << 20
-"""A large upload has more to lose. It gets a second for so many bytes, up to REQUEST_S."""
-
-_REMEDIES: Final = {
-    "301": "Set AWS_REGION to the region of the bucket",
-    "400": "Check AWS_REGION, AWS_ENDPOINT_URL and AWS_SESSION_TOKEN",
-    "403": "Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, their permissions, and the clock of this host",
-    "404": "Check the names of the bucket and the object",
-}
+"""A large upload has more to lose. A node retries it a second for so many bytes, up to REQUEST_S."""
 
 _OTHER_LOGINS: Final = (
     "AWS_ACCESS_KEY_ID",
@@ -62,12 +59,13 @@ _OTHER_LOGINS: Final = (
 )
 """Without any of these, obstore asks the metadata service of EC2."""
 
+_T = TypeVar("_T")
 
-@cache
-def _store_of(
-    bucket: str, variables: frozenset[tuple[str, str]], *, streams: bool = False, retry_s: int = RETRY_S
+
+def _new_store(
+    bucket: str, given: Mapping[str, str], *, offset: int | None = None, retry_s: float = 0, **config: Any
 ) -> S3Store:
-    given = dict(variables)
+    """With `offset`, it is for downloads, and asks for the bytes from there on."""
     endpoint = next(
         filter(None, map(given.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), ""
     )
@@ -84,8 +82,10 @@ def _store_of(
             "`aws configure export-credentials --format env` prints the variables of one"
         )
     options: Any = {"allow_http": endpoint.startswith("http:"), "timeout": timedelta(seconds=REQUEST_S)}
-    if streams:
+    if offset is not None:
         options |= {"read_timeout": options["timeout"], "timeout": timedelta(days=30)}
+    if offset:
+        options["default_headers"] = {"Range": f"bytes={offset}-"}
     try:
         if name := given.get("AWS_CA_BUNDLE", ""):
             options["root_certificate"] = Path(name).read_bytes()
@@ -94,9 +94,11 @@ def _store_of(
             disable_bulk_delete=True,  # Some servers lack it.
             client_options=options,
             retry_config={
-                "max_retries": RETRIES * retry_s // RETRY_S,
+                "max_retries": 1000 if retry_s else 0,
                 "retry_timeout": timedelta(seconds=retry_s),
+                "backoff": {"max_backoff": timedelta(seconds=PAUSE_S_MAX)},
             },
+            **config,
         )
     except OSError as error:
         raise ConfigError(f"AWS_CA_BUNDLE: {error.filename} cannot be read: {error.strerror}") from None
@@ -104,20 +106,27 @@ def _store_of(
         raise ConfigError(f"one of these variables has a wrong value: {', '.join(sorted(given))}") from None
 
 
-def _variables() -> frozenset[tuple[str, str]]:
-    return frozenset(each for each in os.environ.items() if each[0].startswith("AWS_") and each[1])
+class _Client:
+    """What the places below one URL share."""
+
+    def __init__(self, bucket: str) -> None:
+        self.variables: Final = {k: v for k, v in os.environ.items() if k.startswith("AWS_") and v}
+        self.retries: Final = current_retries()
+        self.store: Final = cache(partial(_new_store, bucket, self.variables))
+        self.store()
+        self.store(offset=0)  # Or each thread of a reader would make one.
 
 
 def object_place(bucket: str, key: str) -> "ObjectPlace":
     """Return a place, without a request. Raises ConfigError if the variables cannot work."""
-    return ObjectPlace(_store_of(bucket, _variables()), bucket, key)
+    return ObjectPlace(_Client(bucket), bucket, key)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class ObjectPlace:
     """A directory exists while an object's key begins with it."""
 
-    store: S3Store
+    client: _Client = field(compare=False)
     bucket: str
     key: str
 
@@ -125,7 +134,7 @@ class ObjectPlace:
         return f"{SCHEME}{self.bucket}/{self.key}".removesuffix("/")
 
     def __truediv__(self, name: str) -> "ObjectPlace":
-        return ObjectPlace(self.store, self.bucket, f"{self.key}/{name}".removeprefix("/"))
+        return ObjectPlace(self.client, self.bucket, f"{self.key}/{name}".removeprefix("/"))
 
     @property
     def name(self) -> str:
@@ -133,12 +142,17 @@ class ObjectPlace:
 
     @property
     def parent(self) -> "ObjectPlace":
-        return ObjectPlace(self.store, self.bucket, self.key.rpartition("/")[0])
+        return ObjectPlace(self.client, self.bucket, self.key.rpartition("/")[0])
 
     def is_file(self) -> bool:
-        with suppress(FileNotFoundError), self.asking():
-            return bool(self.key and self.store.head(self.key))
-        return False
+        try:
+            return bool(self.key and self.ask(lambda: self.client.store().head(self.key)))
+        except FileNotFoundError:
+            return False
+        except OSError as error:
+            if not isinstance(error, TransientError):
+                self.open().close()  # The answer to a HEAD lacks the server's message.
+            raise
 
     def is_dir(self) -> bool:
         return any(self._listed()) or not self.key
@@ -158,98 +172,184 @@ class ObjectPlace:
     @contextmanager
     def create(self, size: int | None = None) -> Iterator[BinaryIO]:
         # Only `put` aborts an upload that fails. It wants to read the content, so it gets a thread.
-        size = UNKNOWN_BYTES if size is None else size
-        part_bytes, retry_s = max(PART_BYTES, size // PARTS_MAX), min(size // BYTES_PER_RETRY_S, REQUEST_S)
-        store = _store_of(self.bucket, _variables(), retry_s=retry_s) if retry_s > RETRY_S else self.store
-        (reading, writing), is_whole, ended = os.pipe(), threading.Event(), Future[None]()
+        (reading, writing), is_whole = os.pipe(), threading.Event()
 
-        def parts(pipe: BinaryIO) -> Iterator[bytes]:
+        def chunks(pipe: BinaryIO) -> Iterator[bytes]:
             yield from iter(lambda: pipe.read(CHUNK_BYTES), b"")
             if not is_whole.is_set():
                 raise InterruptedError
 
         def upload() -> None:
             with os.fdopen(reading, "rb") as pipe:
-                try:
-                    with self.asking():
-                        store.put(self.key, parts(pipe), chunk_size=part_bytes, max_concurrency=PARTS_AT_ONCE)
-                    ended.set_result(None)
-                except BaseException as error:
-                    ended.set_exception(error)
+                _Upload(self, chunks(pipe), UNKNOWN_BYTES if size is None else size).run()
 
-        thread = threading.Thread(target=upload, name="respraft-upload", daemon=True)
-        thread.start()
+        ended = on_thread(upload)
         try:
-            with suppress(BrokenPipeError), os.fdopen(writing, "wb") as file:  # `ended` has the reason.
-                yield file
+            with suppress(BrokenPipeError), _Pipe(writing, self) as pipe:  # `ended` has the reason.
+                yield (file := io.BufferedWriter(pipe))
                 file.flush()
                 is_whole.set()
-        finally:
-            thread.join(RETRY_S)
-        ended.result()
+        except BaseException:
+            wait([ended], ABORT_S)
+            raise
+        self.client.retries.result_of(self, ended)
 
     def read_bytes(self) -> bytes:
-        with self.asking():
-            return bytes(self.store.get(self.key).bytes())
+        return b"".join(iter(_Download(self).next_chunk, b""))
 
     def write_bytes(self, data: bytes) -> None:
-        with self.asking():
-            is_large = len(data) > 2 * PART_BYTES
-            self.store.put(self.key, data, use_multipart=is_large, max_concurrency=PARTS_AT_ONCE)
+        chunks = (data[at : at + CHUNK_BYTES] for at in range(0, len(data), CHUNK_BYTES))
+        _Upload(self, chunks, len(data)).run()
 
     def delete(self) -> None:
-        with suppress(FileNotFoundError), self.asking():
-            self.store.delete(self.key)
+        with suppress(FileNotFoundError):
+            self.ask(lambda: self.client.store().delete(self.key))
 
     def remove_unfinished(self, pattern: str) -> None:
         """Do nothing: the parts of a killed upload are no objects. A lifecycle rule removes them."""
 
-    @contextmanager
-    def asking(self) -> Iterator[None]:
+    def ask(self, request: Callable[[], _T]) -> _T:
+        """Run a request, with retries."""
+        retries = self.client.retries
+        return retries.run(lambda: retries.interruptibly(self, lambda: self.ask_once(request)))
+
+    def ask_once(self, request: Callable[[], _T]) -> _T:
         """Turn the errors of a request into OSError."""
         try:
-            yield
+            return request()
         except (BaseError, FileNotFoundError, ValueError) as error:
-            raise OSError(*_reason_of(str(error)), str(self)) from None
+            if getattr(error, "filename", None):  # An inner call has done so.
+                raise
+            raise error_of(str(error), str(self), self.client.variables) from None
 
     def _listed(self) -> tuple[dict[str, int], list[str]]:
-        with self.asking():
-            found = self.store.list_with_delimiter(self.key)
+        found = self.ask(lambda: self.client.store().list_with_delimiter(self.key))
         files = {o["path"].rpartition("/")[2]: o["size"] for o in found["objects"] if o["path"] != self.key}
         return files, [key.rpartition("/")[2] for key in found["common_prefixes"] if key != self.key]
 
 
-def _reason_of(text: str) -> tuple[int, str]:
-    found, code = re.search(r"status code: (\d+)", text), re.search(r"<Code>(\w{1,50})</Code>", text)
-    status = found[1] if found else "301" if "redirect" in text.lower() else ""
-    if "/latest/" in text and not code:
-        return errno.EACCES, "this host has no role. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-    if status:
-        answer = f"the object storage answers {status}{f' {code[1]}' if code else ''}"
-        number = {"403": errno.EACCES, "404": errno.ENOENT}.get(status, errno.EIO)
-        return number, f"{answer}. {_REMEDIES.get(status, 'Check that server')}"
-    if "certificate" in text.lower():
-        return errno.EIO, "the certificate of the object storage is not trusted. Check AWS_CA_BUNDLE"
-    return errno.EIO, "the object storage gives no valid answer. Check AWS_ENDPOINT_URL and the network"
-
-
 class _Download(io.RawIOBase):
-    """Reads an object in one request, because rclone answers one for a range with the wrong status."""
+    """Reads an object. After a failure it asks for the rest, and each new byte renews the retries."""
 
     def __init__(self, place: ObjectPlace) -> None:
-        store = _store_of(place.bucket, _variables(), streams=True)
-        with place.asking():
-            self._chunks = iter(store.get(place.key).stream(CHUNK_BYTES))
         self._place = place
+        answer = place.ask(lambda: place.client.store(offset=0).get(place.key))
+        self._meta = answer.meta
+        self._chunks: Iterator[bytes] | None = iter(answer.stream(0))  # What it gathers, a failure drops.
+        self._offset = 0
         self._rest = memoryview(b"")
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any, /) -> int:
-        if not self._rest:
-            with self._place.asking():
-                self._rest = memoryview(next(self._chunks, b""))
+        self._rest = self._rest or memoryview(self.next_chunk())
         part, self._rest = self._rest[: len(buffer)], self._rest[len(buffer) :]
         buffer[: len(part)] = part
         return len(part)
+
+    def next_chunk(self) -> bytes:
+        return self._place.ask(self._receive) if self._offset < self._meta["size"] else b""
+
+    def _receive(self) -> bytes:
+        chunks, self._chunks = self._chunks or self._resumed(), None
+        if not (chunk := next(filter(len, chunks), b"")):
+            raise TransientError(errno.EIO, "the object storage sends too few bytes", str(self._place))
+        self._chunks = chunks
+        self._offset += len(chunk)
+        return bytes(chunk)
+
+    def _resumed(self) -> Iterator[bytes]:
+        place, offset, size = self._place, self._offset, self._meta["size"]
+        try:
+            store = place.client.store(offset=0)
+            answer = place.ask_once(lambda: store.get(place.key, options={"range": {"offset": offset}}))
+            known_by_size = {size: 0}
+        except RangeError:
+            # With the status 200, rclone sends the range, and other servers all. obstore takes such an
+            # answer only if it does not know of the range.
+            answer = _new_store(place.bucket, place.client.variables, offset=offset).get(place.key)
+            known_by_size = {size - offset: 0, size: offset}
+        known = known_by_size.get(answer.meta["size"])
+        if known is None or _version_of(answer.meta) != _version_of(self._meta):
+            raise OSError(errno.ESTALE, "the object was replaced while it was read. Try again", str(place))
+        return _without_first(known, iter(answer.stream(0)))
+
+
+def _version_of(meta: Mapping[str, object]) -> object:
+    return meta["e_tag"] or meta["last_modified"]
+
+
+def _without_first(count: int, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    for chunk in chunks:
+        if len(chunk) > count:
+            yield chunk[count:]
+        count = max(0, count - len(chunk))
+
+
+class _Upload:
+    """Writes an object. It keeps the beginning, so that it can start again until a part is accepted."""
+
+    def __init__(self, place: ObjectPlace, chunks: Iterator[bytes], size: int) -> None:
+        self._place = place
+        self._chunks = chunks
+        self._part_bytes = max(PART_BYTES, size // PARTS_MAX)
+        self._retry_s = max(place.client.retries.seconds, min(size // BYTES_PER_RETRY_S, REQUEST_S))
+        self._kept = list(islice(chunks, PART_BYTES // CHUNK_BYTES + 1))
+        self._can_restart = True
+
+    def run(self) -> None:
+        try:
+            self._place.ask(self._put)
+        except OSError:
+            self._kept.clear()  # The error refers to it until the next garbage collection.
+            raise
+
+    def _put(self, **config: str) -> None:
+        place = self._place
+        if sum(map(len, self._kept)) <= PART_BYTES:
+            put = partial(place.client.store(**config).put, file=iter(self._kept), use_multipart=False)
+        else:
+            put = partial(place.client.store(retry_s=self._retry_s, **config).put, file=self._content())
+        try:
+            place.ask_once(lambda: put(place.key, chunk_size=self._part_bytes, max_concurrency=PARTS_AT_ONCE))
+        except TransientError as error:
+            if self._can_restart:
+                raise
+            raise OSError(error.errno, error.strerror, error.filename) from None
+
+    def _content(self) -> Iterator[bytes]:
+        yield from self._kept
+        kept_max = (PARTS_AT_ONCE + 1) * self._part_bytes // CHUNK_BYTES
+        try:
+            for chunk in self._chunks:
+                self._kept.append(chunk)
+                if not self._can_restart or len(self._kept) > kept_max:
+                    self._kept, self._can_restart = [], False
+                yield chunk
+        except Exception:
+            self._can_restart = False  # It would take the beginning for the whole.
+            raise
+
+
+class _Pipe(io.FileIO):
+    """The way into an upload. That it stays full is the only sign that obstore repeats a part."""
+
+    def __init__(self, descriptor: int, place: ObjectPlace) -> None:
+        super().__init__(descriptor, "wb")
+        os.set_blocking(descriptor, False)
+        self._place = place
+        self._is_interrupted = False
+        self._room = select.poll()
+        self._room.register(descriptor, select.POLLOUT)
+
+    def write(self, data: Any, /) -> int:
+        if self._is_interrupted:  # A compressor flushes on its way out, and would wait again.
+            return len(data)
+        try:
+            while not self._room.poll(SLOW_S * 1000):
+                self._place.client.retries.note_delay(self._place)
+        except KeyboardInterrupt:
+            self._is_interrupted = True
+            raise
+        return super().write(data)

@@ -252,9 +252,12 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
+    from respraft.backup.retries import patience
+
     if "settings" in arguments:  # Its errors may have several lines, which `run_tool` would escape.
         arguments.node_config = settings.configuration(arguments)
-    return run_tool(_run, arguments)
+    with patience(warn):
+        return run_tool(_run, arguments)
 
 
 def _run(arguments: argparse.Namespace) -> int:
