@@ -46,6 +46,10 @@ class RangeError(OSError):
     """The answer to a request for a range does not have the status 206."""
 
 
+class ChecksumError(OSError):
+    """An upload is refused, perhaps because it has no checksum."""
+
+
 def error_of(text: str, place: str, variables: Mapping[str, str]) -> OSError:
     summary, _, details = text.partition("\n\nDebug source:")
     answer = re.search(r"non-2xx status code: (\d+)[^:]*:(.*)", summary, re.DOTALL)
@@ -53,7 +57,10 @@ def error_of(text: str, place: str, variables: Mapping[str, str]) -> OSError:
         text = "this host has no role. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         return _transient(errno.EACCES, text, place, NODE_S)
     if answer:
-        return _refusal(answer[1], answer[2], place, variables)
+        error = _refusal(answer[1], answer[2], place, variables)
+        lacks_checksum = answer[1] == "400" and re.search(r"(?i)md5|checksum|InvalidRequest", answer[2])
+        hides_cause = answer[1] == "403" and re.search(r"DELETE \S+\?uploadId=", summary)  # A refused abort.
+        return ChecksumError(error.errno, error.strerror, place) if lacks_checksum or hides_cause else error
     if body := summary.partition("Server returned error response:")[2]:
         return _refusal("200", body, place, variables)
     if "inner: BareRedirect" in details:

@@ -24,7 +24,7 @@ from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from respraft.backup.archive import CHUNK_BYTES
-from respraft.backup.object_errors import RangeError, error_of
+from respraft.backup.object_errors import ChecksumError, RangeError, error_of
 from respraft.backup.retries import PAUSE_S_MAX, SLOW_S, TransientError, current_retries, on_thread
 from respraft.config import ConfigError
 from respraft.config.buckets import SCHEME
@@ -58,6 +58,8 @@ _OTHER_LOGINS: Final = (
     "AWS_SKIP_SIGNATURE",
 )
 """Without any of these, obstore asks the metadata service of EC2."""
+
+_CHECKSUM: Final = {"checksum_algorithm": "SHA256"}
 
 _T = TypeVar("_T")
 
@@ -113,6 +115,7 @@ class _Client:
         self.variables: Final = {k: v for k, v in os.environ.items() if k.startswith("AWS_") and v}
         self.retries: Final = current_retries()
         self.store: Final = cache(partial(_new_store, bucket, self.variables))
+        self.upload_config: dict[str, str] = {}
         self.store()
         self.store(offset=0)  # Or each thread of a reader would make one.
 
@@ -300,10 +303,22 @@ class _Upload:
 
     def run(self) -> None:
         try:
-            self._place.ask(self._put)
+            self._place.ask(self._attempt)
         except OSError:
             self._kept.clear()  # The error refers to it until the next garbage collection.
             raise
+
+    def _attempt(self) -> None:
+        """Send checksums only to a bucket that wants them, as with Object Lock: some servers refuse them."""
+        client = self._place.client
+        config = client.upload_config
+        try:
+            self._put(**config)
+        except ChecksumError:
+            if config or not self._can_restart or "AWS_CHECKSUM_ALGORITHM" in client.variables:
+                raise
+            self._put(**_CHECKSUM)
+            client.upload_config = _CHECKSUM
 
     def _put(self, **config: str) -> None:
         place = self._place
