@@ -111,6 +111,7 @@ class Archiver:
         self._outside = outside
         self._files: NodeArchive | None = None
         self._checked_s: float | None = None
+        self._begun: Point | None = None  # The last backup that has begun.
         self._has_warned = False
         self._one_step = asyncio.Lock()
         skipped = filter(None, map(log.entry, skipped_indexes(node.config.node.data_dir)))
@@ -131,6 +132,7 @@ class Archiver:
 
     def note_snapshot(self, point: Point) -> None:
         """After a gap, go on behind the backup that has just begun."""
+        self._begun = point
         if self.span is None and self._checked_s is not None:
             [self.span] = spans_of([segment_of(point)])
 
@@ -222,9 +224,7 @@ class Archiver:
         self._checked_s = asyncio.get_running_loop().time()
         if self.span is not known:
             return  # A backup has begun meanwhile.
-        others = spans_of([segment_of(self.newest)]) if self.newest else []
-        if known is not None and known.after == known.last:
-            others.append(known)
+        others = [spans_of([segment_of(each)])[0] for each in (self.newest, self._begun) if each]
         # If disks were set back, the files have entries that the log lacks. No segment may pass them by.
         others = [span for span in others if not found or span.last >= found[0].last]
         self.span = next((span for span in found + others if self._log.continues(*span.last)), None)
