@@ -58,7 +58,8 @@ class ControlPlane:
         eventually(self._is_ready, TIMEOUT_S, what="the API server starts")
         self._start(
             "kube-controller-manager --kubeconfig config --secure-port 0 --leader-elect=false "
-            "--controllers statefulset,serviceaccount,disruption,garbagecollector"
+            "--controllers statefulset,serviceaccount,disruption,garbagecollector,"
+            "deployment,replicaset,job,pvc-protection"
         )
 
     def request(self, method: str, path: str, body: object = None) -> Any:
