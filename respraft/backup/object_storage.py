@@ -148,10 +148,13 @@ class ObjectPlace:
         return ObjectPlace(self.client, self.bucket, self.key.rpartition("/")[0])
 
     def is_file(self) -> bool:
+        return bool(self.key) and self.size() is not None
+
+    def size(self) -> int | None:
         try:
-            return bool(self.key and self.ask(lambda: self.client.store().head(self.key)))
+            return self.ask(lambda: self.client.store().head(self.key))["size"]
         except FileNotFoundError:
-            return False
+            return None
         except OSError as error:
             if not isinstance(error, TransientError):
                 self.open().close()  # The answer to a HEAD lacks the server's message.
@@ -299,14 +302,26 @@ class _Upload:
         self._part_bytes = max(PART_BYTES, size // PARTS_MAX)
         self._retry_s = max(place.client.retries.seconds, min(size // BYTES_PER_RETRY_S, REQUEST_S))
         self._kept = list(islice(chunks, PART_BYTES // CHUNK_BYTES + 1))
+        self._taken_bytes = sum(map(len, self._kept))
+        self._has_parts = self._taken_bytes > PART_BYTES
+        self._has_taken_all = False
         self._can_restart = True
 
     def run(self) -> None:
+        place, is_new = self._place, False
         try:
-            self._place.ask(self._attempt)
+            is_new = self._has_parts and not place.is_file()
+            place.ask(self._attempt)
         except OSError:
             self._kept.clear()  # The error refers to it until the next garbage collection.
-            raise
+            if not (is_new and self._has_taken_all and self._has_arrived()):
+                raise
+
+    def _has_arrived(self) -> bool:
+        """Tell whether only the last answer was lost. A repetition of that request may find no upload."""
+        with suppress(OSError):
+            return self._place.size() == self._taken_bytes
+        return False
 
     def _attempt(self) -> None:
         """Send checksums only to a bucket that wants them, as with Object Lock: some servers refuse them."""
@@ -322,7 +337,7 @@ class _Upload:
 
     def _put(self, **config: str) -> None:
         place = self._place
-        if sum(map(len, self._kept)) <= PART_BYTES:
+        if not self._has_parts:
             put = partial(place.client.store(**config).put, file=iter(self._kept), use_multipart=False)
         else:
             put = partial(place.client.store(retry_s=self._retry_s, **config).put, file=self._content())
@@ -339,12 +354,14 @@ class _Upload:
         try:
             for chunk in self._chunks:
                 self._kept.append(chunk)
+                self._taken_bytes += len(chunk)
                 if not self._can_restart or len(self._kept) > kept_max:
                     self._kept, self._can_restart = [], False
                 yield chunk
         except Exception:
             self._can_restart = False  # It would take the beginning for the whole.
             raise
+        self._has_taken_all = True
 
 
 class _Pipe(io.FileIO):

@@ -109,6 +109,17 @@ def test_an_upload_that_has_dropped_its_beginning_does_not_start_again(bucket, f
     assert bucket.objects == {"file": CONTENT}
 
 
+def test_an_upload_succeeds_if_only_its_last_answer_is_lost(bucket, file):
+    bucket.fault = lambda each: (
+        each.kind == "COMPLETE" and bucket.uploads and bucket.answer(each) and NO_ANSWER
+    )
+    write(file / "new", CONTENT * 90)
+    bucket.fault = lambda request: request.kind == "COMPLETE" and refusal(404, "NoSuchUpload")
+    for name in ("new", "other"):
+        with pytest.raises(OSError, match="NoSuchUpload"):
+            write(file / name, CONTENT[::-1] * 90)
+
+
 def test_threads_share_one_notice(bucket, file, notices):
     together = threading.Barrier(8)
 
