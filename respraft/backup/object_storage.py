@@ -258,12 +258,23 @@ class _Download(io.RawIOBase):
         return self._place.ask(self._receive) if self._offset < self._meta["size"] else b""
 
     def _receive(self) -> bytes:
+        """Return the next bytes. If a failure follows some, the next call raises it."""
         chunks, self._chunks = self._chunks or self._resumed(), None
-        if not (chunk := next(filter(len, chunks), b"")):
-            raise TransientError(errno.EIO, "the object storage sends too few bytes", str(self._place))
+        received, end = [], min(self._offset + CHUNK_BYTES, self._meta["size"])
+        try:
+            while self._offset < end:
+                if (chunk := next(chunks, None)) is None:
+                    raise TransientError(
+                        errno.EIO, "the object storage sends too few bytes", str(self._place)
+                    )
+                received.append(chunk)
+                self._offset += len(chunk)
+        except (BaseError, TransientError) as error:
+            if not any(map(len, received)):
+                raise
+            chunks = _failing(error.with_traceback(None))
         self._chunks = chunks
-        self._offset += len(chunk)
-        return bytes(chunk)
+        return b"".join(received)
 
     def _resumed(self) -> Iterator[bytes]:
         place, offset, size = self._place, self._offset, self._meta["size"]
@@ -284,6 +295,11 @@ class _Download(io.RawIOBase):
 
 def _version_of(meta: Mapping[str, object]) -> object:
     return meta["e_tag"] or meta["last_modified"]
+
+
+def _failing(error: Exception) -> Iterator[bytes]:
+    yield from ()
+    raise error
 
 
 def _without_first(count: int, chunks: Iterator[bytes]) -> Iterator[bytes]:
