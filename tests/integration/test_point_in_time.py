@@ -232,6 +232,53 @@ def test_a_restored_cluster_neither_mixes_with_nor_deletes_the_old_history(saved
         assert keys_in(tmp_path / history) == set(keys)
 
 
+def test_verify_restores_the_newest_point_of_a_sound_directory(saved):
+    report = document("verify", saved)
+    assert (report["valid"], report["problems"], report["histories"][0]["newest"]["keys"]) == (True, [], 1)
+    assert "no point from that time on" in run("verify", saved, "--since", "2999-01-01 UTC", code=2)
+
+
+@pytest.mark.parametrize("pattern", ["*.backup", "archive/*/node-2/*/*.entries"])
+def test_verify_names_a_damaged_file_that_no_restore_would_read(saved, pattern):
+    [own], [backup] = saved.glob("archive/*/node-1"), saved.glob("*.backup")
+    shutil.copytree(own, own.with_name("node-2"))
+    shutil.copy(backup, backup.with_name(backup.name.replace("node-1", "node-2")))
+    flip_a_bit(bad := min(saved.glob(pattern)))
+    report = document("verify", saved)
+    assert [(each["kind"], each["file"]) for each in report["problems"]] == [("damaged", str(bad))]
+    assert (report["valid"], report["exit_code"], report["histories"][0]["newest"]["keys"]) == (False, 2, 1)
+
+
+@pytest.mark.parametrize(
+    ("harm", "words"),
+    [
+        (lambda place: segment_with(place, "b").unlink(), "a gap from"),
+        (lambda place: shutil.rmtree(place / "archive"), "lacks its archive"),
+        (lambda place: min(place.glob("*.backup")).unlink(), "lacks a backup"),
+    ],
+)
+def test_verify_tells_what_is_missing(saved, harm, words):
+    harm(saved)
+    assert words in run("verify", saved, code=2)
+
+
+def test_verify_tells_an_unreadable_file_from_a_damaged_one(saved):
+    (saved / "cold.backup").symlink_to("/proc/self/mem")  # Reading its first byte gives EIO.
+    assert "1 unreadable" in run("verify", saved, code=3)
+
+
+def test_a_point_is_exported(saved, tmp_path):
+    [flush] = found(saved, "--command", "FLUSHALL")
+    assert "Wrote 3 keys" in run("export", saved, tmp_path / "then.rdb", "--before", flush["before"])
+    assert "Wrote 1 key " in run("export", saved, tmp_path / "now.rdb")
+
+
+def test_find_can_begin_with_the_newest_command(saved):
+    assert found(saved, "--newest-first", "--limit", 10**30) == found(saved)[::-1]
+    assert '"d"' in run("find", saved, "--newest-first", "--command", "SET", "--limit", 1)
+    assert "Check its spelling" in run("find", saved, "--command", "FLUSHAL", code=1)
+
+
 def test_a_stray_segment_does_not_end_a_replay_early(saved, tmp_path):
     [flush], real = found(saved, "--command", "FLUSHALL"), segment_with(saved, "b")
     after_ms = int(real.name.split("-")[0]) - 1
@@ -425,7 +472,7 @@ def test_each_cut_through_a_move_has_each_key_although_the_clocks_differ(tmp_pat
     place, keys = tmp_path / "saved", {f"key:{number}" for number in range(300)}
     with Sharded(tmp_path, nodes=1) as groups:
         for number, group in groups.groups.items():
-            group.configure(1, **archiving(place / f"group-{number}"))
+            group.configure(1, cluster={"id": f"pods-{number}"}, **archiving(place / f"group-{number}"))
         groups[2].nodes[1].environment = clocks.clock_ahead(2)
         groups.start()
         eventually(lambda: len(spans(place)) == 2)
@@ -452,10 +499,11 @@ def test_each_cut_through_a_move_has_each_key_although_the_clocks_differ(tmp_pat
     assert "when moving slots had arrived" in text
     with Sharded(tmp_path / "new", nodes=1) as new:
         for number, group in new.groups.items():
-            own = ["--dir", tmp_path / "own", "--port", group.nodes[1].client_port - 10 * (number - 1)]
-            alone = run("restore", place, "--until", purged, "--group", number, *own)
-            assert re.search(r"Group .*backup", alone)[0] in text
-            (tmp_path / f"own/group-{number}").rename(group.nodes[1].data)
+            alone = run("restore", place, "--until", purged, "--group", number, "--dir", tmp_path / "own")
+            as_a_pod = ["--dir", group.nodes[1].data, "--port", group.nodes[1].client_port, "--node-sharded"]
+            pod = run("restore", place, "--until", purged, *as_a_pod, "--cluster-id", f"pods-{number}")
+            assert all(re.search(r"Group .*backup", each)[0] in text for each in (alone, pod))
+            group.configure(1, cluster={"id": f"pods-{number}"})
         run("shard", "repair", *new.start().addresses())
         with new.client() as client:
             assert all(client.get(key) == key.encode() for key in keys)

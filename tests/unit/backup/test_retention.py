@@ -6,42 +6,13 @@ from datetime import UTC, datetime
 import pytest
 
 from respraft.backup import log_archive
-from respraft.backup.archive import FORMAT, BadBackup, Manifest, pack
+from respraft.backup.archive import BadBackup
 from respraft.backup.log_archive import NodeArchive, Segment
 from respraft.backup.places import place_of
-from respraft.backup.points import Point, Share, Stamp, history_of
+from respraft.backup.points import Stamp
 from respraft.backup.reader import Reader
-from respraft.backup.retention import OwnBackups
 from respraft.raft.message import Entry
-
-
-def stamp(index):
-    return Stamp(1000 * index, index)
-
-
-def share(group, *ranges):
-    return Share("sharded", group, ranges, {1: 1, 2: 2})
-
-
-class Node:
-    def __init__(self, directory, origin=1, **options):
-        self.own = OwnBackups(place_of(directory), "orders", 1, history_of(origin), **options)
-        self.archive = NodeArchive(place_of(directory), self.own.history, 1)
-
-    def save(self, index, year=2026, **more):
-        """Index 0: as 0.4.0 does."""
-        point = Point(self.own.history, stamp(index), 1000 * index + 1, 0, **more) if index else None
-        about = {"version": "", "cluster_id": "orders", "node_id": 1, "taken": "", "files": [("CURRENT", 0)]}
-        with self.own.new_file(datetime(year, 5, 1, tzinfo=UTC)).create() as file:
-            pack(file, Manifest(format=FORMAT, point=point, **about), lambda *_: b"")
-
-    def log(self, after, last, offset_ms=0):
-        entries = [Entry(index, 1, 1000 * index, 0, b"") for index in range(after + 1, last + 1)]
-        self.archive.append(Segment(stamp(after), stamp(last), 1000 * last, offset_ms), entries, 0)
-
-    def left(self, keep):
-        self.own.prune(self.own.look(int), keep, int)
-        return [each.point.last.entry for each in self.own.look(int)]
+from tests.unit.backup.saving import Node, mark, share, stamp
 
 
 @pytest.fixture
@@ -110,6 +81,31 @@ def test_another_copy_replaces_one_that_the_disk_cannot_read(node, tmp_path):
     bad.symlink_to("/proc/self/mem")  # Reading its first byte gives EIO.
     [log] = Reader(place_of(tmp_path)).logs.values()
     assert len(next(log.entries_after(stamp(1)))) == 2
+
+
+@pytest.mark.parametrize(
+    ("suffix", "is_noted", "keep", "oldest"),
+    [
+        (".cold", False, 3, 1),
+        (".cold", False, 1, 1),
+        (".cold", True, 3, 1),
+        (".cold", True, 1, 8),
+        (".locked", True, 1, 1),
+    ],
+)
+def test_a_backup_that_stays_keeps_its_archive(tmp_path, suffix, is_noted, keep, oldest):
+    node = Node(tmp_path, names_history=True)
+    first, _, _ = node.save(1), node.save(5), node.save(9)
+    for after in range(1, 10):
+        node.log(after, after + 1)
+    if is_noted:
+        node.left(3)
+    mark(first, suffix)
+    restarted = Node(tmp_path, names_history=True).own
+    warnings = restarted.prune(restarted.look(int), keep, int)
+    [span] = Reader(place_of(tmp_path)).whole_catalog().histories[restarted.history].spans
+    assert (span.after, first.is_file()) == (stamp(oldest), oldest == 1)
+    assert (first.name in str(warnings)) == (suffix == ".locked" or not is_noted)
 
 
 def test_a_burst_of_extra_backups_deletes_no_regular_one(node):

@@ -1,0 +1,73 @@
+"""Writes what a node saves, without data. Entry N has the time of N seconds."""
+
+from datetime import UTC, datetime
+
+from respraft.backup.archive import FORMAT, Manifest, pack
+from respraft.backup.log_archive import NodeArchive, Segment
+from respraft.backup.places import LocalPlace, place_of
+from respraft.backup.points import Point, Share, Stamp, history_of
+from respraft.backup.retention import OwnBackups
+from respraft.raft.message import Entry
+
+
+def stamp(index):
+    return Stamp(1000 * index, index)
+
+
+def share(group, *ranges):
+    return Share("sharded", group, ranges, {1: 1, 2: 2})
+
+
+class Node:
+    def __init__(self, directory, origin=1, cluster_id="orders", node_id=1, **options):
+        place, self.cluster_id = (
+            place_of(directory) if isinstance(directory, str) else Cold(directory),
+            cluster_id,
+        )
+        self.own = OwnBackups(place, cluster_id, node_id, history_of(origin), **options)
+        self.archive = NodeArchive(place, self.own.history, node_id)
+
+    def save(self, index, year=2026, **more):
+        """Index 0: as 0.4.0 does."""
+        point = Point(self.own.history, stamp(index), 1000 * index + 1, 0, **more) if index else None
+        about = {
+            "version": "",
+            "cluster_id": self.cluster_id,
+            "node_id": 1,
+            "taken": "",
+            "files": [("CURRENT", 0)],
+        }
+        with (place := self.own.new_file(datetime(year, 5, 1, tzinfo=UTC))).create() as file:
+            pack(file, Manifest(format=FORMAT, point=point, **about), lambda *_: b"")
+        return place
+
+    def log(self, after, last, offset_ms=0, quiet_ms=0):
+        entries = [Entry(index, 1, 1000 * index, 0, b"") for index in range(after + 1, last + 1)]
+        self.archive.append(Segment(stamp(after), stamp(last), 1000 * last + quiet_ms, offset_ms), entries, 0)
+
+    def left(self, keep):
+        self.own.prune(self.own.look(int), keep, int)
+        return [each.point.last.entry for each in self.own.look(int)]
+
+
+class Cold(LocalPlace):
+    """A file cannot be read while there is one with its name and `.cold`, nor deleted with `.locked`."""
+
+    def __truediv__(self, name):
+        return Cold(self.path / name)
+
+    def open(self):
+        self._refuse(".cold")
+        return super().open()
+
+    def delete(self):
+        self._refuse(".locked")
+        super().delete()
+
+    def _refuse(self, suffix):
+        if self.path.with_suffix(suffix).exists():
+            raise PermissionError(13, suffix)
+
+
+def mark(file, suffix):
+    file.path.with_suffix(suffix).touch()

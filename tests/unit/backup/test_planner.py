@@ -1,0 +1,87 @@
+"""Which history, backups and ends a restore takes."""
+
+import pytest
+
+from respraft.backup.archive import BadBackup
+from respraft.backup.log_archive import QUIET_MS
+from respraft.backup.planner import PRESUMED_MS, Planner, Target
+from respraft.backup.points import history_of, time_text
+from respraft.backup.reader import Reader
+from tests.unit.backup.saving import Cold, Node, mark, share
+
+
+def plan(directory, **target):
+    reader = Reader(Cold(directory))
+    return reader.plan(Planner(reader.catalog, Target(**target)))
+
+
+def chosen(directory, **target):
+    return [int(step.history.name, 16) for step in plan(directory, **target).steps]
+
+
+def history(directory, origin, cluster_id, first, last, quiet_ms=0, **point):
+    node = Node(directory, origin, cluster_id, names_history=True)
+    node.log(first, last, quiet_ms=quiet_ms)
+    return node.save(first, **point)
+
+
+def test_only_the_histories_of_the_configured_cluster_count(tmp_path):
+    history(tmp_path, 1, "orders", 1, 5), history(tmp_path, 2, "staging", 1, 9)
+    assert chosen(tmp_path, cluster_id="orders") == [1]
+    with pytest.raises(BadBackup, match=f"not covered.*--until {time_text(5000)}"):
+        plan(tmp_path, cluster_id="orders", unix_ms=8000)
+    assert chosen(tmp_path, cluster_id="orders", history=history_of(2)) == [2]
+
+
+@pytest.mark.parametrize("cluster_id", ["", "new"])
+def test_several_other_clusters_need_a_choice_also_if_only_one_has_the_time(tmp_path, cluster_id):
+    history(tmp_path, 2, "staging", 1, 9)
+    assert chosen(tmp_path, cluster_id=cluster_id, unix_ms=8000) == [2]
+    history(tmp_path, 1, "orders", 1, 5)
+    with pytest.raises(BadBackup, match=r"'orders', 'staging'\. Choose one with --history"):
+        plan(tmp_path, cluster_id=cluster_id, unix_ms=8000)
+
+
+@pytest.mark.parametrize("archives", [False, True])
+@pytest.mark.parametrize("other", ["orders", "staging"])
+def test_nothing_takes_the_place_of_a_cold_backup(tmp_path, archives, other):
+    mark(Node(tmp_path, names_history=archives).save(20), ".cold")
+    history(tmp_path, 2, other, 1, 9)
+    for cluster_id in ("", "orders"):
+        with pytest.raises(BadBackup, match=r"cannot be read now|several"):
+            plan(tmp_path, cluster_id=cluster_id)
+
+
+@pytest.mark.parametrize(
+    ("quiet_ms", "busy_s", "newest_ms"),
+    [(QUIET_MS, 60, 60_000), (QUIET_MS, 900, 2000 + QUIET_MS + PRESUMED_MS), (3000, 60, 5000)],
+    ids=["quiet", "quiet and then silent", "stalled"],
+)
+@pytest.mark.parametrize("quiet", [1, 2])
+def test_only_a_quiet_group_does_not_hold_back_the_newest_point(tmp_path, quiet, quiet_ms, busy_s, newest_ms):
+    history(tmp_path, quiet, "orders", 1, 2, quiet_ms, share=share(quiet))
+    history(tmp_path, 3 - quiet, "orders", 1, busy_s, share=share(3 - quiet))
+    steps, warnings = plan(tmp_path)
+    assert [step.unix_ms for step in steps] == [newest_ms] * 2
+    assert ("presumed" in str(warnings)) == (quiet_ms == QUIET_MS)
+    assert chosen(tmp_path, unix_ms=newest_ms, group=quiet) == [quiet]
+    assert Planner(Reader(Cold(tmp_path)).whole_catalog(), Target()).periods() == [(1001, newest_ms)]
+    with pytest.raises(BadBackup, match=f"works is --until {time_text(newest_ms)}"):
+        plan(tmp_path, unix_ms=newest_ms + 1)
+
+
+def test_the_settings_of_a_pod_choose_its_group(tmp_path):
+    for group in (1, 2):
+        history(tmp_path, group, f"pods-{group}", 1, 9, share=share(group))
+        history(tmp_path, 10 + group, f"pods-{group}", 20, 21)  # It has started empty since.
+    for group in (1, 2):
+        pod = {"cluster_id": f"pods-{group}", "is_sharded": True}
+        assert chosen(tmp_path, **pod, unix_ms=5000) == [group]
+        assert chosen(tmp_path, **pod, history=history_of(1)) == [group]
+    assert chosen(tmp_path, unix_ms=5000) == [1, 2]
+
+
+def test_settings_that_all_groups_share_choose_all(tmp_path):
+    for group, cluster_id in ((1, "orders"), (2, "orders-2")):
+        history(tmp_path / f"group-{group}", group, cluster_id, 1, 9, share=share(group))
+    assert chosen(tmp_path, cluster_id="orders", is_sharded=True) == [1, 2]
