@@ -8,7 +8,8 @@ EXIT_WRONG: Final = 2
 """The arguments, the configuration, an address, a file or the data directory is wrong. The message says what
 to do."""
 EXIT_INCOMPLETE: Final = 3
-"""An import has ended, but has left something out, or its verification has found a difference."""
+"""An import has ended, but has left something out, or its verification has found a difference. Or `verify`
+could not read some files."""
 EXIT_STUCK: Final = 60
 """The watchdog has ended the node. This is also the number of the real-time signal that it sends."""
 EXIT_INTERNAL_ERROR: Final = 70

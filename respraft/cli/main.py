@@ -8,7 +8,7 @@ Exit codes:
     0   the command ended normally
     1   the command failed
     2   the arguments, the configuration, an address or the data directory is wrong; stderr says what to do
-    3   an import has left something out; stdout lists it
+    3   an import has left something out, or `verify` could not read it; stdout lists it
     60  the node was stuck in a command, and its watchdog has ended it
     70  internal error
     74  the disk failed
