@@ -103,7 +103,9 @@ class Span:
         before = [each for each in self.backups if each.point.last <= stamp]
         until_ms = max([stamp.time_ms, *[each.point.until_ms for each in before]])
         offsets = self.offsets[:1] + [each for each in self.offsets[1:] if each[0] <= stamp]
-        rest = Span(stamp, self.last, self.until_ms, self.offsets, self.backups[len(before) :])
+        rest = Span(
+            stamp, self.last, self.until_ms, self.offsets[len(offsets) - 1 :], self.backups[len(before) :]
+        )
         return Span(self.after, stamp, until_ms, offsets, before, damage), rest
 
     def log_times(self, unix_ms: int) -> list[int]:

@@ -206,20 +206,28 @@ class Planner:
     def _may_cover(self, history: History) -> bool:
         """Tell whether a history has the point, or would have it if all its files were sound."""
         unix_ms, index = self.target.unix_ms, self.target.entry
-        spans = history.logged if history.cuts or self._catalog.unusable_of(history) else []
+        spans = self._spans_if_sound(history)
         if unix_ms is not None:
-            is_logged = any(s.after.time_ms + s.offsets[0][1] < unix_ms <= s.last_unix_ms for s in spans)
-            return is_logged or bool(history.moments(unix_ms))
+            return bool(history.moments(unix_ms)) or any(_has_time(each, unix_ms) for each in spans)
         return index is None or bool(_spans_with(history, index)) or any(_has_index(s, index) for s in spans)
+
+    def _spans_if_sound(self, history: History) -> list[Span]:
+        """Return the spans that may have further points once a bad file is mended or thawed."""
+        return history.logged if history.cuts or self._catalog.unusable_of(history) else []
+
+    def _span_with(self, history: History, index: Index) -> Span | None:
+        """Return the last span with an index. An earlier use of it never stands in for a damaged one."""
+        for span in _spans_with(history, index)[-1:]:
+            later = [each for each in self._spans_if_sound(history) if each.after > span.last]
+            return None if any(_has_index(each, index) for each in later) else span
+        return None
 
     # -- Which backups, and how far ------------------------------------------------------------------
 
     def _up_to_index(self, history: History, index: Index) -> Step:
         spans = [each for each in history.logged if _has_index(each, index)]
-        usable = _spans_with(history, index)
-        if not usable:
+        if (span := self._span_with(history, index)) is None:
             raise self._refusal(f"entry {index} is not covered", [history], [history])
-        span = usable[-1]
         if any(each is not span and each.after.entry + 1 < index <= each.last.entry for each in spans):
             which = "The last one counts" if span is spans[-1] else "The last one cannot be restored"
             self._warnings.append(
@@ -248,12 +256,15 @@ class Planner:
         if not moments:
             whose = f" for group {history.group}" if history.group else ""
             raise self._refusal(f"{when} is not covered{whose}", [history], [first])
-        if len(moments) > 1:
+        span, time_ms = moments[0]
+        earlier = [each for each in self._spans_if_sound(history) if each.last < span.last]
+        if self.target.unix_ms is not None and any(_has_time(each, unix_ms) for each in earlier):
+            self._warnings.append(f"the clocks have shown {when} twice. Only the second time can be restored")
+        elif len(moments) > 1:
             self._warnings.append(
                 f"the clocks were set back, and have shown {when} twice. The first time counts. For the "
                 "other, use --before"
             )
-        span, time_ms = moments[0]
         if time_ms > span.until_ms:
             self._warnings.append(
                 f"group {history.group} was quiet, and its archive ends at {self._text(span.last_unix_ms)}. "
@@ -355,6 +366,7 @@ class Planner:
                 for each in choices
                 for span in each.spans
                 for stamp in (span.backups[0].point.last, span.last)
+                if self._span_with(each, stamp.entry + 1) is span
             ]
             before = sorted([end for end in ends if end[0] < index], key=lambda end: end[0])[-1:]
             after = sorted([end for end in ends if end[0] > index], key=lambda end: end[0])[:1]
@@ -388,7 +400,7 @@ class Planner:
         options = f"--until {self._text(unix_ms)}{self._naming(history)}"
         span, time_ms = self._moments(history, unix_ms)[0]
         is_alone, following = self.group or not (history.others or self.needed), span.last.entry + 1
-        if is_alone and time_ms == span.last.time_ms and _spans_with(history, following)[-1:] == [span]:
+        if is_alone and time_ms == span.last.time_ms and self._span_with(history, following) is span:
             return f"{self._before(following, history)}, or {options}"
         return options
 
@@ -445,6 +457,13 @@ def oldest_needed(backups: Iterable[Point | None]) -> Stamp:
 
 def _of_group(histories: Iterable[History], group: int) -> list[History]:
     return [each for each in histories if max(each.group, FIRST_GROUP) == group]
+
+
+def _has_time(span: Span, unix_ms: int) -> bool:
+    """Tell whether the clocks have passed a time in a span, with or without a backup."""
+    starts = [span.after.time_ms, *[stamp.time_ms for stamp, _ in span.offsets[1:]]]
+    steps = zip(pairwise([*starts, span.until_ms]), span.offsets, strict=True)
+    return any(start_ms < unix_ms - offset_ms <= end_ms for (start_ms, end_ms), (_, offset_ms) in steps)
 
 
 def _has_index(span: Span, index: Index) -> bool:

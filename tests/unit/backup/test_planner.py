@@ -3,9 +3,9 @@
 import pytest
 
 from respraft.backup.archive import BadBackup
-from respraft.backup.log_archive import QUIET_MS
+from respraft.backup.log_archive import QUIET_MS, Segment
 from respraft.backup.planner import PRESUMED_MS, Planner, Target
-from respraft.backup.points import history_of, time_text
+from respraft.backup.points import Stamp, history_of, time_text
 from respraft.backup.reader import Reader
 from tests.unit.backup.saving import Cold, Node, mark, share
 
@@ -68,6 +68,15 @@ def test_only_a_quiet_group_does_not_hold_back_the_newest_point(tmp_path, quiet,
     assert Planner(Reader(Cold(tmp_path)).whole_catalog(), Target()).periods() == [(1001, newest_ms)]
     with pytest.raises(BadBackup, match=f"works is --until {time_text(newest_ms)}"):
         plan(tmp_path, unix_ms=newest_ms + 1)
+
+
+def test_an_earlier_use_of_an_index_does_not_stand_in_for_a_cold_one(tmp_path):
+    history(tmp_path, 1, "orders", 1, 9)
+    node = Node(tmp_path, names_history=True)
+    node.archive.append(Segment(Stamp(20_000, 3), Stamp(30_000, 7), 30_000, 0), [], 0)
+    mark(node.save(3), ".cold")
+    with pytest.raises(BadBackup, match="cannot be read now"):
+        plan(tmp_path, entry=6)
 
 
 def test_the_settings_of_a_pod_choose_its_group(tmp_path):
