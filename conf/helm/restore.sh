@@ -30,6 +30,21 @@ inside() {
     kubectl exec "$pod" -c respraft "$@" -- sh -ec "$code"
 }
 
+# Delete the pods $1, and wait until they have ended. kubectl's own wait can hang on a successor with the same name.
+replace() {
+    pods=$1
+    shift
+    kubectl delete pods $pods --ignore-not-found --wait=false "$@" >/dev/null
+    for each in $pods; do
+        while :; do
+            ending=$(kubectl get pod "$each" --ignore-not-found "$@" -o jsonpath='{.metadata.deletionTimestamp}')
+            [ -n "$ending" ] || break
+            say "$each: waiting until the old pod has ended"
+            sleep 1
+        done
+    done
+}
+
 # Wait until $pod runs without a node, and set $state.
 read_state() {
     until reply=$(inside 'sed s/^/state=/ /tmp/state' "$@" 2>&1) &&
@@ -77,7 +92,7 @@ if [ -z "$firsts" ]; then
         inside '[ ! -e /data/restored ] || { echo failed > /tmp/state; rm -rf /data/restored
             echo "$HOSTNAME: an unfinished restore is discarded. The node keeps its old data."; }' "$@" 2>/dev/null || true
     done
-    kubectl delete pods $to_start --ignore-not-found "$@" >/dev/null
+    replace "$to_start" "$@"
     echo "The nodes are starting."
     [ -z "$group" ] || echo "A restored group serves nothing until you run, in a pod:" \
         "respraft shard repair --password-file /secrets/client_password$addresses"
@@ -86,13 +101,13 @@ fi
 
 if [ -n "$to_stop" ]; then
     say "Stopping ${to_stop% }"
-    kubectl delete pods $to_stop --ignore-not-found "$@" >/dev/null
+    replace "$to_stop" "$@"
 fi
 # No restore begins while a node may still write to the archive.
 for pod in $others $firsts; do
     read_state "$@"
     # A new pod also reads a corrected Secret.
-    [ "$state" != failed ] || kubectl delete pod "$pod" "$@" >/dev/null
+    [ "$state" != failed ] || replace "$pod" "$@"
 done
 
 left=$firsts

@@ -218,7 +218,8 @@ def _lose(it: Installation, *pods: str) -> None:
     """Kill pods, and let them start on new volumes."""
     it.kubelet.down.update(pods)
     it.until(lambda: it.kubelet.ready.isdisjoint(pods), "the pods are down")
-    it.run(f"kubectl delete {' '.join(f'pvc/data-{pod} pod/{pod}' for pod in pods)}")
+    it.run(f"kubectl delete --wait=false {' '.join(f'pvc/data-{pod} pod/{pod}' for pod in pods)}")
+    it.until(lambda: not any(it.kubelet.find(pod)[1].data.exists() for pod in pods), "the volumes are new")
     it.kubelet.down.clear()
 
 
