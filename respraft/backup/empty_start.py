@@ -81,6 +81,7 @@ class EmptyStart:
         self._manifests: dict[str, Manifest] = {}
         self._unread: list[str] = []
         self._first: set[str] | None = None  # The backups that were there at the first look.
+        self._living: set[str] = set()  # Noted histories that have gone on. They need no more requests.
         self._older: dict[str, Older] = {}
 
     def finding(self, slots: Slots | None) -> str:
@@ -99,11 +100,13 @@ class EmptyStart:
         if self._note.is_file():
             with suppress(msgspec.DecodeError):
                 noted = msgspec.json.decode(self._note.read_bytes(), type=dict[str, Older])
+        noted = {name: each for name, each in noted.items() if name not in self._living}
         found = self._histories(self._read(progress), progress, with_single=False) if noted else {}
+        self._living |= {n for n, each in noted.items() if n in found and found[n].until_ms > each.until_ms}
         self._older = {
             name: each
             for name, each in noted.items()
-            if (found[name].until_ms <= each.until_ms if name in found else self._may_be_there(name))
+            if name not in self._living and (name in found or self._may_be_there(name))
         }
 
     def _note_if_due(self, progress: Callable[[], object]) -> None:
