@@ -25,7 +25,7 @@ restore.sh drives it through /tmp/state, which outlives a container, but not its
         restore "$@" 2>&1 | sed -u '/^Next: /,$d' | tee /tmp/output &
         wait
         if [ -e /tmp/complete ] && [ ! -d /data/restored/raft ]; then
-          echo "This backup is of a sharded cluster. Restore it into an installation with groups." | tee -a /tmp/output
+          echo "The backup is sharded, but has no group for this pod. Set the value 'groups' to the number of its groups." | tee -a /tmp/output
           rm /tmp/complete
         fi
         if [ -e /tmp/complete ]; then echo restored; else echo failed; fi > /tmp/state ;;
