@@ -253,7 +253,9 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
     from respraft.backup.retries import patience
+    from respraft.server.stats.memory import limit_arenas
 
+    limit_arenas()  # For the many threads of a reader.
     if "settings" in arguments:  # Its errors may have several lines, which `run_tool` would escape.
         arguments.node_config = settings.configuration(arguments)
     with patience(warn):

@@ -42,9 +42,15 @@ def limit_allocator() -> bool:
     if mallopt is None:
         return False
     done: int = mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES) & mallopt(_M_TRIM_THRESHOLD, TRIM_BYTES)
-    if not os.environ.get("MALLOC_ARENA_MAX") and "arena_max=" not in os.environ.get("GLIBC_TUNABLES", ""):
-        done &= mallopt(_M_ARENA_MAX, ARENAS)
-    return done == 1
+    return limit_arenas() and done == 1
+
+
+def limit_arenas() -> bool:
+    """Set only `ARENAS`, unless the operator has chosen a number. Call this before threads start."""
+    if os.environ.get("MALLOC_ARENA_MAX") or "arena_max=" in os.environ.get("GLIBC_TUNABLES", ""):
+        return True
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    return mallopt is not None and bool(mallopt(_M_ARENA_MAX, ARENAS))
 
 
 def release_free_memory() -> None:
