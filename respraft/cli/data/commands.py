@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 from respraft.cli import settings
 from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
+from respraft.cli.data.interrupts import interrupts_at_calls
 from respraft.cli.data.times import EXAMPLES
 from respraft.cli.output import Failed, add_json, plural, print_json, run_tool, say, warn
 from respraft.cli.parser import STANDARD_STREAM, file_name, place_name
@@ -274,7 +275,8 @@ def _run(arguments: argparse.Namespace) -> int:
     if scratch is not None and not scratch.is_dir():
         raise ConfigError(f"--scratch: {scratch} is no directory. Create it, or name another one")
     try:
-        return command(arguments) or 0
+        with interrupts_at_calls():
+            return command(arguments) or 0
     except BadBackup as error:
         name = _backup_file(arguments) if arguments.command == "export" else getattr(arguments, "file", None)
         raise Failed(f"{name or 'the snapshot'}: {error}", EXIT_WRONG) from error

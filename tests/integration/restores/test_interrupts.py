@@ -1,0 +1,23 @@
+"""Ctrl-C does not raise inside native code, where a compiled module would abort."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import signal
+from respraft.cli.data.interrupts import interrupts_at_calls
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+steps = []
+with interrupts_at_calls():
+    try:
+        signal.raise_signal(signal.SIGINT)
+        steps.append("native")
+        (lambda: steps.append("interpreted"))()
+    except KeyboardInterrupt:
+        print(*steps)
+"""
+
+
+def test_ctrl_c_waits_for_the_next_interpreted_call():
+    assert subprocess.check_output([sys.executable, "-c", PROGRAM], text=True) == "native\n"
