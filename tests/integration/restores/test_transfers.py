@@ -2,6 +2,7 @@
 
 import random
 import signal
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -186,7 +187,11 @@ def test_a_tool_says_that_it_retries(bucket, tool):
 
 def interrupt(directory, is_waiting, *words):
     with (directory / "output").open("w") as output:
-        process = forked.start(words, {}, output, output)
+        process = subprocess.Popen(
+            [*forked.PROGRAM, *words],
+            stderr=output,
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
+        )
     try:
         eventually(is_waiting)
         process.send_signal(signal.SIGINT)
