@@ -28,9 +28,6 @@ FOLDERS_CACHED: Final = 1024
 RECENT_FOLDERS: Final = 3
 """Of each node. They show which offsets the clocks have had since the newest backup."""
 
-LISTING_BYTES: Final = 2 << 20
-"""The memory of a listing that is under way."""
-
 UNKNOWN_BYTES: Final = 4 << 20
 """What a segment counts if its listing has no size: half of a full one."""
 
@@ -87,10 +84,13 @@ def failure_of(error: OSError, place: Place, name: str) -> BadBackup:
 
 
 class LogReader:
-    def __init__(self, history: str, archives: Sequence[NodeArchive], requests: Requests) -> None:
+    def __init__(
+        self, history: str, archives: Sequence[NodeArchive], requests: Requests, listings: Requests
+    ) -> None:
         self.archives: Final = archives
         self._history = history
         self._requests = requests
+        self._listings = listings
         self._failures = Counter[int]()  # By archive.
         self._listing = lru_cache(FOLDERS_CACHED)(self._list)
 
@@ -98,7 +98,7 @@ class LogReader:
 
     @cached_property
     def _folders(self) -> list[list[Folder]]:
-        listed = self._requests.ahead(NodeArchive.starts, self.archives, lambda _: LISTING_BYTES)
+        listed = self._listings.ahead(NodeArchive.starts, self.archives)
         return [[Folder(start, at) for start in starts()] for at, (_, starts) in enumerate(listed)]
 
     @cached_property
@@ -127,7 +127,7 @@ class LogReader:
 
     def _copies_in(self, folders: Iterable[Folder]) -> Iterator[Copy]:
         waiting: list[Copy] = []
-        for folder, listing in self._requests.ahead(self._listing, sorted(folders), lambda _: LISTING_BYTES):
+        for folder, listing in self._listings.ahead(self._listing, sorted(folders)):
             count = bisect_left(waiting, folder.start, key=lambda each: each.segment.after)
             yield from waiting[:count]
             rows = msgspec.msgpack.decode(zstandard.decompress(listing()), type=list[tuple[Segment, int]])

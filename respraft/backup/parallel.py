@@ -15,6 +15,9 @@ from typing import Any, Final, TypeAlias, TypeVar
 AHEAD_BYTES: Final = 32 << 20
 """Of all results that wait for their use. A larger one is fetched alone."""
 
+OWN_BYTES: Final = 8 << 20
+"""Each reading may have so much in any case, because another one may rest with all of AHEAD_BYTES."""
+
 FIRST_REQUESTS: Final = 8
 """One more runs ahead for each result that is used, so a short read wastes little."""
 
@@ -33,33 +36,46 @@ class Requests:
         weakref.finalize(self, self._jobs.put, None)
 
     def ahead(
-        self, request: Callable[[_Item], _Result], items: Iterable[_Item], size_of: Callable[[_Item], int]
+        self,
+        request: Callable[[_Item], _Result],
+        items: Iterable[_Item],
+        size_of: Callable[[_Item], int] = lambda _item: 0,
     ) -> Iterator[tuple[_Item, Callable[[], _Result]]]:
         """Yield each item in order, with a function that returns the result of its request, or raises."""
         if self._at_once == 1:
             yield from ((item, partial(request, item)) for item in items)
             return
         waiting: deque[tuple[_Item, Future[_Result]]] = deque()
-        most = FIRST_REQUESTS
+        most, own_bytes = FIRST_REQUESTS, 0
+
+        def has_room(size: int) -> bool:
+            return len(waiting) < most and (
+                self._bytes + size <= AHEAD_BYTES or own_bytes + size <= OWN_BYTES
+            )
+
+        def count(size: int) -> None:
+            nonlocal own_bytes
+            own_bytes += size
+            self._bytes += size
 
         def oldest() -> tuple[_Item, Callable[[], _Result]]:
             item, future = waiting.popleft()
-            self._bytes -= size_of(item)
+            count(-size_of(item))
             return item, future.result
 
         try:
             for item in items:
-                while waiting and (len(waiting) >= most or self._bytes + size_of(item) > AHEAD_BYTES):
+                while waiting and not has_room(size_of(item)):
                     yield oldest()
                     most = min(most + 1, 2 * self._at_once)
-                self._bytes += size_of(item)
+                count(size_of(item))
                 waiting.append((item, self._submit(partial(request, item), len(waiting) + 1)))
             while waiting:
                 yield oldest()
         finally:
             for item, future in waiting:
                 future.cancel()
-                self._bytes -= size_of(item)
+                count(-size_of(item))
 
     def _submit(self, call: Callable[[], _Result], threads: int) -> Future[_Result]:
         if self._threads < min(threads, self._at_once):

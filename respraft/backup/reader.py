@@ -18,6 +18,7 @@ from respraft.backup.planner import Plan, Planner, Uncovered, part_to_list
 from respraft.backup.points import Stamp
 
 REQUESTS_AT_ONCE: Final = 64
+LISTINGS_AT_ONCE: Final = 8
 
 OPENING_BYTES: Final = 6 * CHUNK_BYTES
 """The buffers of a backup whose manifest is read."""
@@ -27,7 +28,7 @@ class Reader:
     def __init__(self, place: Place, at_once: int = REQUESTS_AT_ONCE) -> None:
         """Read the manifests in a directory, and in its subdirectories for groups."""
         self.place: Final = place
-        requests = Requests(at_once)
+        requests, listings = Requests(at_once), Requests(min(at_once, LISTINGS_AT_ONCE))
         directories = [place, *filter(group_of, [place / name for name in sorted(place.folders())])]
         files = [
             each / name for each in directories for name in sorted(each.files()) if name.endswith(SUFFIX)
@@ -42,7 +43,7 @@ class Reader:
         archives = [(each, archive) for each in directories for archive in NodeArchive.all_in(each)]
         self.catalog: Final = Catalog(backups, [(each, archive.history) for each, archive in archives])
         self.logs: Final = {
-            name: LogReader(name, [each for _, each in archives if each.history == name], requests)
+            name: LogReader(name, [each for _, each in archives if each.history == name], requests, listings)
             for name in self.catalog.histories
         }
 

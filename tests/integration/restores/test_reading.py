@@ -75,3 +75,11 @@ def test_large_files_are_not_all_fetched_ahead():
     first, result = next(reading := Requests(64).ahead(str, numbers, lambda _: AHEAD_BYTES // 2))
     assert (first, result(), next(numbers)) == (0, "0", 3)
     reading.close()
+
+
+def test_a_reading_that_rests_does_not_slow_down_another_one():
+    requests, numbers = Requests(64), iter(range(100))
+    next(resting := requests.ahead(str, range(100), lambda number: AHEAD_BYTES if number else 0))
+    next(requests.ahead(str, numbers, lambda _: 1000))
+    assert next(numbers) > FIRST_REQUESTS
+    resting.close()
