@@ -20,8 +20,9 @@ PAGES = sorted(page.name for page in REPOSITORY.glob("docs/*.md"))
 VARIES = {
     "BACKUP": r"node-\d-[\dT-]+Z-\w+\.backup",
     "TIME": r"\d{4}-\d\d-\d\dT[\d:.]+(Z|\+00:00)",
-    "HISTORY": r"History [0-9a-f]{16}",
+    "HISTORY": r"[Hh]istory [0-9a-f]{16}",
     "ENTRY": r"entry \d+|entries \d+ to \d+, \d+ backups?|match_index: \d+|index: \d+, term: \d+",
+    "FILES": r"\d+ backups, and \d+ files",
     "SNAPSHOT": r"time_ms: \d+, size: \d+",
     "AGE": r"\d+ s old",
     "ROLE": r"(?<=\d )(leader|follower)\b",
@@ -65,9 +66,9 @@ def _plain(text):
 class Console:
     """Types the commands of a page in their order. As a context manager, it checks that none is left."""
 
-    def __init__(self, page, directory, names):
-        """`names` are for `replaced`, and may change."""
-        self._examples = deque(commands_of(page))
+    def __init__(self, page, directory, names, part=slice(None)):
+        """`names` are for `replaced`, and may change. Another test has the commands outside of `part`."""
+        self._examples = deque(commands_of(page)[part])
         self._directory = directory
         self._names = names
         self._profile = [

@@ -1,5 +1,6 @@
 """The procedures of the manual print what it shows. The tests do what stands between its commands."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -10,7 +11,7 @@ import pytest
 import redis
 
 from tests.integration import forked
-from tests.integration.commands import done
+from tests.integration.commands import done, in_process
 from tests.integration.eventually import eventually
 from tests.integration.manual import PAGES, Console, blocks_of, commands_of, replaced
 from tests.integration.ports import LOOPBACK, free_base
@@ -59,10 +60,10 @@ def prepare_hosts(directory, port):
 def test_the_tutorial_and_the_ways_back(tmp_path):
     port = free_base([100, 200])
     names = prepare_hosts(tmp_path, port)
-    names |= {"6379": port, " ann ": " default ", '"FLUSHALL"': '"flushall"'}
+    names |= {"6379": port, "48211 keys": "0 keys", " ann ": " default ", '"FLUSHALL"': '"flushall"'}
     with (
         Console("tutorial.md", tmp_path, names) as tutorial,
-        Console("point-in-time.md", tmp_path, names) as guide,
+        Console("point-in-time.md", tmp_path, names, slice(-2)) as guide,
         Console("security.md", tmp_path, names) as security,
         ExitStack() as running,
     ):
@@ -86,7 +87,7 @@ def test_the_tutorial_and_the_ways_back(tmp_path):
         before = eventually(lambda: re.search(r"Z +([\d.]+) +default", tutorial.peek("find").stdout))[1]
         names |= {" 9 ": f" {before} ", "911532.2": before}
         tutorial.run("find")
-        guide.run("backups", "find")
+        guide.run("backups", "verify", "find")
         running.close()
         for console in (guide, tutorial):
             for data in tmp_path.glob("host-*/data"):
@@ -152,3 +153,40 @@ def test_the_procedures_for_lost_groups(tmp_path):
         start(2)
         console.run("repair")
         console.repeat("status")
+
+
+def test_the_restore_of_a_sharded_cluster_to_a_time(tmp_path):
+    port, settings, saved = (
+        free_base([10, 100, 110, 200, 210]),
+        tmp_path / "respraft.toml",
+        tmp_path / "saved",
+    )
+    names = {"10.0.0.1": LOOPBACK, "7001": port, "7011": port + 10, "/mnt/backups": saved}
+    settings.write_text(f'node.data_dir = "data"\nclient.listen = "{LOOPBACK}:{port}"\n')
+    addresses = f"{LOOPBACK}:{port}", f"{LOOPBACK}:{port + 10}"
+    archive = "--backup-directory", saved, "--backup-archive", "--backup-archive-interval-ms", 100
+
+    @contextmanager
+    def cluster(action):
+        words = "--config", settings, "--dir", tmp_path / "data", *archive
+        with serving(*words, "--group", 1), serving(*words, "--group", 2):
+            eventually(lambda: is_up(port) and is_up(port + 10))
+            done("shard", action, *addresses)
+            with redis.RedisCluster(LOOPBACK, port, socket_timeout=60) as client:
+                yield client
+
+    def listed(command, field, *options):
+        return json.loads(in_process(command, saved, "--json", *options).stdout).get(field, [])
+
+    with cluster("create") as client:
+        client.set("a", 1), client.set("b", 2)
+        eventually(lambda: listed("backups", "all_groups") and len(listed("backups", "histories")) == 2)
+        eventually(lambda: all(each["spans"] for each in listed("backups", "histories")))
+        client.flushall()
+        [first] = eventually(lambda: listed("find", "commands", "--command=FLUSHALL", "--newest-first")[1:])
+    names["2026-05-01T14:30:05.271Z"] = first["time"]
+    shutil.rmtree(tmp_path / "data")
+    with Console("point-in-time.md", tmp_path, names, slice(-2, None)) as guide:
+        guide.run("backups", "restore")
+    with cluster("repair") as client:
+        assert client.mget_nonatomic("a", "b") == [b"1", b"2"]
