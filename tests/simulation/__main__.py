@@ -26,11 +26,13 @@ from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
 from tests.simulation.mutations_proxied import PROXY_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
+from tests.simulation.mutations_restores import RESTORE_MUTATIONS
 from tests.simulation.mutations_sharded import MOVE_MUTATIONS, SHARDED_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
 from tests.simulation.procedures import ProcedureSimulation
 from tests.simulation.proxied.run import ProxiedSimulation
+from tests.simulation.restores.run import RestoreSimulation
 from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
 
@@ -53,6 +55,7 @@ ALL_MUTATIONS: Final = (
     *MOVE_MUTATIONS,
     *PROCEDURE_MUTATIONS,
     *PROXY_MUTATIONS,
+    *RESTORE_MUTATIONS,
 )
 SHARDED_EVERY: Final = 10
 """Without an option, one in so many seeds also runs as a sharded cluster, and with bad entries."""
@@ -74,6 +77,7 @@ def main() -> int:
     kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
     kinds.add_argument("--procedures", action="store_true", help="run `respraft shard` among lost groups")
     kinds.add_argument("--proxied", action="store_true", help="run applications behind `respraft proxy`")
+    kinds.add_argument("--restores", action="store_true", help="run backups, archives and restores")
     kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
@@ -88,6 +92,8 @@ def main() -> int:
         kind = ProcedureSimulation
     if arguments.proxied:
         kind = ProxiedSimulation
+    if arguments.restores:
+        kind = RestoreSimulation
     if arguments.bad_entries:
         kind = BadEntrySimulation
     if arguments.refresh_seeds:
@@ -136,6 +142,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     moves: Counter[str] = Counter()
     procedures: Counter[str] = Counter()
     proxied: Counter[str] = Counter()
+    restores: Counter[str] = Counter()
     suspects: Counter[str] = Counter()
     crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
@@ -156,6 +163,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         suspects += result.suspects
         procedures += result.procedures
         proxied += result.proxied
+        restores += result.restores
         moves += result.moves
         crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
@@ -168,7 +176,12 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         f"{commands} commands, {entries} entries, {lives} lives, {installs} installs, "
         f"{changes} configurations, {long_writes} long writes"
     )
-    for title, counts in (("suspect entries", suspects), ("procedures", procedures), ("proxies", proxied)):
+    for title, counts in (
+        ("suspect entries", suspects),
+        ("procedures", procedures),
+        ("proxies", proxied),
+        ("backups", restores),
+    ):
         if counts:
             print(f"{title}:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
     if moves:

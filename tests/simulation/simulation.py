@@ -127,6 +127,7 @@ class Result:
     move_crashes: Counter[Any] = field(default_factory=Counter)  # By `move_faults.Crash`.
     procedures: Counter[str] = field(default_factory=Counter)  # Of `respraft shard`, and disasters.
     proxied: Counter[str] = field(default_factory=Counter)  # Replies, resumes, and closes by their cause.
+    restores: Counter[str] = field(default_factory=Counter)  # Restores, refusals and deletions.
 
     @property
     def passed(self) -> bool:

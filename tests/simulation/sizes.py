@@ -28,6 +28,11 @@ Table = Mapping[str, tuple[Any, ...]]
 """The choices for each constant, by its name below `respraft`. A run without `Faults.own_sizes` takes the
 first choice. Constants that must fit each other share a line, and each choice has a value for all of them."""
 
+_IMPORTERS: Final = (
+    *("respraft.keyspace.", "respraft.engine.", "respraft.commands."),
+    *("respraft.backup.", "respraft.server.cluster.archiver", "respraft.server.cluster.backup_schedule"),
+)
+
 _PACKED: Final = ((2, 1, 4096), (2, 1, 60), (8, 4, 300), (128, 4, 100), (128, 32, 4096))
 """A collection that has shrunk to the second number of elements and a quarter of the bytes must fit."""
 
@@ -264,7 +269,7 @@ def names_in(line: str) -> list[str]:
 
 @cache
 def places_of(full_name: str) -> list[tuple[dict[str, Any], str]]:
-    """Return the globals of the constant's module and of each module of the state machine that imports it."""
+    """Return the globals of the constant's module and of each module of `_IMPORTERS` that imports it."""
     home, _, name = f"respraft.{full_name}".rpartition(".")
     assert hasattr(sys.modules[home], name), f"there is no {full_name}: correct the table in {__name__}"
     return [
@@ -272,7 +277,7 @@ def places_of(full_name: str) -> list[tuple[dict[str, Any], str]]:
         for module_name, module in sorted(sys.modules.items())
         if module_name == home
         or (
-            module_name.startswith(("respraft.keyspace.", "respraft.engine.", "respraft.commands."))
+            module_name.startswith(_IMPORTERS)
             and hasattr(module, name)
             and (home, name) in _imports(module.__file__)
         )

@@ -1,0 +1,27 @@
+"""Simulated clusters can be restored among faults, and deliberate errors are found."""
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation.mutations import Mutation
+from tests.simulation.mutations_restores import RESTORE_MUTATIONS
+from tests.simulation.restores.run import RestoreSimulation
+from tests.simulation.simulation import TICKS, run_seed
+
+FOUND_BUGS = (12, 208, 278, 1039, 1974)
+
+
+def test_each_listed_point_is_restored() -> None:
+    results = [run_seed(seed, kind=RestoreSimulation) for seed in (*range(6), *FOUND_BUGS)]
+    for result in results:
+        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
+    ran = sum([result.restores for result in results], Counter[str]())
+    assert ran.keys() >= {"restores", "advised points", "deletions", "presumed quiet", "restored clusters"}
+    assert run_seed(0, kind=RestoreSimulation).trace_digest == results[0].trace_digest
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutation", RESTORE_MUTATIONS, ids=lambda mutation: mutation.breaks)
+def test_the_simulator_finds_the_mutation_of_restores(mutation: Mutation) -> None:
+    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
