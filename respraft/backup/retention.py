@@ -53,12 +53,12 @@ class OwnBackups:
         self._note = directory / f"{self._prefix}{history}.json" if names_history else None
 
     def new_file(self, now: datetime) -> Place:
-        """Return a free name."""
-        second = int(now.timestamp())
+        """Return a free name. That of a deleted backup is not free while its point is remembered."""
+        second, known = int(now.timestamp()), {*self._points, *self._noted()}
         while True:
             taken = datetime.fromtimestamp(second, UTC)
             file = self._directory / f"{self._prefix}{taken:{TIME_FORMAT}}{self._suffix}"
-            if not file.is_file() and not file.is_dir():
+            if file.name not in known and not file.is_file() and not file.is_dir():
                 return file
             second += 1
 
