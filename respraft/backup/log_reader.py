@@ -198,7 +198,9 @@ class LogReader:
     def parts(self, since: Stamp, until: Stamp, *, backwards: bool) -> Iterator[Part | Piece | BadBackup]:
         """Yield what is archived between two entries, with each gap and each file that fails."""
         since = max([since, *self.starts[:1]])
-        since = max(since, next((each.segment.after for each in self.copies(since, since)), since))
+        first = next((each.segment.after for each in self.copies(since, since)), since)
+        if first > since:  # That folder is pruned. A later one of another node may have earlier entries.
+            since = next(self.copies(since, first)).segment.after
         if not backwards:
             return self._parts(self._route(since, until, END, ()), (), backwards=False)
         ends = [since, *[each for each in self.starts[:: len(self.archives)] if since < each < until], until]
