@@ -349,7 +349,10 @@ class Planner:
 
     def _refusal(self, problem: str, lacking: Sequence[History], choices: Sequence[History]) -> Uncovered:
         """Return the problem, its causes in the histories `lacking`, and points of `choices` that work."""
-        sentences = [problem, *[span.damage for each in lacking for span in each.logged if span.damage]]
+        sentences = [
+            problem,
+            *[span.damage for each in self.histories() for span in each.logged if span.damage],
+        ]
         unusable = [file for each in lacking for file in self._catalog.unusable_of(each)]
         until_ms = self.target.unix_ms or END.time_ms
         for file, reason, _ in [each for each in unusable if Label.of(each.file).unix_ms <= until_ms][-1:]:
