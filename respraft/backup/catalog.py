@@ -103,6 +103,8 @@ class Span:
         before = [each for each in self.backups if each.point.last <= stamp]
         until_ms = max([stamp.time_ms, *[each.point.until_ms for each in before]])
         offsets = self.offsets[:1] + [each for each in self.offsets[1:] if each[0] <= stamp]
+        if before and offsets[0][0] > stamp:  # The first segment ends later.
+            offsets = [(before[-1].point.last, before[-1].point.offset_ms)]
         rest = Span(
             stamp, self.last, self.until_ms, self.offsets[len(offsets) - 1 :], self.backups[len(before) :]
         )
