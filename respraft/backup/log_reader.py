@@ -236,12 +236,17 @@ class LogReader:
             except BadBackup as error:
                 yield copy, error
 
-    def end_at(self, time_ms: int) -> Stamp:
-        """Return an entry after which a replay up to a time need not read."""
+    def end_at(self, time_ms: int, offset_ms: int) -> Stamp:
+        """Return an entry after which a replay up to a time need not read.
+
+        Only a proof with the offset of that time counts. If all nodes restart with clocks that were set back,
+        the log's time passes the end of an earlier proof again.
+        """
         moment = Stamp(time_ms, 0)
         near = [
             c for c in self.copies(moment, moment) if c.segment.after.time_ms < time_ms <= c.segment.until_ms
         ]
+        near = [each for each in near if each.segment.offset_ms == offset_ms]
         # The name of a foreign file proves nothing.
         return min(
             (c.segment.last for c, found in self.contents(near) if isinstance(found, list)), default=END

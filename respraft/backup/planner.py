@@ -271,7 +271,7 @@ class Planner:
                 f"It is presumed to have had no write from then until {when}"
             )
         backup = [each for each in span.backups if each.point.last.time_ms < time_ms][-1]
-        ends = [each.point.last for each in span.backups if each.point.until_ms >= time_ms]
+        ends = [p.last for _, p in span.backups if p.until_ms >= time_ms and p.offset_ms == unix_ms - time_ms]
         return Step(history, backup, max(backup.point.last, min([span.last, *ends])), unix_ms, time_ms)
 
     def _all_up_to_end(self, first: History) -> list[Step]:

@@ -141,8 +141,9 @@ class PointInTime:
             if done._replace(end=step.end) == step:
                 return state
             self._drop(history)
-        if step.before_ms is not None:
-            step = step._replace(end=max(step.backup.point.last, min(step.end, log.end_at(step.before_ms))))
+        if step.before_ms is not None and step.unix_ms is not None:
+            end = log.end_at(step.before_ms, step.unix_ms - step.before_ms)
+            step = step._replace(end=max(step.backup.point.last, min(step.end, end)))
         file, start = step.backup.file, step.backup.point.last
         with ExitStack() as stack:
             try:

@@ -239,8 +239,8 @@ class Archiver:
             return False
         entries = await self._read(span.last.entry, end)
         last, before_ms = Stamp.of(entries[-1]) if entries else span.last, span.offset_ms
-        until_ms = max(span.until_ms, last.time_ms, proven_ms if last.entry >= end else 0)
-        if not entries and until_ms == span.until_ms:
+        until_ms = max(last.time_ms, proven_ms if last.entry >= end else 0)
+        if not entries and until_ms <= span.until_ms:
             return False
         segment = Segment(span.last, last, until_ms, newest_offset(entries[-1:], before_ms))
         ahead = [each for each in self._node.replica.suspects.rulings.committed() if each.index > self._ruled]
@@ -253,6 +253,7 @@ class Archiver:
         await self._outside.call(write)
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)
+        span.until_ms = until_ms  # It falls if all nodes have restarted with clocks that were set back.
         if files.refusal and not self._has_warned:
             self._has_warned = True
             _log.warning(
