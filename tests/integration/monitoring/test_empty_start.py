@@ -45,7 +45,7 @@ def test_the_finding_outlasts_a_backup_and_a_restart_until_its_note_is_deleted(t
         assert is_reported(cluster.start())
         cluster.kill(*cluster.living())
         assert is_reported(cluster.start())
-        [note] = [name for name in place.files() if name.endswith(".json")]
+        [note] = [name for name in place.files() if name.startswith("started-empty-")]
         wait_for_findings(cluster, note, 1)
         (place / note).delete()
         wait_for_findings(cluster, EMPTY, 0)
