@@ -26,6 +26,7 @@ TIME_FORMAT: Final = "%Y-%m-%dT%H-%M-%SZ"
 TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ"
 
 _NAME: Final = re.compile(rf"(.*)-node-([0-9]{{1,20}})-({TIME_PATTERN})(?:-([0-9a-f]{{16}}))?\.backup")
+_NOTE: Final = re.compile(r"(.*)-node-[0-9]{1,20}-([0-9a-f]{16})\.json")
 _GROUP: Final = re.compile(r"group-([0-9]{1,3})")
 
 
@@ -159,7 +160,7 @@ def group_of(directory: Place) -> int:
 class History:
     name: str
     cluster_id: str = ""
-    """Empty: it has no backup, not even an unusable one."""
+    """Empty: only its archive is left."""
     group: int = 0
     """0: it is not sharded."""
     has_subdirectory: bool = False
@@ -201,9 +202,15 @@ class Catalog:
     """A directory, and its subdirectories for groups."""
 
     def __init__(
-        self, backups: Iterable[tuple[Place, Manifest | Unusable]], archives: Iterable[tuple[Place, str]]
+        self,
+        backups: Iterable[tuple[Place, Manifest | Unusable]],
+        archives: Iterable[tuple[Place, str]],
+        names: Iterable[str],
     ) -> None:
-        """`archives` has the directory and the history of each. Spans are unknown until `History.join`."""
+        """`archives` has the directory and the history of each. `names` are those of all files beside them.
+
+        Spans are unknown until `History.join`.
+        """
         self.histories: Final[dict[str, History]] = {}
         self.single: Final[list[tuple[Place, Manifest]]] = []
         """Backups without a point: made by hand, or before 0.5.0."""
@@ -212,6 +219,9 @@ class Catalog:
             self._add(file, manifest)
         for directory, name in archives:
             self._history(name, directory).is_archived = True
+        for note in filter(None, map(_NOTE.fullmatch, names)):  # It outlasts the backups (`retention.py`).
+            if history := self.histories.get(note[2]):
+                history.cluster_id = history.cluster_id or note[1]
         for history in self.histories.values():
             history.backups.sort(key=lambda each: segment_of(each.point))
         self._infer_groups()

@@ -110,6 +110,12 @@ class Planner:
     def plan(self) -> Plan:
         """Raise BadBackup if there is none."""
         target, first, self._warnings = self.target, self._choose(), []
+        for each in [] if target.history else self._catalog.histories.values():
+            if not each.cluster_id:
+                self._warnings.append(
+                    f"history {each.name} has an archive, but no backup that names its cluster. If it is the "
+                    f"one that you want, put its backup back. This restores history {first.name}"
+                )
         if target.entry is not None:
             steps = [self._up_to_index(first, target.entry)]
         elif target.unix_ms is not None:
@@ -213,7 +219,8 @@ class Planner:
 
     def _spans_if_sound(self, history: History) -> list[Span]:
         """Return the spans that may have further points once a bad file is mended or thawed."""
-        return history.logged if history.cuts or self._catalog.unusable_of(history) else []
+        lacks_files = history.cuts or not history.backups or self._catalog.unusable_of(history)
+        return history.logged if lacks_files else []
 
     def _span_with(self, history: History, index: Index) -> Span | None:
         """Return the last span with an index. An earlier use of it never stands in for a damaged one."""

@@ -30,9 +30,8 @@ class Reader:
         self.place: Final = place
         requests, listings = Requests(at_once), Requests(min(at_once, LISTINGS_AT_ONCE))
         directories = [place, *filter(group_of, [place / name for name in sorted(place.folders())])]
-        files = [
-            each / name for each in directories for name in sorted(each.files()) if name.endswith(SUFFIX)
-        ]
+        listed = [each / name for each in directories for name in sorted(each.files())]
+        files = [file for file in listed if file.name.endswith(SUFFIX)]
         backups: list[tuple[Place, Manifest | Unusable]] = []
         for file, manifest in requests.ahead(manifest_of, files, lambda _: OPENING_BYTES):
             try:
@@ -41,7 +40,9 @@ class Reader:
             except BadBackup as error:
                 backups.append((file, unusable(file, error)))
         archives = [(each, archive) for each in directories for archive in NodeArchive.all_in(each)]
-        self.catalog: Final = Catalog(backups, [(each, archive.history) for each, archive in archives])
+        self.catalog: Final = Catalog(
+            backups, [(each, archive.history) for each, archive in archives], [file.name for file in listed]
+        )
         self.logs: Final = {
             name: LogReader(name, [each for _, each in archives if each.history == name], requests, listings)
             for name in self.catalog.histories

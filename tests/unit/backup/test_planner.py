@@ -94,3 +94,15 @@ def test_settings_that_all_groups_share_choose_all(tmp_path):
     for group, cluster_id in ((1, "orders"), (2, "orders-2")):
         history(tmp_path / f"group-{group}", group, cluster_id, 1, 9, share=share(group))
     assert chosen(tmp_path, cluster_id="orders", is_sharded=True) == [1, 2]
+
+
+@pytest.mark.parametrize("other", ["orders", "staging"])
+def test_a_history_that_has_lost_its_backups_still_counts(tmp_path, other):
+    history(tmp_path, 2, other, 1, 9)
+    backup = history(tmp_path, 1, "orders", 20, 29)
+    Node(tmp_path, names_history=True).left(1)
+    backup.delete()
+    with pytest.raises(BadBackup, match=r"no backup can be used|several histories"):
+        plan(tmp_path, cluster_id="orders")
+    min(tmp_path.glob("*.json")).unlink()
+    assert history_of(1) in plan(tmp_path).warnings[0]
