@@ -144,7 +144,8 @@ class Planner:
             each.has_subdirectory and each.group == FIRST_GROUP for each in sharded
         ):
             return 0
-        if group := own_group([(each.group, each.cluster_id) for each in sharded], target.cluster_id):
+        telling = [each for each in sharded if each.has_subdirectory or each.cluster_id == target.cluster_id]
+        if group := own_group([(each.group, each.cluster_id) for each in telling], target.cluster_id):
             return group
         named = [each for each in sharded if target.history and each.name.startswith(target.history)]
         return named[0].group if len(named) == 1 and not named[0].has_subdirectory else 0

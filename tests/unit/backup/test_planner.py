@@ -106,3 +106,9 @@ def test_a_history_that_has_lost_its_backups_still_counts(tmp_path, other):
         plan(tmp_path, cluster_id="orders")
     min(tmp_path.glob("*.json")).unlink()
     assert history_of(1) in plan(tmp_path).warnings[0]
+
+
+def test_settings_of_one_group_may_have_an_id_that_those_of_the_others_begin_with(tmp_path):
+    for group, cluster_id in ((1, "orders"), (2, "orders-2")):
+        history(tmp_path, group, cluster_id, 1, 9, share=share(group))
+    assert chosen(tmp_path, cluster_id="orders", is_sharded=True) == [1]
