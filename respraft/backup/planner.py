@@ -154,7 +154,8 @@ class Planner:
         """Return what `--history` names. With a group, it may name another group of the same cluster."""
         found = [each for each in self._known if each.name.startswith(self.target.history)]
         if self.group:
-            fellows = [each for each in self._known if any(each.name in other.others for other in found)]
+            names = {name for each in found for name in _groups_near(each, self.target.unix_ms)}
+            fellows = [each for each in self._known if each.name in names]
             found = _of_group(found, self.group) or _of_group(fellows, self.group)
         if not found:
             raise self._no_backup(f"the history {self.target.history}")
@@ -464,6 +465,16 @@ def part_to_list(
 def oldest_needed(backups: Iterable[Point | None]) -> Stamp:
     """Return the entry from which a node keeps its archive. None is a backup whose point is unknown."""
     return min(BEGINNING if each is None else each.last for each in backups)
+
+
+def _groups_near(history: History, unix_ms: int | None) -> set[str]:
+    """Return the other histories in the backups around a time, or else in the newest one.
+
+    The first backup of a restored group still names those of the old cluster.
+    """
+    points = [each.point for each in history.backups]
+    earlier = [at for at, each in enumerate(points) if each.last.time_ms + each.offset_ms < (unix_ms or 0)]
+    return {name for point in points[max(earlier, default=-1) :][:2] for name in other_groups(point)}
 
 
 def _of_group(histories: Iterable[History], group: int) -> list[History]:

@@ -5,7 +5,7 @@ import pytest
 from respraft.backup.archive import BadBackup
 from respraft.backup.log_archive import QUIET_MS, Segment
 from respraft.backup.planner import PRESUMED_MS, Planner, Target
-from respraft.backup.points import Stamp, history_of, time_text
+from respraft.backup.points import Share, Stamp, history_of, time_text
 from respraft.backup.reader import Reader
 from tests.unit.backup.saving import Cold, Node, mark, share
 
@@ -112,3 +112,13 @@ def test_settings_of_one_group_may_have_an_id_that_those_of_the_others_begin_wit
     for group, cluster_id in ((1, "orders"), (2, "orders-2")):
         history(tmp_path, group, cluster_id, 1, 9, share=share(group))
     assert chosen(tmp_path, cluster_id="orders", is_sharded=True) == [1]
+
+
+def test_the_history_of_a_restored_group_does_not_choose_the_old_cluster(tmp_path):
+    for group in (1, 2):
+        history(tmp_path, group, "orders", 1, 9, share=share(group))
+        history(tmp_path, 10 + group, "orders", 20, 21, share=share(group))
+        history(tmp_path, 10 + group, "orders", 21, 29, share=Share("sharded", group, (), {1: 11, 2: 12}))
+    assert chosen(tmp_path, group=2, history=history_of(11)) == [12]
+    with pytest.raises(BadBackup, match="not covered"):
+        plan(tmp_path, group=2, history=history_of(11), unix_ms=5000)
