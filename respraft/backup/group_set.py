@@ -6,6 +6,7 @@
 No slot moves while the archives are made, so each slot is in exactly one. They are not of one moment.
 """
 
+import re
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -104,7 +105,7 @@ def _named_at_end(path: Path) -> Iterator[Place]:
 
 def is_set(path: Place) -> bool:
     """Tell whether a directory is meant as such a backup, complete or not."""
-    return (path / MANIFEST).is_file() or (path / SavedGroup(FIRST_GROUP, []).file).is_file()
+    return any(name == MANIFEST or re.fullmatch(r"group-[0-9]+\.backup", name) for name in path.files())
 
 
 def read_set(path: Place) -> GroupSet:

@@ -135,7 +135,7 @@ def test_a_wrong_directory_restores_no_group(saved, tmp_path, fault):
             second.write_bytes(second.read_bytes()[:-100])
     manifest.write_text(json.dumps(content))
     if fault == "without groups.json":
-        manifest.unlink()
+        manifest.unlink(), first.unlink()
     assert fault in refusal("verify", copy)
     assert fault in refusal("restore", copy, "--dir", tmp_path / "new")
     assert not list(tmp_path.glob("new/*"))
