@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from respraft.backup.archive import Manifest
-from respraft.backup.log_archive import Segment
+from respraft.backup.log_archive import QUIET_MS, Segment
 from respraft.backup.places import Place
 from respraft.backup.points import Point, Stamp, history_of
 from respraft.keyspace.shard_map import FIRST_GROUP
@@ -92,6 +92,10 @@ class Span:
     @property
     def last_unix_ms(self) -> int:
         return self.until_ms + self.offset_ms
+
+    @property
+    def is_quiet(self) -> bool:
+        return self.until_ms - self.last.time_ms >= QUIET_MS
 
     def extend(self, segment: Segment) -> None:
         """Add a segment that begins inside the span, or at its end."""

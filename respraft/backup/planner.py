@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import Catalog, History, Label, Saved, Span, other_groups
-from respraft.backup.log_archive import BEGINNING, END, IDLE_MS, QUIET_MS
+from respraft.backup.log_archive import BEGINNING, END, IDLE_MS
 from respraft.backup.points import Point, Stamp, time_text
 from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.raft.message import Index
@@ -176,7 +176,7 @@ class Planner:
                 if len(ids := unread | {each.cluster_id for each in _of_group(found, number)}) > 1:
                     raise BadBackup(
                         f"it has the histories of several clusters: {', '.join(map(repr, sorted(ids)))}. "
-                        f"Choose one with --history, or set cluster.id. {_LISTED}"
+                        f"Choose one with --history. {_LISTED}"
                     )
         if not (found := _of_group(found, group)):
             raise self._no_backup(f"group {group}")
@@ -333,7 +333,7 @@ class Planner:
         if moments := history.moments(unix_ms):
             return moments[-1:] if self.target.unix_ms is None else moments
         span = history.logged[-1] if history.logged and history.is_archived and self.may_presume else None
-        if span is None or not span.backups or span.until_ms - span.last.time_ms < QUIET_MS:
+        if span is None or not span.backups or not span.is_quiet:
             return []
         others = filter(None, map(self._catalog.histories.get, other_groups(span.backups[-1].point)))
         if 0 < unix_ms - span.last_unix_ms <= PRESUMED_MS and any(each.moments(unix_ms) for each in others):
@@ -366,6 +366,9 @@ class Planner:
         until_ms = self.target.unix_ms or END.time_ms
         for file, reason, _ in [each for each in unusable if Label.of(each.file).unix_ms <= until_ms][-1:]:
             sentences.append(f"{file} cannot be used: {reason}")
+        ends = [span for each in lacking if each.is_archived for span in each.logged[-1:]]
+        if any(each.is_quiet and 0 < until_ms - each.last_unix_ms <= PRESUMED_MS for each in ends):
+            sentences.append("A quiet cluster proves only once a minute that nothing was written")
         if nearest := self._nearest(choices):
             sentences.append(f"The nearest point that works is {', or after it '.join(nearest)}")
         return Uncovered(". ".join([*sentences, _LISTED]))

@@ -279,7 +279,10 @@ def _run(arguments: argparse.Namespace) -> int:
             return command(arguments) or 0
     except BadBackup as error:
         name = _backup_file(arguments) if arguments.command == "export" else getattr(arguments, "file", None)
-        raise Failed(f"{name or 'the snapshot'}: {error}", EXIT_WRONG) from error
+        text = f"{name or 'the snapshot'}: {error}"
+        if arguments.command == "export" and "--group" in text:
+            text += ". Only `restore` has --group: an export takes all groups"
+        raise Failed(text, EXIT_WRONG) from error
     except StartRefused as error:
         raise Failed(str(error), EXIT_WRONG) from error
     except StorageFailed as error:
