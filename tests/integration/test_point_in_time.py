@@ -292,6 +292,7 @@ def test_a_stray_segment_does_not_end_a_replay_early(saved, tmp_path):
 def test_find_tells_that_it_could_not_search_a_gap(saved):
     segment_with(saved, "b").unlink()
     assert "has a gap after entry" in run("find", saved, "--key", "b")
+    assert "has a gap" in document("find", saved, "--newest-first")["warnings"][0]
     assert "gap" not in run("find", saved, "--until", found(saved)[0]["time"], code=1)
 
 

@@ -3,6 +3,7 @@
 import argparse
 import os
 import sys
+from collections import deque
 from collections.abc import Iterable, Mapping
 from datetime import UTC
 from itertools import islice
@@ -19,6 +20,9 @@ from respraft.resp.quoting import quote
 
 COMMAND_CHARACTERS_MAX: Final = 100
 """Of a command in the table. The JSON has ten times as many."""
+
+WARNINGS_MAX: Final = 1000
+"""In the JSON."""
 
 _WITH_SECRETS: Final = (b"ACL", b"SHARD")
 """Their arguments may have the hashes of passwords."""
@@ -44,14 +48,20 @@ def find_commands(arguments: argparse.Namespace) -> int:
     ]
     if not histories:
         raise ConfigError(f"{arguments.file} has no such archive. Nodes write one if backup.archive is true")
-    matches = find(reader, histories, query, warn, backwards=arguments.newest_first)
+    warnings: deque[str] = deque(maxlen=WARNINGS_MAX)
+
+    def note(line: str) -> None:
+        warn(line)
+        warnings.append(line)
+
+    matches = find(reader, histories, query, note, backwards=arguments.newest_first)
     rows = (_row_of(each, since or until) for each in islice(matches, min(arguments.limit, sys.maxsize)))
     found = list(rows) if arguments.json else []
     count = len(found) if arguments.json else _print_rows(rows, names_history=len(histories) > 1)
     # Who asks for the newest ones should not wait for a search of all that is older.
     has_more = count == arguments.limit if arguments.newest_first else next(matches, None) is not None
     if arguments.json:
-        print_json({"commands": found, "has_more": has_more})
+        print_json({"commands": found, "has_more": has_more, "warnings": list(warnings)})
     elif not count:
         say("No command matches. The archive has only writes, and of a script only its call.")
     elif has_more and arguments.newest_first:
