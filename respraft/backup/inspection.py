@@ -5,19 +5,20 @@ Nodes may write and prune meanwhile, so a file that is gone when its turn comes 
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import History, Label, Span, Unusable, group_of, other_groups
-from respraft.backup.log_archive import BEGINNING, IDLE_MS, Segment
+from respraft.backup.log_archive import BEGINNING, END, Segment
 from respraft.backup.log_reader import Deleted
 from respraft.backup.places import Place
-from respraft.backup.planner import Target, missing_group, part_to_list
+from respraft.backup.planner import BEHIND_MS_MAX, PRESUMED_MS, Target, missing_group, part_to_list
 from respraft.backup.point_in_time import Reporter
 from respraft.backup.points import Stamp, time_text
 from respraft.backup.reader import Reader, open_backup, unusable
 from respraft.backup.replay import drops_in
+from respraft.backup.retention import last_copies
 
 PROBLEMS_MAX: Final = 1000
 """Of each kind. More are only counted."""
@@ -48,6 +49,11 @@ class Inspection:
     def check(self, name: str = "") -> list[History]:
         """Check the histories whose names begin so. Return them, with the spans of their sound files."""
         catalog, since_ms = self._reader.catalog, self._since_ms or 0
+        named = [each for each in catalog.histories.values() if each.name.startswith(name)]
+        for history in named:  # All ends first, so that they are of one moment.
+            self._reader.survey(history, END)
+        if not name and not group_of(self._reader.place):
+            self._check_groups()
         for each in catalog.unusable:
             label = Label.of(each.file)
             if label.history.startswith(name) and (not label.unix_ms or label.unix_ms >= since_ms):
@@ -55,13 +61,11 @@ class Inspection:
         for file, manifest in catalog.single:
             if not name and (not since_ms or manifest.taken >= time_text(since_ms)):
                 self._check_backup(file, "")
-        named = [each for each in catalog.histories.values() if each.name.startswith(name)]
-        histories = [each for each in named if self._check_history(each)]
-        if not name and not group_of(self._reader.place):
-            self._check_groups(histories)
-        return histories
+        return [each for each in named if self._check_history(each)]
 
     def add(self, problem: Problem) -> None:
+        if problem.file is not None and any(each.file == problem.file for each in self.problems):
+            return
         self.counts[problem.kind] += 1
         if self.counts[problem.kind] <= PROBLEMS_MAX:
             self.problems.append(problem)
@@ -84,6 +88,7 @@ class Inspection:
         reader.survey(history, since)
         if all(each.last_unix_ms < (self._since_ms or 0) for each in history.logged):
             return False
+        self._check_base(history, since)
         self._check_gaps(history, since)
         for file, point in list(history.backups):
             if point.last >= since:
@@ -91,6 +96,15 @@ class Inspection:
         history.join(self._sound_segments(history, since))
         history.logged = [each for each in history.logged if each.last >= since]
         return True
+
+    def _check_base(self, history: History, since: Stamp) -> None:
+        """Report the last unusable backup before the first time, unless a later one replaces it."""
+        sound_ms = max((Label.of(file).unix_ms for file, p in history.backups if p.last <= since), default=0)
+        files = self._reader.catalog.unusable_of(history)
+        for each in [
+            each for each in files if sound_ms < Label.of(each.file).unix_ms < (self._since_ms or 0)
+        ][-1:]:
+            self.add_unusable(each, history.name)
 
     def _check_backup(self, file: Place, history: str) -> None:
         try:
@@ -131,49 +145,79 @@ class Inspection:
         log, has_unusable = self._reader.logs[history.name], bool(self._reader.catalog.unusable_of(history))
         if not history.backups and not has_unusable:
             self._missing(history, "a backup, so its archive cannot be restored")
-        labels = [(Label.of(each.file), each.point.last) for each in history.backups]
-        saved = [(label.node_id, stamp) for label, stamp in labels if label.history]
-        if saved and next(log.copies(since), None) is None:
+        if any(Label.of(each.file).history for each in history.backups) and not any(log.copies(since)):
             self._missing(history, "its archive")
             return
-        spans = [each for each in history.logged if each.last >= since]
-        if len(spans) == 1:
-            return
-        ends = {log.archives[each.folder.archive].node_id: each.segment.last for each in log.copies(since)}
-        for before, after in pairwise(spans):
-            # The files of a removed node stay, while the others prune theirs. That is no gap.
-            earlier = {node for node, stamp in saved if stamp <= before.last}
-            later = {node for node, stamp in [*saved, *ends.items()] if stamp >= after.after}
-            is_asked_for = after.after.time_ms + after.offset_ms >= (self._since_ms or 0) or not after.backups
-            if earlier & later and is_asked_for and not _is_intended(before, after, spans[-1]):
-                first, last = time_text(before.last_unix_ms), time_text(after.after.time_ms + after.offset_ms)
-                self._missing(history, f"the entries after {before.last.entry}: a gap from {first} to {last}")
+        spans = _without_overtaking_backups([each for each in history.logged if each.last >= since])
+        for before, after in self._gaps(history, spans, since) if len(spans) > 1 else ():
+            end_ms = after.after.time_ms + after.offset_ms
+            if end_ms >= (self._since_ms or 0) or not after.backups:
+                period = f"from {time_text(before.last_unix_ms)} to {time_text(end_ms)}"
+                self._missing(history, f"the entries after {before.last.entry}: a gap {period}")
 
-    def _check_groups(self, histories: Sequence[History]) -> None:
-        """Find the groups that the newest backup of a cluster knows, and that have none."""
-        saved = sorted([each for each in histories if each.spans], key=lambda each: each.spans[-1].until_ms)
-        newest = {(each.cluster_id, each.group): each.backups[-1].point for each in saved}
+    def _gaps(self, history: History, spans: Sequence[Span], since: Stamp) -> Iterator[tuple[Span, Span]]:
+        """Yield the neighbours between which a node was to archive.
+
+        It has files on both sides. Those of a removed node stay while the others prune, which is no gap.
+        """
+        log = self._reader.logs[history.name]
+        backups = [(Label.of(file), point.last) for file, point in history.backups if file.is_file()]
+        files = [(label.node_id, stamp) for label, stamp in backups if label.history]
+        segments = ((log.archives[c.folder.archive].node_id, c.segment.last) for c in log.copies(since))
+        ends: dict[int, tuple[Stamp, Stamp]] = {}
+        for node, stamp in chain(files, segments):
+            first, last = ends.get(node, (stamp, stamp))
+            ends[node] = min(first, stamp), max(last, stamp)
+        for before, after in pairwise(spans):
+            saved = {label.node_id for label, stamp in backups if stamp <= before.last}
+            archiving = {node for node, (first, last) in ends.items() if first <= before.last < last}
+            if saved & archiving and not _is_last_copy(before, after):
+                yield before, after
+
+    def _check_groups(self) -> None:
+        """Find the groups that the newest backup of a sharded cluster knows, and that are absent or late."""
         known = self._reader.catalog.histories
-        for name, group in {
-            n: g for point in newest.values() for n, g in other_groups(point).items()
-        }.items():
-            if name not in known:
-                self.add(Problem("missing", missing_group(name, group), name))
+        points = [point for each in known.values() for _, point in each.backups[-1:]]
+        points.sort(key=lambda point: known[point.history].logged[-1].last_unix_ms)
+        newest = {p.share.name: p for p in points if p.share and p.share.group in p.share.origins}
+        for point in newest.values():
+            leading = known[point.history]
+            end_ms = leading.logged[-1].last_unix_ms
+            for name, group in other_groups(point).items() if end_ms >= (self._since_ms or 0) else ():
+                if name not in known:
+                    self.add(Problem("missing", missing_group(name, group), name))
+                elif known[name].logged and self._is_late(known[name], leading):
+                    own, other = time_text(known[name].logged[-1].last_unix_ms), time_text(end_ms)
+                    self._missing(
+                        known[name], f"group {group} from {own} on. Another one is saved until {other}"
+                    )
+
+    def _is_late(self, history: History, leading: History) -> bool:
+        span, ahead = history.logged[-1], leading.logged[-1]
+        end_ms = span.last_unix_ms + (PRESUMED_MS if span.is_quiet else 0)
+        # Only one of them may have archived a step of the clocks.
+        steps_ms = [offset_ms - span.offset_ms for _, offset_ms in span.offsets[-2:-1]]
+        steps_ms += [ahead.offset_ms - offset_ms for _, offset_ms in ahead.offsets[-2:-1]]
+        behind_ms = ahead.last_unix_ms - end_ms - max([0, *steps_ms])
+        return end_ms < (self._since_ms or 0) or (history.is_archived and behind_ms > BEHIND_MS_MAX)
 
     def _missing(self, history: History, what: str) -> None:
         self.add(Problem("missing", f"history {history.name} lacks {what}", history.name))
 
 
-def _is_intended(before: Span, after: Span, last: Span) -> bool:
-    """Tell whether a gap is beside a backup that stands alone for a good reason."""
-    if not after.backups:
-        return False
-    has_overtaken = (
-        after is last and after.after == after.last and after.until_ms - before.until_ms <= IDLE_MS
-    )
-    # `retention.last_copies` keeps a backup of slots that have moved away.
-    has_other_slots = any(each.point.share != after.backups[0].point.share for each in before.backups)
-    return has_overtaken or (before.after == before.last and has_other_slots)
+def _without_overtaking_backups(spans: list[Span]) -> list[Span]:
+    """Leave out the newest backups if the archive is just about to reach them."""
+    count = len(spans)
+    while count > 1 and spans[count - 1].backups and spans[count - 1].after == spans[count - 1].last:
+        count -= 1
+    return spans[:count] if spans and spans[-1].until_ms - spans[count - 1].until_ms <= PRESUMED_MS else spans
+
+
+def _is_last_copy(before: Span, after: Span) -> bool:
+    """Tell whether a backup may stand alone because it has slots that have moved away."""
+    shares = [each.point.share for each in after.backups]
+    is_alone = before.after == before.last
+    return is_alone and any(last_copies(before.backups, share.slot_ranges()) for share in shares[:1] if share)
 
 
 class _Nowhere:

@@ -36,12 +36,13 @@ def verify_directory(arguments: argparse.Namespace) -> int:
         document = document_of(history)  # First, because a plan lists only a part.
         if not arguments.json:
             print_history(history)
-        newest = _restore_newest(reader, history, inspection, arguments.scratch) if history.backups else None
+        has_backup = history.backups or history.discarded
+        newest = _restore_newest(reader, history, inspection, arguments.scratch) if has_backup else None
         if newest and not arguments.json:
             say(f"  restored its newest point: {plural(newest.keys, 'key')} as of {newest.time}")
         document["newest"] = newest and {"time": newest.time, "index": newest.entry, "keys": newest.keys}
         documents.append(document)
-    if not inspection.backups and not inspection.problems:
+    if not (documents or inspection.backups or inspection.problems):
         what = "no point from that time on" if since else "no backup"
         whose = f" of the history {arguments.history}" if arguments.history else ""
         inspection.add(Problem("missing", f"it has {what}{whose}. `respraft backups` lists what it has"))
@@ -52,6 +53,8 @@ def _restore_newest(
     reader: Reader, history: History, inspection: Inspection, scratch: Path | None
 ) -> _Newest | None:
     target = Target(history=history.name, group=history.group or FIRST_GROUP)
+    if not history.backups or not history.backups[-1].file.is_file():  # Its node may have pruned meanwhile.
+        reader = Reader(reader.place)
     known = len(reader.catalog.unusable)
     try:
         with tempfile.TemporaryDirectory(prefix="respraft-verify-", dir=scratch) as path:
@@ -64,7 +67,8 @@ def _restore_newest(
         return None
     finally:
         for each in reader.catalog.unusable[known:]:
-            inspection.add_unusable(each, history.name)
+            if each.file.is_file():
+                inspection.add_unusable(each, history.name)
 
 
 def _report(arguments: argparse.Namespace, inspection: Inspection, histories: list[dict[str, object]]) -> int:
