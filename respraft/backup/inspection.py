@@ -13,7 +13,7 @@ from respraft.backup.catalog import History, Label, Span, Unusable, group_of, ot
 from respraft.backup.log_archive import BEGINNING, END, Segment
 from respraft.backup.log_reader import Deleted
 from respraft.backup.places import Place
-from respraft.backup.planner import BEHIND_MS_MAX, PRESUMED_MS, Target, missing_group, part_to_list
+from respraft.backup.planner import PRESUMED_MS, Target, missing_group, part_to_list
 from respraft.backup.point_in_time import Reporter
 from respraft.backup.points import Stamp, time_text
 from respraft.backup.reader import Reader, open_backup, unusable
@@ -181,25 +181,19 @@ class Inspection:
         points.sort(key=lambda point: known[point.history].logged[-1].last_unix_ms)
         newest = {p.share.name: p for p in points if p.share and p.share.group in p.share.origins}
         for point in newest.values():
-            leading = known[point.history]
-            end_ms = leading.logged[-1].last_unix_ms
+            end_ms = known[point.history].logged[-1].last_unix_ms
             for name, group in other_groups(point).items() if end_ms >= (self._since_ms or 0) else ():
                 if name not in known:
                     self.add(Problem("missing", missing_group(name, group), name))
-                elif known[name].logged and self._is_late(known[name], leading):
+                elif known[name].logged and self._ends_too_early(known[name].logged[-1]):
                     own, other = time_text(known[name].logged[-1].last_unix_ms), time_text(end_ms)
                     self._missing(
                         known[name], f"group {group} from {own} on. Another one is saved until {other}"
                     )
 
-    def _is_late(self, history: History, leading: History) -> bool:
-        span, ahead = history.logged[-1], leading.logged[-1]
-        end_ms = span.last_unix_ms + (PRESUMED_MS if span.is_quiet else 0)
-        # Only one of them may have archived a step of the clocks.
-        steps_ms = [offset_ms - span.offset_ms for _, offset_ms in span.offsets[-2:-1]]
-        steps_ms += [ahead.offset_ms - offset_ms for _, offset_ms in ahead.offsets[-2:-1]]
-        behind_ms = ahead.last_unix_ms - end_ms - max([0, *steps_ms])
-        return end_ms < (self._since_ms or 0) or (history.is_archived and behind_ms > BEHIND_MS_MAX)
+    def _ends_too_early(self, span: Span) -> bool:
+        """Groups are not compared with each other: only one may have archived a step of the clocks."""
+        return span.last_unix_ms + (PRESUMED_MS if span.is_quiet else 0) < (self._since_ms or 0)
 
     def _missing(self, history: History, what: str) -> None:
         self.add(Problem("missing", f"history {history.name} lacks {what}", history.name))

@@ -20,9 +20,7 @@ def node(tmp_path):
     return Node(tmp_path, names_history=True)
 
 
-@pytest.mark.parametrize(
-    ("last", "since_ms", "found"), [(9, None, []), (9, 7000, ["missing"]), (99, None, ["missing"])]
-)
+@pytest.mark.parametrize(("last", "since_ms", "found"), [(9, None, []), (9, 7000, ["missing"])])
 @pytest.mark.parametrize("late", [1, 2])
 def test_a_group_whose_archive_has_stopped_is_missing(tmp_path, late, last, since_ms, found):
     for group in (1, 2):
