@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from respraft.backup import planner
-from respraft.backup.catalog import Catalog, spans_of
+from respraft.backup.catalog import spans_of
 from respraft.backup.inspection import Inspection
 from respraft.backup.log_archive import NodeArchive, Segment
 from respraft.backup.log_reader import LogReader
@@ -89,9 +89,9 @@ RESTORE_MUTATIONS: Final = (
     _mutation(
         "a history with unreadable backups does not count",
         "wrong history",
-        Catalog._add,
-        "(label := Label.of(file)).history",
-        "(label := None)",
+        Planner.__init__,
+        "if each.cluster_id]",
+        "if each.backups]",
     ),
     _mutation(
         "the end of the readable files is the newest point",
@@ -110,7 +110,9 @@ RESTORE_MUTATIONS: Final = (
     ),
     _mutation("several clusters need no --history", "wrong history", Planner._of_cluster, "> 1", "> 9"),
     # Groups, `find` and `verify`.
-    _mutation("a busy group is presumed quiet", "lacks the write", Planner._moments, "< QUIET_MS", "< 0"),
+    _mutation(
+        "a busy group is presumed quiet", "lacks the write", Planner._moments, "not span.is_quiet", "False"
+    ),
     _mutation("no group is presumed quiet", "holds back", Planner._moments, "<= PRESUMED_MS", "<= 0"),
     _mutation("find repeats what two segments have", "find in", LogReader._parts, "after < (", "("),
     _mutation(
