@@ -146,7 +146,7 @@ class Archiver:
         while True:
             began_s = clock()
             await self._catch_up()
-            step_s = min(interval_s, WATCH_S) if self.span is None or _is_quiet(self.span) else interval_s
+            step_s = min(interval_s, WATCH_S) if self.span is None or self.span.is_quiet else interval_s
             await asyncio.sleep(WATCH_S if self.failure else began_s + step_s - clock())
 
     async def finish(self) -> None:
@@ -180,7 +180,7 @@ class Archiver:
         if self._log.last_index - len(self._clock_entries(span)) > span.last.entry:
             return True
         is_fresh = self._confirmed.now_ms() - span.until_ms < IDLE_MS
-        rests = may_rest and _is_quiet(span) and is_fresh and not self._emptied
+        rests = may_rest and span.is_quiet and is_fresh and not self._emptied
         return not rests and self._proven_ms() > span.until_ms
 
     def _proven_ms(self) -> int:
@@ -291,7 +291,3 @@ class Archiver:
         elif self.failure and not failure:
             _log.info("log entries are archived in %s again", directory)
         self.failure = failure
-
-
-def _is_quiet(span: Span) -> bool:
-    return span.until_ms - span.last.time_ms >= QUIET_MS
