@@ -184,6 +184,10 @@ class ClientConfig:
     """Permissions of that socket, in octal digits as for chmod: 700 for the user of the node, 770 for its
     group too. A client needs write permission. 0: as the umask says."""
 
+    standalone: bool = False
+    """Describe this node as one plain Redis, without a cluster or replicas, as the proxy does. It is for
+    applications that adapt to what a server says, such as JuiceFS and Nchan."""
+
     cluster_replies: bool = True
     """Describe the nodes in CLUSTER SLOTS, NODES and the like. With false, these commands fail as in a
     standalone Redis, so that no driver chooses Cluster mode by itself."""
@@ -698,7 +702,7 @@ class RaftConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageConfig:
-    """[storage]: memory for the data. Acknowledged writes are always durable."""
+    """[storage]: memory for the data, and the files of Redis. Acknowledged writes are always durable."""
 
     state_write_buffer_bytes: int = limit(128 * MIB, MIB, 4 * GIB)
     """Memory for changes to the data before they are written to a file. A higher value gives fewer and larger
@@ -730,8 +734,39 @@ class StorageConfig:
     0: never.
     """
 
+    dbfilename: str = ""
+    """The RDB file in the data directory, which a first start loads, and which SAVE and BGSAVE write. Empty:
+    dump.rdb, if that exists."""
+
+    appendonly: str = ""
+    """What a first start loads from the directory of a Redis: the AOF with "yes", the RDB file with "no".
+    Empty: the one that is there. A node writes no AOF: its Raft log serves as one."""
+
+    appenddirname: str = "appendonlydir"
+    """The directory of that AOF, in the data directory."""
+
+    appendfilename: str = "appendonly.aof"
+    """How the names of its files begin. Before Redis 7, the name of the only file."""
+
+    aof_load_truncated: bool = True
+    """Load an AOF that ends in a command or a transaction, without that one. With false, it is refused."""
+
     def __post_init__(self) -> None:
         check_ranges("storage", self)
+        if self.appendonly not in ("", "yes", "no"):
+            raise ConfigError(f'storage.appendonly is {self.appendonly!r}; it must be "yes", "no" or empty')
+        for key, name in (
+            ("dbfilename", self.rdb_name),
+            ("appenddirname", self.appenddirname),
+            ("appendfilename", self.appendfilename),
+        ):
+            if name in ("", ".", "..") or "/" in name or "\0" in name:
+                raise ConfigError(f"storage.{key} is {name!r}; it must be a name without a directory")
+
+    @property
+    def rdb_name(self) -> str:
+        """The name of the RDB file in the data directory."""
+        return self.dbfilename or "dump.rdb"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
