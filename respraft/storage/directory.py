@@ -128,10 +128,15 @@ def make_directory(path: Path) -> None:
         sync_directory(step.parent)
 
 
+def dated(prefix: str) -> str:
+    """Return a name that ends with the present time."""
+    moment = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
+    return f"{prefix}-{moment}Z"
+
+
 def dated_directory(parent: Path, prefix: str) -> Path:
     """Make a durable directory whose name ends with the present time. Raises OSError."""
-    moment = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
-    path = parent / f"{prefix}-{moment}Z"
+    path = parent / dated(prefix)
     path.mkdir(mode=0o700)
     sync_directory(parent)
     return path

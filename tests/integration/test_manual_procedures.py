@@ -16,7 +16,11 @@ from tests.integration.eventually import eventually
 from tests.integration.manual import PAGES, Console, blocks_of, commands_of, replaced
 from tests.integration.ports import LOOPBACK, free_base
 
-ELSEWHERE = {"bad-entries.md": "test_bad_entries.py", "upgrade.md": "test_way_back.py"}
+ELSEWHERE = {
+    "bad-entries.md": "test_bad_entries.py",
+    "upgrade.md": "test_way_back.py",
+    "back-to-redis.md": "swapping/",
+}
 
 
 @pytest.mark.quick

@@ -116,12 +116,21 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     export = add_tool(
         commands,
         "export",
-        summary="write all data as an RDB file, which Redis loads",
+        summary="write all data as an RDB file or an AOF, which Redis loads",
         description="Write an RDB file with all keys, their TTLs and the function libraries. "
         "The file has the oldest format that holds the data. The cluster serves clients meanwhile.",
     )
     add_address(export, ". Or a backup, or a backup.directory")
-    export.add_argument("file", type=place_name, metavar="FILE.rdb", help="a new file; - is standard output")
+    export.add_argument(
+        "file",
+        type=place_name,
+        metavar="FILE.rdb|DIR",
+        help="a new file; - is standard output. Or the `dir` of a stopped Redis, which gets a dump and an "
+        "AOF, as `appendonly yes` needs it. Its old ones are kept under other names",
+    )
+    export.add_argument("--appendonly", choices=("yes", "no"), help="with DIR: write the AOF (default: yes)")
+    for option in ("--dbfilename", "--appenddirname", "--appendfilename"):
+        export.add_argument(option, metavar="NAME", help="with DIR: as in redis.conf")
     export.add_argument(
         "--for",
         dest="loader",
@@ -453,7 +462,14 @@ def _verify_file(arguments: argparse.Namespace) -> None:
 
 def _export(arguments: argparse.Namespace) -> None:
     from respraft.cli.connect import reach_for_all_databases
-    from respraft.cli.data.exporting import live_states, saved_states, write_rdb
+    from respraft.cli.data.exporting import (
+        advise,
+        live_states,
+        redis_directory,
+        refuse_running_redis,
+        saved_states,
+        write_rdb,
+    )
     from respraft.cli.data.sources import names_point
 
     backup = _backup_file(arguments)
@@ -463,7 +479,8 @@ def _export(arguments: argparse.Namespace) -> None:
     if not backup and names_point(arguments):
         raise ConfigError("--until, --before and --history need a backup.directory in place of the address")
     tell = warn if str(arguments.file) == STANDARD_STREAM else say
-    with _new_file(arguments.file) as file:
+    directory = redis_directory(arguments)
+    with directory.replacing() if directory else _new_file(arguments.file) as file:
         if backup:
             states = partial(saved_states, backup, arguments, tell)
         else:
@@ -472,7 +489,10 @@ def _export(arguments: argparse.Namespace) -> None:
                 _warn_of_other_groups(server)
             states = partial(live_states, [server, *servers], SPEED_MIB * MIB, one_group=arguments.one_group)
         exported = write_rdb(states, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
-    tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")
+        if directory:
+            refuse_running_redis(directory)  # It may have started meanwhile.
+    aof = f" and {directory.manifest.parent}" if directory and arguments.appendonly != "no" else ""
+    tell(f"Wrote {plural(exported.keys, 'key')} to {directory.dump if directory else arguments.file}{aof}.")
     condition = " if they have the module RedisJSON: it has JSON documents" if exported.has_json else ""
     tell(f"{exported.server} and later versions load it{condition}.")
     if exported.hashes_without_ttls:
@@ -481,6 +501,7 @@ def _export(arguments: argparse.Namespace) -> None:
         tell(f"Search indexes that are left out, and need FT.CREATE again: {exported.indexes}.")
     if exported.reduced_streams:
         tell(f"Streams that lose what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}.")
+    advise(arguments, directory, tell)
 
 
 def _backup_file(arguments: argparse.Namespace) -> "Place | None":

@@ -9,15 +9,19 @@ from typing import BinaryIO
 
 from respraft.backup import download
 from respraft.backup.group_set import read_set
-from respraft.backup.places import Place
+from respraft.backup.places import LocalPlace, Place
 from respraft.backup.points import time_text
 from respraft.backup.restore import open_state, unpack
 from respraft.cli.connect import is_sharded
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.sources import Source, backup_in, planned, replayed, source_of, target_of
 from respraft.cli.output import warn
+from respraft.cli.parser import STANDARD_STREAM
 from respraft.cli.progress import counted, shown
+from respraft.config import ConfigError
+from respraft.config.schema import StorageConfig
 from respraft.migration.export import Exported, export_groups
+from respraft.migration.redis_directory import MANIFEST, RedisDirectory, aofs_in, redis_in
 from respraft.net.client import Server
 from respraft.rdb.versions import REDIS_8_8
 from respraft.storage.state_directory import StateDirectories
@@ -84,3 +88,71 @@ def saved_states(
 
 def _new_directories(scratch: Path) -> StateDirectories:
     return StateDirectories(Path(tempfile.mkdtemp(dir=scratch)))
+
+
+def redis_directory(arguments: argparse.Namespace) -> RedisDirectory | None:
+    """Return the directory that `export` is to fill. None: it is to write one file."""
+    options = ("appendonly", "dbfilename", "appenddirname", "appendfilename")
+    names = {each: value for each in options if (value := getattr(arguments, each)) is not None}
+    path = _local(arguments.file)
+    if path is None or not path.is_dir():
+        if names:
+            raise ConfigError(
+                f"--{min(names)} needs the `dir` of Redis, but {arguments.file} is no directory"
+            )
+        return None
+    try:
+        directory = RedisDirectory(path, StorageConfig(**names))
+    except ConfigError as error:
+        raise ConfigError(str(error).replace("storage.", "--", 1)) from error
+    if any(path.glob(f"*{MANIFEST}")) and any(path.glob("*.aof")):
+        raise ConfigError(f"{path} is the directory of an AOF. Name its parent, the `dir` of Redis")
+    if directory.dump.is_dir() or directory.dump in (directory.manifest.parent, directory.single_aof):
+        raise ConfigError(f"{directory.dump} cannot be the dump. Correct --dbfilename")
+    aofs = [] if arguments.appendonly == "no" else aofs_in(path)
+    is_named = arguments.appenddirname and arguments.appendfilename
+    if aofs and not is_named and not {directory.manifest, directory.single_aof} & set(aofs):
+        raise ConfigError(
+            f"Redis may load {aofs[0]}, and ignore the export. Give --appenddirname and --appendfilename as "
+            "in its redis.conf. Nothing was changed"
+        )
+    dumps = sorted(path.glob("*.rdb"))
+    if dumps and not aofs and not arguments.dbfilename and directory.dump not in dumps:
+        raise ConfigError(
+            f"Redis may load {dumps[0]}, and ignore the export. Give --dbfilename as in its redis.conf. "
+            "Nothing was changed"
+        )
+    refuse_running_redis(directory)
+    return directory
+
+
+def refuse_running_redis(directory: RedisDirectory) -> None:
+    if (pid := redis_in(path := directory.dump.parent)) is not None:
+        raise ConfigError(
+            f"a Redis (process {pid}) runs in {path}, and would overwrite the export. Stop it first. "
+            "Nothing was changed"
+        )
+
+
+def advise(
+    arguments: argparse.Namespace, directory: RedisDirectory | None, tell: Callable[[str], object]
+) -> None:
+    """Say what could keep Redis from loading the export."""
+    if directory is not None:
+        for path in directory.set_aside:
+            tell(f"Kept the old data as {path}.")
+        if directory.has_other_owner:
+            warn("warning: the new files belong to you. Give them to the user of Redis, with `chown`")
+        if arguments.appendonly != "no":
+            return
+    remedy = "leave out --appendonly" if directory else "name its `dir` in place of the file"
+    tell(f"A Redis with `appendonly yes` ignores this file, and then overwrites it. For that, {remedy}.")
+    if (file := directory.dump if directory else _local(arguments.file)) is not None:
+        if aofs := aofs_in(file.parent):
+            warn(f"warning: with `appendonly yes`, Redis serves the OLD data of {aofs[0]}, and not {file}")
+        if (pid := redis_in(file.parent)) is not None:
+            warn(f"warning: a Redis (process {pid}) runs there, and may overwrite {file}, also when it stops")
+
+
+def _local(place: Place) -> Path | None:
+    return place.path if isinstance(place, LocalPlace) and str(place) != STANDARD_STREAM else None

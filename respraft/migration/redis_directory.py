@@ -1,0 +1,172 @@
+"""Puts an RDB file where a Redis loads it: into its `dir`, as the dump and as the base of a new AOF.
+
+One rename replaces the dump, and one the manifest of the AOF. So after a kill, each is whole: the old one or
+the new one. What they replace has a second name by then, which ends with `.before-TIME`.
+"""
+
+import fcntl
+import os
+import re
+import shutil
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from respraft.config import ConfigError
+from respraft.config.schema import StorageConfig
+from respraft.storage.directory import PARTIAL, dated, make_directory, new_file, sync_directory
+
+MANIFEST: Final = ".manifest"
+_ASIDE: Final = ".before"
+
+
+class RedisDirectory:
+    """Its methods raise OSError."""
+
+    def __init__(self, path: Path, names: StorageConfig) -> None:
+        self.dump: Final = path / names.rdb_name
+        self.manifest: Final = path / names.appenddirname / (names.appendfilename + MANIFEST)
+        self.single_aof: Final = path / names.appendfilename
+        """The AOF of Redis 6 and older."""
+        self.set_aside: Final[list[Path]] = []
+        self.has_other_owner = False
+        """Whether Redis may be unable to read what was written."""
+        self._with_aof = names.appendonly != "no"
+        self._model = next(filter(Path.exists, (self.manifest, self.single_aof, self.dump)), path).stat()
+
+    @contextmanager
+    def replacing(self) -> Iterator[BinaryIO]:
+        """Yield the new RDB file. If the caller raises an exception, nothing is changed."""
+        with _locked(self.dump.parent), self._new(self.dump) as file:
+            yield file
+            file.flush()
+            if self._with_aof:
+                self._replace_aof(self.dump.with_name(self.dump.name + PARTIAL))
+            if self.dump.exists():
+                self.set_aside.append(keep(self.dump))
+
+    def _replace_aof(self, rdb: Path) -> None:
+        directory, prefix = self.manifest.parent, self.single_aof.name
+        self._make(directory)
+        pattern = re.compile(re.escape(prefix) + r"(?:\.([0-9]+)\.(?:base|incr)\.(?:rdb|aof))?")
+        old = {each: found[1] for each in directory.iterdir() if (found := pattern.fullmatch(each.name))}
+        number = 1 + max(map(int, filter(None, old.values())), default=0)
+        base, changes = f"{prefix}.{number}.base.rdb", f"{prefix}.{number}.incr.aof"
+        with self._new(directory / base) as file, rdb.open("rb") as source:
+            shutil.copyfileobj(source, file)
+        with self._new(directory / changes):
+            pass
+        if replaced := list(filter(Path.exists, (*old, self.manifest))):
+            self._make(aside := _aside(directory))
+            for each in replaced:
+                _link(each, aside / each.name)
+            self.set_aside.append(aside)
+        with self._new(self.manifest) as file:
+            for name, kind in ((base, b"b"), (changes, b"i")):
+                file.write(b"file %s seq %d type %s\n" % (_quoted(os.fsencode(name)), number, kind))
+        for each in old:
+            each.unlink()
+        if self.single_aof.is_file():
+            self.set_aside.append(self.single_aof.rename(_aside(self.single_aof)))
+
+    @contextmanager
+    def _new(self, path: Path) -> Iterator[BinaryIO]:
+        path.with_name(path.name + PARTIAL).unlink(missing_ok=True)
+        with new_file(path) as file:
+            self._hand_over(file.fileno(), self._mode)
+            yield file
+
+    def _make(self, directory: Path) -> None:
+        if not directory.is_dir():
+            make_directory(directory)
+            with _opened(directory) as descriptor:
+                self._hand_over(descriptor, self._mode | (self._mode & 0o444) >> 2)
+
+    @property
+    def _mode(self) -> int:
+        return 0o600 | self._model.st_mode & (0o060 if stat.S_ISDIR(self._model.st_mode) else 0o066)
+
+    def _hand_over(self, file: int, mode: int) -> None:
+        self.has_other_owner |= not hand_over(file, self._model, mode)
+
+
+def hand_over(file: int, model: os.stat_result, mode: int) -> bool:
+    """Give a file a mode, and the owner and group of another, as far as allowed. Tell if it has the owner."""
+    with suppress(OSError):
+        os.fchmod(file, mode & ~0o070)
+        os.fchown(file, -1, model.st_gid)
+        os.fchmod(file, mode)
+        os.fchown(file, model.st_uid, -1)
+    return os.fstat(file).st_uid == model.st_uid
+
+
+def keep(path: Path) -> Path:
+    """Give a file that is about to be replaced a second name, and return that. Raises OSError."""
+    _link(path, aside := _aside(path))
+    return aside
+
+
+def aofs_in(directory: Path) -> list[Path]:
+    """Return the manifests and single files of the AOFs that a Redis in this directory may load."""
+    with suppress(OSError):
+        manifests = filter(_has_parts, directory.glob(f"*/*{MANIFEST}"))
+        found = [each for each in manifests if f"{_ASIDE}-" not in each.parent.name]
+        return sorted([*found, *filter(Path.is_file, directory.glob("*.aof"))])
+    return []
+
+
+def redis_in(directory: Path) -> int | None:
+    """Return the pid of a Redis that runs in a directory, among the processes that this one can inspect."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            program = (process / "exe").readlink().name  # Debian's server is a link to redis-check-rdb.
+            if re.match("(redis|valkey)-(server|check-rdb)", program) and directory.samefile(process / "cwd"):
+                return int(process.name)
+    return None
+
+
+@contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    with _opened(directory.resolve()) as descriptor:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise ConfigError(f"another export writes to {directory}. Wait until it ends") from error
+        except OSError:
+            pass  # The file system cannot lock a directory.
+        yield
+
+
+def _has_parts(manifest: Path) -> bool:
+    return any(each.suffix in (".aof", ".rdb") for each in manifest.parent.iterdir())
+
+
+def _aside(path: Path) -> Path:
+    while os.path.lexists(aside := path.with_name(dated(path.name + _ASIDE))):
+        pass
+    return aside
+
+
+def _link(path: Path, name: Path) -> None:
+    try:
+        name.hardlink_to(path)
+    except OSError:  # It has another owner, or is on another file system.
+        with path.open("rb") as source, new_file(name) as copy:
+            shutil.copyfileobj(source, copy)
+    sync_directory(name.parent)
+
+
+def _quoted(name: bytes) -> bytes:
+    escaped = re.sub(rb"""[^!-~]|["'\\]""", lambda found: b"\\x%02x" % found[0][0], name)
+    return name if escaped == name else b'"%s"' % escaped

@@ -1,0 +1,1 @@
+"""Taking the place of a Redis, and giving it back."""
