@@ -342,6 +342,11 @@ class ClientConfig:
             raise ConfigError(
                 f'client.follower_role is {self.follower_role!r}; it must be "{MASTER}" or "{REPLICA}"'
             )
+        if self.standalone and self.follower_role == REPLICA:
+            raise ConfigError(
+                f'client.follower_role is "{REPLICA}", but with client.standalone each node is a master. '
+                "Remove the former, or set client.standalone = false"
+            )
         for word in self.latency_percentiles.split():
             if not (word.isascii() and word.replace(".", "", 1).isdigit() and float(word) <= 100):
                 raise ConfigError(f"client.latency_percentiles has {word!r}; it takes numbers from 0 to 100")
@@ -860,6 +865,11 @@ class Config:
                 f"node.id is {self.node.id}, but cluster.members lists only "
                 f"{', '.join(map(str, sorted(member_ids)))}; add this node to the list, or correct node.id. "
                 "To add it to a running cluster, set cluster.join"
+            )
+        if self.client.standalone and (self.node.sharded or self.node.group):
+            raise ConfigError(
+                f"node.{'group' if self.node.group else 'sharded'} is set, but client.standalone hides the "
+                "slots that the clients of a sharded cluster need. Set client.standalone = false"
             )
         self._check_tls()
         proved = self.cluster.secret or self.peer.tls == REQUIRED

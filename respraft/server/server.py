@@ -65,6 +65,8 @@ from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.sentinel import SwitchMasterEvents
+from respraft.server.commands.standalone import standalone_table
+from respraft.server.commands.views import ClientView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.overrides import Overrides
@@ -123,6 +125,7 @@ class Server:
         self.replica = node.replica
         self.config = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
+        self._standalone_table = standalone_table(table, self._allows) if keyspace else self.table
         self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
         self.stop = stop
         self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
@@ -224,7 +227,7 @@ class Server:
 
     def _create_client_state(self) -> None:
         self.accounts = Accounts(
-            self.table,
+            lambda client: self._standalone_table if self.is_standalone(client) else self.table,
             effects=self.effects,
             users=lambda: None if self._keyspace is None else self._keyspace.users,
             requirepass=self.config.client.requirepass,
@@ -310,6 +313,7 @@ class Server:
             when_changed=self._slots_changed,
         )
         self._has_stored_map = self.slots is not None
+        self._leave_standalone()
         self.kills = Kills(self._loop, self.fanout, OfNode(node))
         self._older_history = OlderHistory(node, self.change_feed, self.history_fetch)
         self.skipping = Skipping(node)
@@ -409,6 +413,20 @@ class Server:
     def slots(self) -> Slots | None:
         """The slots of this group, as this node knows them. None: the cluster is not sharded."""
         return None if self._keyspace is None else self._keyspace.slots
+
+    def is_standalone(self, client: ClientView) -> bool:
+        """Tell whether this node describes itself to a client as one plain Redis."""
+        is_wanted = self.config.client.standalone or client in self.proxies
+        return is_wanted and not client.at_sentinel and self.slots is None
+
+    def _leave_standalone(self) -> None:
+        """Give all clients the commands of a cluster, if it is sharded despite `client.standalone`."""
+        if self.config.client.standalone and self.slots is not None:
+            logging.getLogger("respraft.clients").error(
+                "client.standalone has no effect, because the cluster is sharded. Set it to false, and let "
+                "clients use Cluster mode"
+            )
+            self.clients.renew_checks()
 
     def standing(self) -> Standing:
         """Return whether this node may serve keys."""
@@ -619,6 +637,7 @@ class Server:
             return
         if not self._has_stored_map:  # So that `submit` has it from the next start on.
             self._has_stored_map = True
+            self._leave_standalone()
             self.persistence.flush_soon()
         self.blocked.redirect()
         for client in self.subscriptions.end_shard_channels(slots.serves):

@@ -32,3 +32,5 @@ class Description(msgspec.Struct, frozen=True):
     """`RevisionClock.ceiling` and `repair_gap`. None: its revisions follow the log index."""
     weight: int = 0
     """Of all its data, roughly, in the rows of `keyspace/pieces.py`."""
+    is_standalone: bool = False
+    """This node has `client.standalone`."""

@@ -80,6 +80,8 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _create(call: _Run) -> Document:
+    for server in call.servers:
+        shard_status.refuse_standalone(server)
     formed = create(call.servers, call.arguments.slots)
     call.say(f"The cluster has {plural(len(formed.cards), 'group')}. Clients must use Cluster mode.")
     shard_status.warn_of_unguarded(call.servers)
@@ -89,6 +91,7 @@ def _create(call: _Run) -> Document:
 def _enable(call: _Run) -> Document:
     server = reach(call.servers)
     planned = finish(membership.planned_alone(call.tool, server))
+    shard_status.refuse_standalone(server)
     if planned is None:
         call.say("The cluster is sharded already.")
     else:
@@ -129,6 +132,7 @@ def _add(call: _Run) -> Document:
     seed = call.tool.first_group()
     server = _log_in_to_new(seed.server, server_at(url))
     first, planned = finish(membership.planned_with(call.tool, seed, server))
+    shard_status.refuse_standalone(server)
     call.tool.given.append(at(seed.server, server.address))  # It will have the users of the cluster.
     call.say(f"The group at {server.address} becomes group {planned.group}.")
     if not first.about.needs_map:

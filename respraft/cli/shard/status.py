@@ -16,7 +16,7 @@ from respraft.net.client import Connection, Server, ServerFailed, text_of
 from respraft.sharding.plans import parse_slots
 from respraft.sharding.repair import contradiction
 from respraft.sharding.standing import Standing
-from respraft.sharding.tool import Group, all_groups, ask_group
+from respraft.sharding.tool import Group, all_groups, ask_group, wrong
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +94,29 @@ def warn_of_unguarded(servers: Sequence[Server]) -> None:
             f"set node.sharded = true on each node of group {', '.join(map(str, numbers))}. Without it, a "
             "group that starts with empty disks serves all slots until another group reaches it"
         )
+
+
+def refuse_standalone(server: Server) -> None:
+    """Raise Failed if a group that is not sharded yet has a node with `client.standalone` that answers."""
+    try:
+        about = describe(server)
+    except ServerFailed:
+        return  # The caller's next step reports that.
+
+    def is_standalone(address: str) -> bool:
+        with suppress(ServerFailed):
+            other = describe(at(server, address), SILENCE_S)
+            return other.card.origin == about.card.origin and other.is_standalone
+        return False
+
+    if about.map is None:
+        found = [node.client for node in about.card.nodes if node.ready and is_standalone(node.client)]
+        if found or about.is_standalone:
+            raise wrong(
+                f"client.standalone is set at {', '.join(found) or server.address}, and hides the slots that "
+                "the clients of a sharded cluster need. A redis.conf implies it. Restart each such node with "
+                "--client-standalone no"
+            )
 
 
 def warn_of_proxies(server: Server) -> None:

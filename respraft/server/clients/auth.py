@@ -109,7 +109,7 @@ class LogEntry:
 class Accounts(EffectReceiver):
     def __init__(
         self,
-        table: CommandTable,
+        table_for: Callable[[Any], CommandTable],
         *,
         effects: EffectQueue,
         users: Callable[[], Users | None],
@@ -130,7 +130,7 @@ class Accounts(EffectReceiver):
         """Follow the users of the replicated state.
 
         Args:
-            table: The commands.
+            table_for: Returns the commands as a connection sees them.
             effects: Tell when the users change.
             users: Returns them. None: the state is no keyspace, so there is only the user `default`.
             requirepass: Password of the user `default`, or "".
@@ -148,7 +148,7 @@ class Accounts(EffectReceiver):
             log_max: Returns how many entries ACL LOG may have.
         """
         self.audit: Final = audit
-        self._table = table
+        self._table_for = table_for
         self._users = users
         self._clients = clients
         self._dismiss = dismiss
@@ -300,7 +300,7 @@ class Accounts(EffectReceiver):
 
         Before that, a command may be checked several times. `note_refused` gets it once.
         """
-        check = self._table.check
+        check = self._table_for(client).check
         user = client.user
         if admits_everything(user):
             return check
@@ -321,7 +321,7 @@ class Accounts(EffectReceiver):
 
     def note_refused(self, client: Account, args: Args) -> None:
         """Note a command that a client gets an error for, if the rules are the reason."""
-        definition = self._table.check(args)
+        definition = self._table_for(client).check(args)
         if client.user.may_do_all or not client.authenticated or isinstance(definition, ReplyError):
             return
         denial = self.denial(client.user, definition, args)

@@ -22,6 +22,7 @@ from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.cluster.groups import card_of
+from respraft.server.commands.standalone import no_cluster
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.sharding.standing import Standing
 
@@ -114,12 +115,12 @@ def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply
 
 
 def _if_enabled(function: Local) -> Local:
-    """Refuse a command without `client.cluster_replies`. Drivers know Redis's text."""
+    """Refuse a command without `client.cluster_replies`."""
 
     @wraps(function)
     def checked(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         if not server.config.client.cluster_replies and server.slots is None:
-            raise ReplyError("ERR", "This instance has cluster support disabled")
+            no_cluster()
         return function(server, client, args)
 
     return checked

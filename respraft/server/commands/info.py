@@ -53,9 +53,9 @@ def info(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     sections = [*_SECTIONS, ("Reports", _reports)] if b"reports" in wanted else _SECTIONS
     if client.at_sentinel:
         sections = _SECTIONS_OF_SENTINEL
-    elif client in server.proxies:
-        as_master = partial(_replication, client=client)
-        sections = [(title, as_master if fields is _replication else fields) for title, fields in sections]
+    else:
+        with_role = partial(_role_and_replication, client)
+        sections = [(title, with_role if fields is _replication else fields) for title, fields in sections]
     return Verbatim(
         "txt",
         "\r\n".join(
@@ -89,6 +89,7 @@ def _server(server: ServerView) -> Fields:
         "redis_mode": "standalone" if server.slots is None else "cluster",
         "respraft_version": version.VERSION,
         "respraft_build": version.kind(),
+        "respraft_standalone": int(server.config.client.standalone),
         "python_version": platform.python_version(),
         "python_build": version.python(),
         "os": f"{platform.system()} {platform.release()} {platform.machine()}",
@@ -317,9 +318,12 @@ def _stats(server: ServerView) -> Fields:
     }
 
 
-def _replication(server: ServerView, client: ClientView | None = None) -> Fields:
+def _role_and_replication(client: ClientView, server: ServerView) -> Fields:
+    return {**replication.info_fields(server, client), **_replication(server)}
+
+
+def _replication(server: ServerView) -> Fields:
     return {
-        **replication.info_fields(server, client),
         "master_failover_state": "no-failover",
         "master_replid": server.stats.run_id,
         "master_replid2": "0" * 40,

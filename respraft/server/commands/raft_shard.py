@@ -108,6 +108,7 @@ async def _describe(server: ServerView, *, is_current: bool) -> Reply:
         server.groups.callers(),
         server.revisions_for_repair(),
         server.data_weight(),
+        server.config.client.standalone,
     )
     return msgspec.json.encode(description)
 

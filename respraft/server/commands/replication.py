@@ -2,7 +2,8 @@
 
 Each node takes writes. So clients see each node as a master, and the other nodes as its replicas: ROLE and
 INFO list those that WAIT can count (`server/cluster/wait_replicas.py`). With `client.follower_role`, and in a
-sharded cluster, only the leader is a master. No node can be made a replica.
+sharded cluster, only the leader is a master. A standalone node (`standalone.py`) is a master without
+replicas. No node can be made a replica.
 """
 
 from respraft.config import REPLICA, parse_address
@@ -36,11 +37,13 @@ _REPLICAOF_FLAGS = ADMIN | NO_SCRIPT | STALE | NO_ASYNC_LOADING
 def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Return `master` with the other nodes as replicas, unless `client.follower_role` says otherwise.
 
-    Offsets are indexes of the log.
+    With `client.standalone`, and through a proxy, it lists none. Offsets are indexes of the log.
     """
     status = server.stats.raft_status()
     if client.at_sentinel:
         return [b"sentinel", [*names_of(status)]]
+    if server.is_standalone(client):
+        return [b"master", status.applied_index, []]
     if is_replica(server, client):
         host, port = _master_of(status)
         state = b"connected" if status.leader_addr else b"connect"
@@ -51,16 +54,20 @@ def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
     return [b"master", status.applied_index, replicas]
 
 
-def is_replica(server: ServerView, client: ClientView | None) -> bool:
-    """Tell whether this node calls itself a replica. Behind a proxy it never does."""
+def is_replica(server: ServerView, client: ClientView) -> bool:
+    """Tell whether this node calls itself a replica."""
     has_replicas = server.config.client.follower_role == REPLICA or server.slots is not None
     return (
-        has_replicas and client not in server.proxies and server.stats.raft_status().role is not Role.LEADER
+        has_replicas
+        and not server.is_standalone(client)
+        and server.stats.raft_status().role is not Role.LEADER
     )
 
 
-def info_fields(server: ServerView, client: ClientView | None) -> dict[str, str | int]:
+def info_fields(server: ServerView, client: ClientView) -> dict[str, str | int]:
     """Return the fields of INFO that tell the same as ROLE."""
+    if server.is_standalone(client):
+        return {"role": "master", "connected_slaves": 0}
     status = server.stats.raft_status()
     if is_replica(server, client):
         host, port = _master_of(status)

@@ -245,6 +245,10 @@ class ServerView(Protocol):
         """The slots of this group, as this node knows them. None: the cluster is not sharded."""
         ...
 
+    def is_standalone(self, client: ClientView) -> bool:
+        """Tell whether this node describes itself to a client as one plain Redis (`standalone.py`)."""
+        ...
+
     def standing(self) -> Standing: ...
 
     def revisions_for_repair(self) -> tuple[int, int] | None:

@@ -179,6 +179,7 @@ class ProxiedConnection(ClientConnection):
         self._link.acknowledge(0, seen)
         self._state = decode_state(hello.state) if hello.state else State(is_logged_in=hello.is_open)
         proxies.add(self, hello.proxy, is_probe=False)
+        self.renew_check()
         server.accounts.passwords[self] = b""
         server.subscriptions.journals[self] = self._names
         server.blocked.proxied[self] = self

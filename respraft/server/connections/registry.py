@@ -136,7 +136,12 @@ class ConnectionRegistry:
             client.require_login()
             if server.login_check.complaint:
                 server.limited_log.warn(f"client at {host_of(client.address)} {server.login_check.complaint}")
-        elif server.pause.active or server.draining.active or not client.user.may_do_all:
+        elif (
+            server.pause.active
+            or server.draining.active
+            or not client.user.may_do_all
+            or server.is_standalone(client)
+        ):
             client.renew_check()
         self._all_gone.clear()
         return True

@@ -235,7 +235,7 @@ def make_accounts(
 ) -> Accounts:
     """Return the accounts of a node. By default, its state has no users."""
     return Accounts(
-        table,
+        lambda _client: table,
         effects=make_effects(),
         users=lambda: users,
         requirepass=requirepass,
@@ -342,6 +342,9 @@ class FakeServer:
     now_ms = 90_500.0
     compat = CURRENT
     slots = None
+
+    def is_standalone(self, _client: object) -> bool:
+        return self.config.client.standalone
 
     def standing(self) -> Standing:
         return Standing.SERVING

@@ -1,0 +1,30 @@
+"""The commands of a node that describes itself as one plain Redis: to a proxy, or with `client.standalone`.
+
+It knows no SENTINEL, and each subcommand of CLUSTER fails. READONLY stays, as in a standalone Valkey.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import NoReturn
+
+from respraft.engine.catalog.definition import ADMIN, Definition, Kind
+from respraft.engine.catalog.table import CommandTable
+from respraft.resp.errors import ReplyError
+
+
+def no_cluster(*_: object) -> NoReturn:
+    """Fail with Redis's text, which drivers know."""
+    raise ReplyError("ERR", "This instance has cluster support disabled")
+
+
+def standalone_table(table: CommandTable, allows: Callable[[int], bool]) -> CommandTable:
+    """Return the table of such a node, given that of the Redis server."""
+    kept = [each for each in table.commands if each.name not in (b"ASKING", b"CLUSTER", b"SENTINEL")]
+    failing = [table.by_name[b"ASKING"], *table.by_name[b"CLUSTER"].subcommands.values()]
+    failing += [
+        Definition(name=name, arity=-2, kind=Kind.LOCAL, flags=ADMIN)
+        for name in table.refused
+        if name.startswith(b"CLUSTER|")
+    ]
+    kept += [replace(each, kind=Kind.LOCAL, function=no_cluster) for each in failing]
+    return CommandTable(kept, allows, refused=table.refused, absent=table.absent)
