@@ -112,11 +112,13 @@ def _replicas_of(status: NodeStatus) -> list[tuple[str, int, int]]:
 @command("REPLICAOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
 @command("SLAVEOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
 def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Accept only NO ONE, which does nothing. RAFT.CLUSTER JOIN adds a node to a cluster."""
+    """Accept only NO ONE, which does nothing. `respraft import` follows a Redis."""
     if [arg.lower() for arg in args[1:]] == [b"no", b"one"]:
         return OK
     raise ReplyError(
-        "ERR", "nodes are no replicas of each other. To add this node to a cluster, use RAFT.CLUSTER JOIN"
+        "ERR",
+        "nodes are no replicas of each other, or of a Redis. To copy and follow a Redis, run "
+        "`respraft import`. To add this node to a cluster, use RAFT.CLUSTER JOIN",
     )
 
 

@@ -73,3 +73,4 @@ def test_no_node_can_become_a_replica() -> None:
     server = FakeServer()
     assert server.run(b"REPLICAOF no ONE") is OK
     assert str(server.run(b"SLAVEOF 127.0.0.1 6379")).startswith("ERR nodes are no replicas of each other")
+    assert "`respraft import`" in str(server.run(b"REPLICAOF 127.0.0.1 6379"))
