@@ -19,6 +19,7 @@ from respraft.backup.archive import CHUNK_BYTES
 from respraft.backup.places import Place, place_of
 from respraft.cli.connect import is_sharded, reach_for_all_databases, servers_of, sources_of
 from respraft.cli.connection_options import names_server
+from respraft.cli.data.interrupts import interrupt_at_call
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.verify import Export, Snapshots, verify
 from respraft.cli.output import Failed, interruptible, plural, say, warn
@@ -65,8 +66,8 @@ def run_import(arguments: argparse.Namespace, export_of: Callable[[list[Server],
     """Import, verify or do both. Return the exit code. An exception means that nothing was changed."""
     seeds, servers = _both_ends(arguments)
     export = partial(export_of, servers)
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell ignores it for background jobs.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    signal.signal(signal.SIGINT, interrupt_at_call)  # A shell ignores it for background jobs.
+    signal.signal(signal.SIGTERM, interrupt_at_call)
     with contextlib.ExitStack() as stack:
         source = stack.enter_context(contextlib.closing(_source_at(seeds, arguments))) if seeds else None
         scratch = tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch)
@@ -386,7 +387,7 @@ class _Import:
         def end(_number: int, _frame: object) -> None:
             nonlocal stopped_s
             stopped_s = time.monotonic()
-            signal.signal(signal.SIGINT, signal.default_int_handler)  # The next one does not wait.
+            signal.signal(signal.SIGINT, interrupt_at_call)  # The next one does not wait.
 
         def is_done(behind: int, behind_s: float) -> bool:
             nonlocal told, was_stopped
@@ -413,7 +414,7 @@ class _Import:
         signal.signal(signal.SIGINT, end)
         with status("Following") as show:
             behind = follower.follow(is_done)
-        signal.signal(signal.SIGINT, signal.default_int_handler)
+        signal.signal(signal.SIGINT, interrupt_at_call)
         return behind
 
     def _in_doubt(self) -> Collection[tuple[int | None, bytes]]:

@@ -21,14 +21,15 @@ def interrupts_at_calls() -> Iterator[None]:
     if not is_main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
         yield
         return
-    signal.signal(signal.SIGINT, _defer)
+    signal.signal(signal.SIGINT, interrupt_at_call)
     try:
         yield
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def _defer(*_: object) -> None:
+def interrupt_at_call(*_: object) -> None:
+    """The signal handler."""
     signal.signal(signal.SIGALRM, lambda *_: None)  # Its call is one.
     signal.setitimer(signal.ITIMER_REAL, BLOCKED_S)
     sys.setprofile(_interrupt)
