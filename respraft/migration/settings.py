@@ -1,4 +1,4 @@
-"""What applications rely on and replication does not carry: ACL users and notify-keyspace-events."""
+"""What applications rely on and replication does not carry: ACL users, notifications and eviction."""
 
 import re
 from typing import Any, Final
@@ -101,6 +101,20 @@ class Settings:
             unread = " and ".join(self._unread)
             warnings.append(f"the source does not tell its {unread}. Set what you need in the cluster")
         return warnings
+
+
+def evictions(source: Source) -> list[str]:
+    """Return a warning for each master that evicts keys. Hosted services forbid CONFIG, so INFO tells."""
+    warnings = []
+    for shard in source.shards:
+        info = source.memory(shard.server)
+        limit, policy = info.get("maxmemory", "unknown"), info.get("maxmemory_policy", "noeviction")
+        if limit != "0" and policy != "noeviction":
+            warnings.append(
+                f"{shard.server.address} evicts keys (maxmemory {limit}, maxmemory-policy {policy}). "
+                "respraft never does: it refuses writes when its disk is full. Give cached keys a TTL"
+            )
+    return warnings
 
 
 def _idle_rule(reply: Any) -> bytes | None:

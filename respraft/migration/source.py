@@ -110,6 +110,10 @@ class Source:
             raise ServerRefused(f"{server.address} does not tell its replication offset. {_USE_A_FILE}")
         return info
 
+    def memory(self, server: Server) -> dict[str, str]:
+        """Return INFO memory, as far as the user may ask. Raises ServerFailed."""
+        return _info(self.ask(server, "INFO", "memory"))
+
     def databases(self) -> set[int]:
         """Return those that have keys, as far as the user may ask. Raises ServerFailed."""
         replies = [text_of(self.ask(shard.server, "INFO", "keyspace")) for shard in self.shards]

@@ -45,7 +45,7 @@ from respraft.migration.importer import COMMANDS, KEYS, Importer
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
 from respraft.migration.router import Router
-from respraft.migration.settings import Settings
+from respraft.migration.settings import Settings, evictions
 from respraft.migration.shards import ShardImporter
 from respraft.migration.source import ALL_SLOTS, Shard, Source, identity_of, open_source
 from respraft.migration.target import SILENCE_S, Target
@@ -319,6 +319,8 @@ class _Import:
         if isinstance(self.target, Router):
             self._refuse_other_databases(source.name, source.databases())
         settings = Settings(source, must_read=self._arguments.copy_settings)
+        for warning in evictions(source):
+            warn(warning)
         self._begin(with_commands=True)
         with _naming(source.name):
             replicas = self.snapshots_of(source, follows=True).replicas
