@@ -117,6 +117,11 @@ def evictions(source: Source) -> list[str]:
     return warnings
 
 
+def lacks_standalone(target: Target | Router) -> bool:
+    """Tell whether the node of the import could have `client.standalone`, and has not."""
+    return isinstance(target, Target) and "respraft_standalone:0" in text_of(target.ask([b"INFO", b"server"]))
+
+
 def _idle_rule(reply: Any) -> bytes | None:
     """Return a rule that was refused and has no effect here. An unknown category may have one."""
     found = re.search(r"modifier '(\+\S+|-[^@\s]+)': Unknown command", str(reply))

@@ -45,7 +45,7 @@ from respraft.migration.importer import COMMANDS, KEYS, Importer
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
 from respraft.migration.router import Router
-from respraft.migration.settings import Settings, evictions
+from respraft.migration.settings import Settings, evictions, lacks_standalone
 from respraft.migration.shards import ShardImporter
 from respraft.migration.source import ALL_SLOTS, Shard, Source, identity_of, open_source
 from respraft.migration.target import SILENCE_S, Target
@@ -60,6 +60,10 @@ CATCH_UP_S: Final = 10.0
 """How long an import goes on after Ctrl-C, until the copy is up to date."""
 
 _FLUSH_FIRST: Final = "only FLUSHALL on the cluster before an import gives an exact copy"
+_STANDALONE: Final = (
+    "Note: JuiceFS, Nchan and other applications that detect a Redis Cluster or replicas need "
+    "client.standalone = true on each node, or `respraft proxy`, if they come from a plain Redis."
+)
 
 
 def run_import(arguments: argparse.Namespace, export_of: Callable[[list[Server], BinaryIO], Exported]) -> int:
@@ -223,10 +227,14 @@ class _Import:
 
     def import_and_verify(self, source: Source | None, export: Export) -> int:
         """Import a running server, or else the files. Verify if the arguments say so."""
+        is_cluster = source is not None and len(source.shards) > 1
+        advises = not is_cluster and lacks_standalone(self.target)
         imported = self._import_files() if source is None else self._follow(source)
         for hold in self._holds:
             hold.end()
         self._has_ended = True
+        if advises:
+            say(_STANDALONE)
         code = self._show_result(follows=source is not None)
         return max(code, self.verify(imported, export)) if self._verifies else code
 

@@ -78,6 +78,13 @@ def test_the_tools_still_find_all_nodes(pair):
         assert address(pair, PLAIN) in respraft(*words, address(pair, STANDALONE)).stdout
 
 
+@pytest.mark.parametrize("node", [PLAIN, STANDALONE])
+def test_an_import_names_the_setting_only_where_it_lacks(pair, tmp_path, node):
+    (tmp_path / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
+    ended = respraft("import", tmp_path / "dump.rdb", address(pair, node))
+    assert (ended.returncode, "client.standalone" in ended.stdout) == (0, node == PLAIN)
+
+
 @pytest.mark.parametrize("action", ["enable", "create"])
 def test_sharding_is_refused_if_any_node_has_the_setting(pair, action):
     with pair.client(PLAIN) as client:
