@@ -11,7 +11,7 @@ from respraft.migration.commands import keys_named
 from respraft.migration.importer import Importer, selected
 from respraft.migration.router import Router
 from respraft.migration.target import Target
-from respraft.rdb.aof import MANIFEST_BYTES_MAX, files_of_manifest, read_commands
+from respraft.rdb.aof import MANIFEST_BYTES_MAX, Truncated, files_of_manifest, read_commands
 from respraft.rdb.file_reader import MAGIC, Entry, RdbReader
 from respraft.rdb.primitives import BadValue
 
@@ -59,8 +59,11 @@ def size_of(path: Path) -> int:
         return file.seek(0, 2)
 
 
-def check(path: Path, advance: Advance) -> Checked:
-    """Read a file to its end. Raises BadValue if it is damaged."""
+def check(path: Path, advance: Advance, *, may_be_cut: bool = False) -> Checked:
+    """Read a file to its end. Raises BadValue if it is damaged.
+
+    With `may_be_cut`, the result leaves out an incomplete last command or transaction.
+    """
     size, position, database = size_of(path), 0, 0
     databases: set[int] = set()
     with _opened(path) as file:
@@ -76,11 +79,16 @@ def check(path: Path, advance: Advance) -> Checked:
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
     checked = Checked(path, position, size)
-    for args in _commands(checked, advance):
-        if args[0].upper() == b"SELECT":
-            database = selected(args)
-        elif database not in databases and keys_named(database, args):
-            databases.add(database)
+    try:
+        for args in _commands(checked, advance):
+            if args[0].upper() == b"SELECT":
+                database = selected(args)
+            elif database not in databases and keys_named(database, args):
+                databases.add(database)
+    except Truncated as cut:
+        if not may_be_cut:
+            raise
+        checked = checked._replace(size=cut.whole_bytes)
     return checked._replace(databases=frozenset(databases))
 
 
@@ -122,7 +130,7 @@ def delete_named_keys(files: list[Checked], target: Target | Router) -> None:
 def _commands(file: Checked, advance: Advance) -> Iterator[list[bytes]]:
     with _opened(file.path) as opened:
         position = opened.seek(file.commands_at)
-        for count, args in enumerate(read_commands(opened, file.size) if position < file.size else ()):
+        for count, args in enumerate(read_commands(opened, file.size)):
             yield args
             if count % 1000 == 0:
                 advance(opened.tell() - position)

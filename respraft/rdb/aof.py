@@ -20,13 +20,25 @@ MANIFEST_BYTES_MAX: Final = 1 << 20
 _REPAIR: Final = "`redis-check-aof --fix` cuts off an incomplete end"
 
 
+class Truncated(BadFile):
+    """A file ends in a command or a transaction, as after a crash."""
+
+    def __init__(self, offset: int, reason: str, whole_bytes: int) -> None:
+        super().__init__(offset, f"{reason}. {_REPAIR}")
+        self.whole_bytes: Final = whole_bytes
+        """The size of what comes before that."""
+
+
 def read_commands(file: BinaryIO, size: int) -> Iterator[list[bytes]]:
-    """Yield the commands from the position of a file on. Raises BadFile."""
+    """Yield the commands from the position of a file up to `size`. Raises BadFile."""
     at, multi_at = file.tell(), None
-    while line := file.readline(LINE_BYTES_MAX):
+    while at < size and (line := file.readline(LINE_BYTES_MAX)):
         if not (line.startswith(b"#") and line.endswith(b"\n")):
             try:
                 args = [_argument(file, size) for _ in range(_number(line, b"*", least=1))]
+            except EOFError:
+                whole_bytes = at if multi_at is None else multi_at
+                raise Truncated(at, "it ends too early, in a command", whole_bytes) from None
             except BadValue as error:
                 raise BadFile(at, str(error)) from None
             if len(args) == 1 and args[0].upper() in (b"MULTI", b"EXEC"):
@@ -34,7 +46,7 @@ def read_commands(file: BinaryIO, size: int) -> Iterator[list[bytes]]:
             yield args
         at = file.tell()
     if multi_at is not None:
-        raise BadFile(multi_at, f"it ends in a transaction. {_REPAIR}")
+        raise Truncated(multi_at, "it ends in a transaction", multi_at)
 
 
 def files_of_manifest(text: bytes) -> list[str]:
@@ -61,20 +73,16 @@ def _argument(file: BinaryIO, size: int) -> bytes:
     if length > VALUE_BYTES_MAX:
         raise BadValue("an argument is too long")
     if length > LINE_BYTES_MAX and length > size - file.tell():
-        raise _cut()
+        raise EOFError
     argument, end = file.read(length), file.read(2)
     if end != b"\r\n":
-        raise _cut() if len(end) < 2 else BadValue("an argument has another length than it says")
+        raise EOFError if len(end) < 2 else BadValue("an argument has another length than it says")
     return argument
 
 
 def _number(line: bytes, mark: bytes, *, least: int) -> int:
     if line[:1] == mark and line[-2:] == b"\r\n" and line[1:-2].isdigit() and int(line[1:-2]) >= least:
         return int(line[1:-2])
-    if line[:1] in (mark, b"") and not line.endswith(b"\n") and len(line) < LINE_BYTES_MAX:
-        raise _cut()
+    if line[:1] in (mark, b"#", b"") and not line.endswith(b"\n") and len(line) < LINE_BYTES_MAX:
+        raise EOFError
     raise BadValue("it has bytes that are no command")
-
-
-def _cut() -> BadValue:
-    return BadValue(f"it ends too early, in a command. {_REPAIR}")
