@@ -408,11 +408,12 @@ def _warnings(config: Config) -> list[str]:
             )
     for path in filter(others_can_read, dict.fromkeys(files)):
         found.append(f"every user of this host can read the secret in {path}. Run `chmod 600 {path}`")
-    for pattern, command in (("*.rdb", "import"), ("appendonly*", "import"), ("*.backup", "restore")):
-        with contextlib.suppress(OSError):  # The start says what is wrong with the directory.
-            if stray := min(config.node.data_dir.glob(pattern), default=None):
-                found.append(f"a node does not load {stray}. To get its data, use `respraft {command}`")
-    return found
+    with contextlib.suppress(OSError):  # The start says what is wrong with the directory.
+        if stray := min(config.node.data_dir.glob("*.backup"), default=None):
+            found.append(f"a node does not load {stray}. To get its data, use `respraft restore`")
+    from respraft.migration.redis_files import decide
+
+    return found + decide(config).warnings
 
 
 def _warn_of_slow_python() -> None:

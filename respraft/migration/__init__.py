@@ -17,5 +17,7 @@ spool.py         buffers that stream on disk
 follow.py        follows that stream, and measures the lag
 summaries.py     reduces a key to what is compared
 comparison.py    compares a source and its copy
-replay.py        turns an AOF into an RDB file for that
+replay.py        imports files into a state of this process, for that and for a first start
+redis_files.py   decides what a start does with the files of Redis in its data directory
+first_start.py   founds a cluster with their data
 """

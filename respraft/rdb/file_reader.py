@@ -6,8 +6,10 @@ does not grow with it.
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from itertools import chain, repeat
+from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from respraft.rdb.dump import crc64
@@ -372,6 +374,19 @@ class RdbReader:
             return error
         newer = f". Its version {self._version} is newer than those of Redis 8.8 and Valkey 9.1"
         return BadFile(self.position, f"{error}{'' if is_known(self._version) else newer}")
+
+
+def fields_of(path: Path) -> dict[bytes, bytes]:
+    """Return the fields with which an RDB file begins, such as `ctime`; none for what is no readable one."""
+    fields: dict[bytes, bytes] = {}
+    if path.is_file():
+        with suppress(BadValue, OSError), path.open("rb") as file:
+            reader = FileReader(file, READ_BYTES)
+            is_rdb = reader.take(9).startswith(MAGIC)
+            while is_rdb and reader.byte() == Code.FIELD:
+                name = reader.string()
+                fields[name] = reader.string()
+    return fields
 
 
 def read_value(reader: FileReader, byte: int, version: int) -> AnyValue:

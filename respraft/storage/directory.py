@@ -18,6 +18,8 @@
         log-check/    copies of the write-ahead logs, while a start checks such a cut
         reset-user.*  a request of `respraft reset-user` (`server/cluster/user_reset.py`)
         restoring/    the states that `respraft restore` is replaying (`backup/point_in_time.py`)
+        respraft-load*/ the data of Redis, while a first start loads it (`migration/first_start.py`)
+        loaded.json   the files of Redis as they were then (`migration/redis_files.py`)
         set-aside-T/  data that `respraft repair` moved aside at that time
 
 Code that creates a directory also syncs its parent: RocksDB syncs the content of its directory, but not the

@@ -1,6 +1,6 @@
 """The process of `respraft server`: one node with its ports, until SIGTERM or SIGINT.
 
-Start: open and check the data directory, then listen for peers, clients and HTTP.
+Start: load a Redis's files once, open and check the data directory, then listen for peers, clients and HTTP.
 Stop: transfer leadership, turn unready, serve for `node.drain_ms`, accept no new clients, answer the commands
 that have arrived, flush the state, close the log.
 A removed node with `cluster.rejoin_after_removal` stops likewise, and the process executes itself again.
@@ -35,6 +35,7 @@ from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.lua.arithmetic import fingerprint
+from respraft.migration.first_start import load_if_due
 from respraft.monitoring.collector import Collector
 from respraft.monitoring.http import HttpServer
 from respraft.monitoring.status_page import page_of
@@ -82,6 +83,8 @@ DRAIN_S: Final = 5.0
 LAST_JOBS_S: Final = 2.0
 """After `node.drain_ms`, how long consumers can still report the jobs that they have taken."""
 
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+
 _AGAIN: Final = -1
 """In place of an exit status: the process starts again."""
 
@@ -115,9 +118,7 @@ def _serve(config: Config) -> int:
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
             contextlib.closing(workers),
-            contextlib.closing(
-                ConsensusNode(own, partial(_keyspace, own, workers), arithmetic=fingerprint())
-            ) as node,
+            contextlib.closing(_opened(own, workers)) as node,
             contextlib.closing(workers),  # Its files go while the data directory is locked.
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
@@ -132,6 +133,17 @@ def _serve(config: Config) -> int:
     except OSError as error:
         _log.critical("%s", error)
         return EXIT_FAILED
+
+
+def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
+    # A load may be ended at any moment. The first process of a container ignores signals without a handler.
+    usual = {number: signal.signal(number, lambda *_: os._exit(EXIT_OK)) for number in _STOP_SIGNALS}
+    try:
+        load_if_due(config)
+    finally:
+        for number, handler in usual.items():
+            signal.signal(number, handler)
+    return ConsensusNode(config, partial(_keyspace, config, workers), arithmetic=fingerprint())
 
 
 def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:
@@ -194,7 +206,7 @@ async def _run(
         statuses.add(status)
         stop.set()
 
-    for number in (signal.SIGTERM, signal.SIGINT):
+    for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, end)
     waits: list[AutoJoin | Announcer | UserReset] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.

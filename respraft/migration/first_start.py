@@ -1,0 +1,147 @@
+"""Founds a cluster with the data of a Redis, whose files it only reads, before the node opens its directory.
+
+The data becomes a state, and the state a data directory as after a restore, all inside `LOADING`. One rename
+makes that directory `LOADED`. After a crash, the next start discards the former and completes the latter.
+"""
+
+import logging
+import secrets
+import shutil
+import time
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from respraft.backup.new_cluster import founder
+from respraft.backup.restore import MEMORY_BYTES, restore_state
+from respraft.config import Config, ConfigError
+from respraft.migration.import_files import Checked, check, find_files, size_of
+from respraft.migration.redis_files import LOADED, NODE_DATA, NOTE, RedisFiles, decide, outdated
+from respraft.migration.replay import build_state
+from respraft.rdb.primitives import BadValue
+from respraft.storage.directory import DataDirectory, make_directory, new_file, sync_directory
+from respraft.storage.interface import StartRefused, StorageFailed
+
+LOADING: Final = "respraft-loading"
+
+REPORT_S: Final = 10.0
+"""Time between two log lines about the progress."""
+
+MEMORY_SHARE: Final = 32
+"""Each cache and buffer of a load gets at most this part of the node's memory."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+def load_if_due(config: Config) -> None:
+    """Load the files of Redis if this is the first start, or end a load that was interrupted.
+
+    Raises:
+        ConfigError, StartRefused: The files cannot be loaded whole. Nothing was changed.
+        StorageFailed, OSError: The disk is full or fails.
+    """
+    data_dir = config.node.data_dir
+    if not (decide(config).source or (data_dir / LOADING).exists() or (data_dir / LOADED).exists()):
+        return
+    with closing(DataDirectory(data_dir)):
+        if (data_dir / LOADING).exists():
+            shutil.rmtree(data_dir / LOADING)
+        _move_in(data_dir)
+        if source := decide(config).source:
+            try:
+                _load(config, source)
+            except (StorageFailed, OSError) as error:
+                raise OSError(
+                    f"cannot load {source}: {error}. The disk needs room for a second copy of the data. "
+                    "Nothing was changed"
+                ) from error
+            finally:
+                shutil.rmtree(data_dir / LOADING, ignore_errors=True)
+            _move_in(data_dir)
+            _log.warning("from now on, %s", outdated(source))
+
+
+def _load(config: Config, source: Path) -> None:
+    data_dir, began_s = config.node.data_dir, time.monotonic()
+    state, result = data_dir / LOADING / "state", data_dir / LOADING / "node"
+    founder(config)  # A wrong address is refused before the work.
+    _log.info("this is the first start, so the node loads %s before it serves", source)
+    stamps = RedisFiles.of(config).stamps()
+    is_aof = source != RedisFiles.of(config).rdb
+    files = _checked(source, may_be_cut=is_aof and config.storage.aof_load_truncated)
+    make_directory(state.parent)
+    try:
+        keys, omissions = build_state(
+            files,
+            state,
+            _Progress("loaded", sum([file.size for file in files])),
+            time_ms=time.time_ns() // 1_000_000,
+            buffer_bytes=min(MEMORY_BYTES, config.node.memory_bytes // MEMORY_SHARE),
+        )
+    except BadValue as error:
+        raise _damaged(source, error) from error
+    if RedisFiles.of(config).stamps() != stamps:
+        raise StartRefused(f"{source} has changed during the load. Stop Redis first. Nothing was changed")
+    if omissions.counts:
+        for line in omissions.lines():
+            _log.error("%s", line)
+        raise StartRefused(
+            f"{source} has data that would be left out, as listed above. Delete that in Redis, and let it "
+            "rewrite its files. Or move them away, start the node, and run `respraft import "
+            "--allow-incomplete` before clients connect. Nothing was changed"
+        )
+    restore_state(state, secrets.token_hex(16), replace(config, node=replace(config.node, data_dir=result)))
+    with new_file(result / NOTE) as note:
+        note.write(msgspec.json.encode(stamps))
+    result.rename(data_dir / LOADED)
+    sync_directory(data_dir)
+    _log.info("loaded %s in %.1f s. Keys: %d", source, time.monotonic() - began_s, keys)
+
+
+def _checked(source: Path, *, may_be_cut: bool) -> list[Checked]:
+    """Return the files of a source. As in Redis, only the last one may lack its end."""
+    path, files = source, []
+    try:
+        paths = find_files(source)
+        progress = _Progress("checked", sum(map(size_of, paths)))
+        for path in paths:
+            files.append(check(path, progress, may_be_cut=may_be_cut and path == paths[-1]))
+    except (BadValue, ConfigError) as error:
+        raise _damaged(path, error) from error
+    if may_be_cut and (cut := size_of(path) - files[-1].size):
+        _log.warning("%s is truncated. Its last %d bytes are not loaded (aof-load-truncated)", path, cut)
+    return files
+
+
+def _damaged(path: Path, error: Exception) -> StartRefused:
+    return StartRefused(
+        f"cannot load {path}: {error}. Mend that, or move Redis's files away to start empty. "
+        "Nothing was changed"
+    )
+
+
+def _move_in(data_dir: Path) -> None:
+    loaded = data_dir / LOADED
+    if not loaded.exists():
+        return
+    for name in (NOTE, *NODE_DATA):
+        if (loaded / name).exists():
+            (loaded / name).rename(data_dir / name)
+    sync_directory(data_dir)
+    shutil.rmtree(loaded)
+    sync_directory(data_dir)
+
+
+class _Progress:
+    def __init__(self, verb: str, size: int) -> None:
+        self._verb, self._size, self._done = verb, max(size, 1), 0
+        self._told_s = time.monotonic()
+
+    def __call__(self, size: int) -> None:
+        self._done += size
+        if time.monotonic() - self._told_s >= REPORT_S:
+            self._told_s = time.monotonic()
+            _log.info("%s %d %% of %d bytes", self._verb, 100 * self._done // self._size, self._size)

@@ -1,0 +1,225 @@
+"""Finds the files of Redis in a data directory, and decides what a start does with them. It changes nothing.
+
+the node                                       the start
+has never run, and founds a cluster alone      loads the files that Redis would load (`first_start.py`)
+has never run, and is any other node           is refused
+has run, or was restored or repaired           warns
+has loaded files, and a Redis has run since    is refused: the node would serve older data
+"""
+
+from pathlib import Path
+from typing import Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from respraft.compat import FEATURE_LEVEL
+from respraft.config import Config, ConfigError
+from respraft.rdb.file_reader import fields_of
+from respraft.rdb.primitives import as_integer
+from respraft.storage.rejoin import NOTE as REJOIN
+from respraft.storage.state_directory import STATES
+
+MARK: Final = "log.mark"
+NODE_DATA: Final = ("raft", STATES, MARK)
+
+LOADED: Final = "respraft-loaded"
+"""A directory with the complete result of a load, until that is moved into the data directory."""
+
+NOTE: Final = "loaded.json"
+"""The `stamps` of Redis's files when the node loaded them."""
+
+Stamps: TypeAlias = dict[str, tuple[int, int]]
+
+
+class RedisFiles(NamedTuple):
+    """What a data directory has under the configured names."""
+
+    rdb: Path | None
+    aof: Path | None
+    """A manifest, the single file of Redis before 7, or a directory that lacks the manifest."""
+
+    @classmethod
+    def of(cls, config: Config) -> "RedisFiles":
+        data_dir, storage = config.node.data_dir, config.storage
+        rdb, directory = data_dir / storage.rdb_name, data_dir / storage.appenddirname
+        manifest, single = directory / f"{storage.appendfilename}.manifest", data_dir / storage.appendfilename
+        parts = list(directory.iterdir()) if directory.exists() else []
+        # Redis 7 takes over a single file in two steps: it writes the manifest, and then moves the file.
+        if _is_there(single) and (manifest not in parts or parts == [manifest]):
+            aof: Path | None = single
+        else:
+            aof = manifest if manifest in parts else directory if parts or _is_broken(directory) else None
+        return cls(rdb if _is_there(rdb) else None, aof)
+
+    def aof_parts(self) -> list[Path]:
+        """Return the files of the AOF that have data."""
+        if self.aof is None:
+            return []
+        paths = sorted(self.aof.parent.iterdir()) if self.aof.suffix == ".manifest" else [self.aof]
+        return [
+            each for each in paths if each.suffix != ".manifest" and each.is_file() and each.stat().st_size
+        ]
+
+    def stamps(self) -> Stamps:
+        """Return what changes when Redis writes a file, but not when it is copied, by the file's name."""
+        paths = [*self.aof_parts(), *([self.rdb] if self.rdb and self.rdb.is_file() else [])]
+        return {path.name: (path.stat().st_size, _saved_s(path)) for path in paths}
+
+
+class Decision(NamedTuple):
+    source: Path | None
+    """What the start loads."""
+    warnings: list[str]
+
+
+def is_first_start(config: Config) -> bool:
+    data_dir = config.node.data_dir
+    was_member = bool(config.cluster.join) and any(data_dir.glob("set-aside-*"))
+    return not was_member and not any((data_dir / name).exists() for name in (*NODE_DATA, LOADED, REJOIN))
+
+
+def decide(config: Config) -> Decision:
+    """Return what a start does now. Raises ConfigError if it is refused."""
+    try:
+        files = RedisFiles.of(config)
+        if not is_first_start(config):
+            _refuse_if_overtaken(config, files)
+            return Decision(None, _unloaded(config, files))
+        source = _chosen(config, files)
+        if source is not None:
+            _refuse_unless_alone(config, source)
+            _refuse_second_load(config, files, source)
+        other = files.aof if source == files.rdb else None
+        ignored = [f"{other} is not loaded, because appendonly is no"] if other else []
+        return Decision(source, ignored if source else _unloaded(config, files))
+    except OSError as error:
+        problem = f"{error.filename} cannot be read: {error.strerror}"
+        if not is_first_start(config):
+            return Decision(None, [problem])
+        raise ConfigError(
+            f"{problem}. Let the user of the node read it, or move it away. Nothing was changed"
+        ) from error
+
+
+def _chosen(config: Config, files: RedisFiles) -> Path | None:
+    """Return what Redis would load. Refuse where it would leave data out, or where its setting is unknown."""
+    (rdb, aof), appendonly = files, config.storage.appendonly
+    if rdb and aof and not appendonly:
+        raise ConfigError(
+            f"there are both {rdb} and {aof}. Say which of them Redis has used: start with --appendonly yes "
+            "for the AOF, or with --appendonly no for the RDB file. Nothing was changed"
+        )
+    source, other = (aof, rdb) if appendonly == "yes" or not (appendonly or rdb) else (rdb, aof)
+    if other and not source:
+        raise ConfigError(
+            f"with appendonly {appendonly}, Redis would ignore {other} and start empty. To load it, start "
+            f"once with --appendonly {'no' if other == rdb else 'yes'}. Or move it away. Nothing was changed"
+        )
+    if source is None or source == rdb:
+        return source
+    if source.is_dir():
+        raise ConfigError(
+            f"{source} has no {config.storage.appendfilename}.manifest. Give the node the appendfilename of "
+            "Redis, or move the directory away. Nothing was changed"
+        )
+    if rdb and is_own(rdb) and all(each.stat().st_mtime < _saved_s(rdb) for each in files.aof_parts()):
+        raise ConfigError(
+            f"respraft has written {rdb} after the last change of {aof}. To load the newer data, start once "
+            f"with --appendonly no. To load the AOF, move {rdb.name} away. Nothing was changed"
+        )
+    return source
+
+
+def _refuse_unless_alone(config: Config, source: Path) -> None:
+    cluster = config.cluster
+    imports = "move Redis's files away, start all nodes, and run `respraft import` before clients connect"
+    grows = "start one node alone on these files, and then the others in empty directories with --join"
+    if config.node.sharded or config.node.group:
+        problem = f"a node of a sharded cluster cannot load it. Instead, {imports}"
+    elif cluster.join or len(cluster.members) > 1:
+        problem = f"only a node that founds a cluster alone can load it. Either {grows}. Or {imports}"
+    elif not (cluster.init or cluster.members):
+        problem = "this node waits for RAFT.CLUSTER INIT or JOIN. Set cluster.init = true, or move it away"
+    elif 0 < cluster.feature_level_max < FEATURE_LEVEL:
+        problem = f"loading needs feature level {FEATURE_LEVEL}. Remove cluster.feature_level_max"
+    elif _is_one_shard(config.node.data_dir / "nodes.conf"):
+        problem = f"nodes.conf shows that it is only one shard of a Redis Cluster. Instead, {imports}"
+    else:
+        return
+    raise ConfigError(f"{source} has data of Redis, but {problem}. See docs/swap.md. Nothing was changed")
+
+
+def _is_one_shard(nodes: Path) -> bool:
+    """Tell whether several nodes have slots, which follow the eighth word of a line."""
+    return nodes.is_file() and sum([len(line.split()) > 8 for line in nodes.read_bytes().splitlines()]) > 1
+
+
+def _noted(data_dir: Path) -> Stamps | None:
+    try:
+        return msgspec.json.decode((data_dir / NOTE).read_bytes(), type=Stamps)
+    except (FileNotFoundError, msgspec.DecodeError):
+        return None
+
+
+def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None:
+    if _noted(config.node.data_dir) == files.stamps():
+        raise ConfigError(
+            f"a node has loaded {source} before, and that node's data is gone. Put it back, or restore a "
+            f"backup. To begin again without its writes, delete {config.node.data_dir / NOTE}. Nothing was "
+            "changed"
+        )
+
+
+def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
+    data_dir = config.node.data_dir
+    if (loaded := _noted(data_dir)) is None or not (data_dir / MARK).exists():
+        return
+    last_write_s = (data_dir / MARK).stat().st_mtime
+    later = [path for path in files.aof_parts() if path.stat().st_mtime >= last_write_s]
+    if files.rdb and _saved_s(files.rdb) >= int(last_write_s):
+        later.append(files.rdb)
+    stamps = files.stamps()
+    for path in later:
+        if stamps.get(path.name) != loaded.get(path.name) and not is_own(path):
+            raise ConfigError(
+                f"Redis has written {path} after this node's last write, so the node may have older data. To "
+                f"found a new cluster with Redis's data, move {', '.join(NODE_DATA)} out of {data_dir}. To "
+                "go on with the node's data, move Redis's files away. Nothing was changed"
+            )
+
+
+def _unloaded(config: Config, files: RedisFiles) -> list[str]:
+    """Return warnings about files that somebody may take for the node's data."""
+    data_dir = config.node.data_dir
+    if (data_dir / NOTE).exists() and not is_first_start(config):
+        return [outdated(path) for path in files if path and not is_own(path)]
+    others = [*sorted(data_dir.glob("*.rdb")), *sorted(data_dir.glob("appendonly*"))]
+    found = [path for path in (*files, *others) if path and not (path == files.rdb and is_own(path))]
+    return [f"this node does not load {path}. To get its data, use `respraft import`" for path in found[:1]]
+
+
+def outdated(path: Path) -> str:
+    """Return the warning about a file that Redis has left."""
+    return (
+        f"{path} lacks the writes since this node's first start: a copy of it is no backup, and Redis would "
+        "serve old data from it. See docs/back-to-redis.md"
+    )
+
+
+def is_own(path: Path) -> bool:
+    """Tell whether respraft has written an RDB file."""
+    return b"respraft-ver" in fields_of(path)
+
+
+def _saved_s(path: Path) -> int:
+    """Return the Unix time of the data in an RDB file; 0 for other files."""
+    return as_integer(fields_of(path).get(b"ctime", b"")) or 0
+
+
+def _is_there(path: Path) -> bool:
+    return path.exists() or path.is_symlink()
+
+
+def _is_broken(path: Path) -> bool:
+    """A link may lead to a disk that is not mounted."""
+    return path.is_symlink() and not path.exists()
