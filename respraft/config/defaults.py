@@ -10,7 +10,15 @@ from typing import Any, Final
 
 from respraft.config.keys import BIND, PORT
 from respraft.config.schema import REQUIRED, MemberConfig
-from respraft.config.values import ALL_HOSTS, PORT_MAX, ConfigError, check_address, is_loopback, parse_address
+from respraft.config.values import (
+    ALL_HOSTS,
+    PORT_MAX,
+    ConfigError,
+    address_of,
+    check_address,
+    is_loopback,
+    parse_address,
+)
 
 DATA_DIR: Final = Path("respraft-data")
 CLUSTER_ID: Final = "respraft"
@@ -31,11 +39,6 @@ NOTES: Final = {
 
 _SIOCGIFADDR: Final = 0x8915
 """Asks Linux for the IPv4 address of an interface."""
-
-
-def address_of(host: str, port: int) -> str:
-    """Return `host:port`, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
 
 
 def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) -> dict[str, Any]:

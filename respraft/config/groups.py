@@ -5,9 +5,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.config.defaults import HTTP_OFFSET, PEER_OFFSET, address_of
+from respraft.config.defaults import HTTP_OFFSET, PEER_OFFSET
 from respraft.config.schema import GROUPS_MAX
-from respraft.config.values import NO_ADDRESS, PORT_MAX, ConfigError, check_address, parse_address
+from respraft.config.values import NO_ADDRESS, PORT_MAX, ConfigError, address_of, check_address, parse_address
 
 PORTS_A_GROUP: Final = 10
 

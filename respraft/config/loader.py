@@ -22,6 +22,7 @@ from respraft.config.secrets import cluster_secrets, read_secrets
 from respraft.config.values import (
     PORT_MAX,
     ConfigError,
+    address_of,
     check_address,
     parse_address,
     secret_lines,
@@ -136,7 +137,7 @@ def _host_of(bind: Given | None) -> str:
     host = {"*": "0.0.0.0", "::*": "::"}.get(bind.value, bind.value)
     try:
         if host.count(":") != 1 and "," not in host:
-            return parse_address(defaults.address_of(host, defaults.CLIENT_PORT))[0]
+            return parse_address(address_of(host, defaults.CLIENT_PORT))[0]
     except ConfigError:
         pass
     shown = without_login(host)

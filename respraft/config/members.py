@@ -10,9 +10,9 @@ import re
 from typing import Any, Final
 
 from respraft.config.conversion import whole_number
-from respraft.config.defaults import PEER_OFFSET, address_of
+from respraft.config.defaults import PEER_OFFSET
 from respraft.config.schema import MemberConfig
-from respraft.config.values import ConfigError
+from respraft.config.values import ConfigError, address_of
 
 _FIELDS: Final = ("id", "peer", "client")
 

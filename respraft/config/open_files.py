@@ -24,7 +24,7 @@ OTHER_FILES: Final = 112
 links to a dozen peers."""
 
 UNIX_SOCKET_FILES: Final = 16
-"""The handles that listen on `client.unixsocket`."""
+"""The handles that listen on `client.unixsocket`, and on each of `client.more_hosts`."""
 
 FILES_PER_MEMBER: Final = 3
 """Two links and a snapshot."""
@@ -71,6 +71,7 @@ class Shares:
         reserved = OTHER_FILES + FILES_PER_MEMBER * len(config.cluster.members) + self.state + self.log
         reserved += REFUSED_MAX + self.strangers * (len(ports) - (config.client.listen != NO_ADDRESS))
         reserved += UNIX_SOCKET_FILES if config.client.unixsocket else 0
+        reserved += UNIX_SOCKET_FILES * len(config.client.more_hosts)
         if config.client.sentinel_listen != NO_ADDRESS:  # Its connections count as clients.
             ports.append(config.client)
         return self.limit - reserved - self.handshakes * sum(each.tls != OFF for each in ports)

@@ -24,6 +24,7 @@ from respraft.config.values import (
     MIB,
     NO_ADDRESS,
     ConfigError,
+    address_of,
     check_address,
     check_destination,
     check_distinct,
@@ -31,6 +32,7 @@ from respraft.config.values import (
     is_exposed,
     is_word,
     limit,
+    parse_address,
     secret,
 )
 
@@ -156,6 +158,10 @@ class ClientConfig:
     listen: str
     """Address for Redis clients, host:port. Default: that in `cluster.members`, or 127.0.0.1:6379. For every
     port, the host 0.0.0.0 means all addresses of IPv4, [::] those of IPv6, and * both."""
+
+    more_hosts: tuple[str, ...] = ()
+    """Further hosts on which the port of `listen` is open, such as ["127.0.0.1", "-::1"]. As with `bind` in
+    Redis, an address with "-" in front is skipped if this host does not have it."""
 
     tls: str = OFF
     """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
@@ -333,6 +339,8 @@ class ClientConfig:
             check_destination("client.announce", self.announce)
         if self.listen != NO_ADDRESS:
             check_address("client.listen", self.listen)
+        for host in self.more_hosts:
+            check_address("client.more_hosts", address_of(host.removeprefix("-"), 1))
         if self.sentinel_listen != NO_ADDRESS:
             check_address("client.sentinel_listen", self.sentinel_listen)
         if not self.unixsocket.isprintable():
@@ -373,6 +381,12 @@ class ClientConfig:
                 f"client.in_flight_bytes_max ({self.in_flight_bytes_max}). The node first stops reading, and "
                 f"only then refuses commands"
             )
+
+    @property
+    def hosts(self) -> list[str]:
+        """The host of `listen`, and `more_hosts`."""
+        more = [host.removeprefix("-").strip("[]") for host in self.more_hosts]
+        return [parse_address(self.listen)[0], *more] if self.listen else []
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

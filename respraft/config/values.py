@@ -61,6 +61,11 @@ def without_login(address: str) -> str:
     return re.sub(r"(?s)^(\w+://)?.*@", r"\1...@", address)
 
 
+def address_of(host: str, port: int) -> str:
+    """Return `host:port`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
+
+
 def parse_address(text: str) -> tuple[str, int]:
     """Split `host:port`. An IPv6 host has brackets around it, which are not part of the result.
 

@@ -59,6 +59,7 @@ class Listener:
         tls: Incoming | None = None,
         handles: int = 1,
         resolver: Resolver = RESOLVER,
+        more_hosts: Sequence[str] = (),
     ) -> Self:
         """Listen on an address.
 
@@ -69,11 +70,13 @@ class Listener:
             tls: None: the port has no TLS.
             handles: Connections without TLS that are accepted in one pass.
             resolver: For the name.
+            more_hosts: They get the same port.
 
         Raises:
             OSError: The name is unknown, or the address is in use or does not belong to this host.
         """
-        sockets = bound_sockets(await resolver.resolve(host), port)
+        addresses = [address for each in (host, *more_hosts) for address in await resolver.resolve(each)]
+        sockets = bound_sockets(list(dict.fromkeys(addresses)), port)
         return await cls.on_sockets(accept, sockets, tls=tls, handles=handles)
 
     @classmethod

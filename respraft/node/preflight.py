@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.config import REQUIRED, Config, ConfigError, is_exposed, parse_address
+from respraft.config.values import address_of
 from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.unix_socket import PATH_BYTES_MAX, is_stale
@@ -66,7 +67,9 @@ def check_data_dir(config: Config) -> None:
 
 def check_listeners(config: Config) -> None:
     """Raise ConfigError if the node cannot listen on one of its addresses."""
-    for key, address in config.listeners.items():
+    needed = [host for host in config.client.more_hosts if not host.startswith("-")]
+    more = [("client.more_hosts", address) for address in _with_client_port(config, needed)]
+    for key, address in [*config.listeners.items(), *more]:
         host, port = parse_address(address)
         try:
             for trial in bound_sockets(RESOLVER.resolve_at_start(host), port):
@@ -78,6 +81,10 @@ def check_listeners(config: Config) -> None:
             _check_socket_path(config.client.unixsocket, config.node.data_dir)
         except OSError as error:
             raise not_usable(UNIX_SOCKET, config.client.unixsocket, error, ". Nothing was changed") from error
+
+
+def _with_client_port(config: Config, hosts: list[str]) -> list[str]:
+    return [address_of(host, parse_address(config.client.listen)[1]) for host in hosts]
 
 
 def _check_socket_path(path: str, data_dir: Path) -> None:
@@ -180,8 +187,9 @@ def socket_warning(config: Config) -> str:
 def exposures(config: Config) -> list[str]:
     """Return warnings about ports that other hosts can use without a password."""
     found = []
+    widest = max(_with_client_port(config, config.client.hosts), key=is_exposed, default="")
     for key, address, risk in (
-        ("listen", config.client.listen, "read, change and delete all data"),
+        ("listen", widest, "read, change and delete all data"),
         ("sentinel_listen", config.client.sentinel_listen, "read all messages, and pause or close clients"),
     ):
         if is_exposed(address) and not config.client.requirepass:

@@ -363,7 +363,9 @@ class Server:
             )
         host, port = parse_address(address)
         accept = self.clients.accept_as_sentinel if as_sentinel else self.clients.accept
-        self._listeners.append(await Listener.open(accept, host, port, tls=tls, handles=HANDLES))
+        more = [] if as_sentinel else self.config.client.hosts[1:]
+        listener = await Listener.open(accept, host, port, tls=tls, handles=HANDLES, more_hosts=more)
+        self._listeners.append(listener)
 
     async def listen_on_unix_socket(self) -> None:
         """Accept clients at `client.unixsocket`. Raises OSError."""

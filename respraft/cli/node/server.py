@@ -26,7 +26,7 @@ from respraft import version
 from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
-from respraft.config import MIB, Config, ConfigError, parse_address
+from respraft.config import MIB, Config, ConfigError
 from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.config.outside import OutsidePath
@@ -337,7 +337,7 @@ async def _start(
     page = page_of(server)
     undo.callback(server.abort)
     with naming_address("client.listen", config.client.listen):
-        client_hosts = await RESOLVER.resolve(parse_address(config.client.listen)[0])
+        client_hosts = [each for host in config.client.hosts for each in await RESOLVER.resolve(host)]
     await _listen_for_clients(server)
     http = HttpServer(
         live=lambda: (True, "alive"),

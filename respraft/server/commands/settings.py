@@ -176,7 +176,7 @@ SETTINGS: Final = {
     "acllog-max-len": _client_number("acl_log_max", Limits(0, 100_000)),
     "appendfsync": _always("always", _DURABLE),
     "appendonly": _always("yes", _DURABLE),
-    "bind": _fixed(lambda config: tcp_address(config)[0]),
+    "bind": _fixed(lambda config: " ".join([tcp_address(config)[0], *config.client.more_hosts])),
     "busy-reply-threshold": _BUSY_REPLY,
     "client-output-buffer-limit": Setting(_show_output_limits, _change_output_limits, _SUBSCRIBER_KEYS),
     "client-query-buffer-limit": _fixed(lambda config: config.client.query_buffer_bytes_max),

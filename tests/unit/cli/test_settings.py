@@ -130,7 +130,7 @@ def test_each_key_is_a_flag_and_a_variable():
         if key.field.default != ()
     }
     values[KEYS["cluster.members"]] = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
-    values[KEYS["cluster.join"]] = ""
+    values[KEYS["cluster.join"]] = values[KEYS["client.more_hosts"]] = ""
     by_flags = configured(shlex.join(f"{key.flag}={value}" for key, value in values.items()))
     by_variables = configured(**{key.variable: value for key, value in values.items()})
     assert by_flags == by_variables == wanted
