@@ -18,6 +18,7 @@ Exit codes:
 import argparse
 import contextlib
 import logging
+import re
 import signal
 import sys
 from collections.abc import Callable, Sequence
@@ -32,6 +33,7 @@ from respraft.cli.member import options as member_options
 from respraft.cli.output import printing, warn
 from respraft.cli.parser import Parser, file_name
 from respraft.cli.proxy import options as proxy_options
+from respraft.cli.redis_conf.table import rule_of
 from respraft.cli.shard import options as shard_options
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
@@ -92,6 +94,14 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _parsed(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = make_parser()
+    first = "".join((sys.argv[1:] if argv is None else argv)[:1])
+    if re.fullmatch(r"(.*/)?(redis|valkey)-server|.*\.conf", first) or (
+        first.startswith("--") and rule_of(re.split(r"[=\s]", first[2:])[0])
+    ):
+        raise ConfigError(
+            "write `server` in place of redis-server, in front of its file and flags. In a container: "
+            "`command: server --port 6379 FLAGS`, or `command: server FILE`"
+        )
     with printing():  # The help.
         arguments, unknown = parser.parse_known_args(argv)
     if "settings" in arguments:
@@ -350,6 +360,8 @@ def _server(arguments: argparse.Namespace) -> int:
         log_to_stderr()
         for warning in _warnings(config):
             _LOG.warning("%s", warning)
+        if config.redis.idle:
+            _LOG.info("%s", _idle(config))
         _warn_of_slow_python()
         _LOG.info("the data directory is %s", config.node.data_dir.absolute())
         from respraft.server.stats.memory import collect_rarely
@@ -366,9 +378,15 @@ def _check(config: Config, of_certificates: list[str]) -> int:
     warnings = [*_warnings(config), shortage(fitted(config, host), host), *foreign_addresses(config)]
     for warning in filter(None, (*warnings, *of_certificates, socket_warning(config))):
         print(f"respraft: warning: {warning}", file=sys.stderr)
+    if config.redis.idle:
+        print(f"respraft: {_idle(config)}", file=sys.stderr)
     with printing():
         print(effective(config), end="")
     return 0
+
+
+def _idle(config: Config) -> str:
+    return f"these directives hold already, or only tune Redis: {', '.join(config.redis.idle)}"
 
 
 def _proxy(arguments: argparse.Namespace) -> int:
@@ -399,7 +417,7 @@ def _warnings(config: Config) -> list[str]:
         ("cluster.secret", config.cluster.secret, config.cluster.secret_file),
     ):
         origin = config.origins.get(key, "")
-        if file or (secret and origin == str(config.file)):
+        if file or (secret and origin != KEYS[key].variable and not origin.startswith("--")):
             files.append(Path(file or origin))
         elif secret and origin.startswith("--"):
             found.append(

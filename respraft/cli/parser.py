@@ -38,7 +38,13 @@ class Parser(argparse.ArgumentParser):
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse, and keep the words for errors."""
         self._words = list(sys.argv[1:] if args is None else args)
-        return super().parse_known_args(self._words, namespace)
+        split = self.get_default("split_directives")  # argparse cannot read the flags of redis-server.
+        if split is None:
+            return super().parse_known_args(self._words, namespace)
+        directives, others = split(self._words, self._option_string_actions)
+        arguments, unknown = super().parse_known_args(others, namespace)
+        arguments.directives, arguments.has_redis_flags = directives, others != self._words
+        return arguments, unknown
 
     def _get_option_tuples(self, option_string: str) -> Any:
         """Return the options that a word abbreviates. An abbreviation of 0.2.0 keeps its meaning."""

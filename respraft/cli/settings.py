@@ -12,9 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from respraft.cli.parser import file_name
+from respraft.cli.parser import STANDARD_STREAM, file_name
+from respraft.cli.redis_conf import syntax
+from respraft.cli.redis_conf.table import TABLE
 from respraft.config import SECTIONS, Config, ConfigError, defaults
 from respraft.config.environment import FILE_VARIABLE
+from respraft.config.file import content_of
 from respraft.config.keys import BIND, KEYS, PORT, SHORT_FLAGS, Given, Key
 from respraft.config.loader import load
 from respraft.config.printing import explanations, size_with_unit
@@ -46,6 +49,7 @@ _COMMON: Final = {
 _EXAMPLES: Final = """\
 examples:
   respraft server                                    one node on 127.0.0.1:6379
+  respraft server redis.conf --appendonly yes        in place of redis-server
   respraft server --port 6380 --dir node-2 \\
       --join 127.0.0.1:6379                          add a node to its cluster
   respraft server --node-id 1 --cluster-members 1=HOST1,2=HOST2,3=HOST3 \\
@@ -165,16 +169,44 @@ def configuration(arguments: argparse.Namespace, environment: Mapping[str, str] 
     environment = os.environ if environment is None else environment
     path = arguments.config or arguments.first_file or environment.get(FILE_VARIABLE, "").strip()
     home = Path(os.path.expanduser(path)) if path else None  # noqa: PTH111 (It raises no error.)
-    return load(home, environment, arguments.settings)
+    reads_stdin = arguments.reads_stdin or str(home) == STANDARD_STREAM
+    home = None if str(home) == STANDARD_STREAM else home
+    content = _content(home) if home else b""
+    files = [(str(home), content)] if home and syntax.is_redis_conf(home, content) else []
+    if reads_stdin:
+        piped = _content(None)
+        if not piped.strip() or (home and not files):
+            raise ConfigError("`-` needs the lines of a redis.conf on stdin, and no TOML file beside it")
+        files.append(("stdin", piped))
+    if not (files or arguments.has_redis_flags):
+        return load(home, environment, arguments.settings, content=content)
+    from respraft.cli.redis_conf.translation import translated
+
+    in_file = [each for file in files for each in syntax.of_file(*file)]
+    redis = translated(in_file if files else None, arguments.directives)
+    taken = {each.origin for each in arguments.directives}
+    flags = {key: each for key, each in arguments.settings.items() if each.origin not in taken}
+    return load(home, environment, flags, content=content, redis=redis)
+
+
+def _content(path: Path | None) -> bytes:
+    try:
+        return content_of(path)
+    except ConfigError as error:
+        raise ConfigError(f"{path or 'stdin'}: {error}") from error
 
 
 def check_arguments(arguments: argparse.Namespace, unknown: Sequence[str]) -> None:
     """Raise ConfigError for arguments that the parser has left. It shows no value: any may be a secret."""
+    if STANDARD_STREAM in unknown:  # As for redis-server, stdin follows the file.
+        arguments.reads_stdin, unknown = True, [word for word in unknown if word != STANDARD_STREAM]
     for word in unknown:
         if word.startswith("-"):
             flag = word.split()[0].partition("=")[0] if word.startswith("--") else word[:2]
-            raise ConfigError(unknown_flag(flag, [name for name in arguments.own_flags() if name[1] == "-"]))
-    if arguments.before_file and arguments.first_file and not os.path.lexists(arguments.first_file):
+            own = [name for name in arguments.own_flags() if name[1] == "-"]
+            raise ConfigError(unknown_flag(flag, own, TABLE))
+    file = arguments.first_file
+    if arguments.before_file and file and str(file) != STANDARD_STREAM and not os.path.lexists(file):
         raise ConfigError(
             f"{arguments.before_file} takes one value, and the argument after that is no file. Put a value "
             "with spaces in quotes"
@@ -194,8 +226,9 @@ def _add(parser: argparse.ArgumentParser, *, explained: bool) -> None:
         )
 
     parser.set_defaults(settings={}, last_flag="", first_file=None, before_file="", own_flags=own_flags)
+    parser.set_defaults(split_directives=syntax.of_flags, reads_stdin=False)
     parser.add_argument(
-        *_FILE_FLAGS, type=file_name, metavar="FILE", help="the node's TOML file, if it has one"
+        *_FILE_FLAGS, type=file_name, metavar="FILE", help="the node's TOML file or redis.conf, if it has one"
     )
     parser.add_argument(_ETCD_FILE_FLAG, type=file_name, dest="config", help=argparse.SUPPRESS)
     ports = f"peers use PORT+{defaults.PEER_OFFSET}, and HTTP uses PORT+{defaults.HTTP_OFFSET}"

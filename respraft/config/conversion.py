@@ -63,6 +63,8 @@ def converted(key: Key, value: Any) -> Any:
     assert kind in (str, Path), f"{key} has a type that values are not converted to"
     if key.field.default == OFF and (switch := _switch(value)) is not None:
         return REQUIRED if switch else OFF
+    if str(key) == "storage.appendonly" and (switch := _switch(value)) is not None:
+        return "yes" if switch else "no"
     text = _text(key, value)
     if key.is_path:
         text = _at_home(key, text)

@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import ipaddress
+import os
 import socket
 from collections.abc import Mapping
 from pathlib import Path
@@ -39,6 +40,41 @@ NOTES: Final = {
 
 _SIOCGIFADDR: Final = 0x8915
 """Asks Linux for the IPv4 address of an interface."""
+
+
+def of_redis(given: Mapping[str, Any], *, has_file: bool) -> dict[str, Any]:
+    """Return the defaults for a redis.conf, or for the flags of redis-server without one."""
+    if not has_file:
+        return {"node.data_dir": Path.cwd()} if "node.data_dir" not in given and _data_here(given) else {}
+    return {
+        "node.data_dir": given.get("node.data_dir") or Path.cwd(),
+        "client.standalone": not (given.get("node.group") or given.get("node.sharded")),
+        "storage.appendonly": "no",
+        "storage.dbfilename": "dump.rdb",
+    }
+
+
+def overlooked_data() -> list[str]:
+    """Return a warning if a node is about to start empty in `DATA_DIR`, beside data."""
+    found = _data_here({})
+    return (
+        [f"./{found} is not used: the data directory is {DATA_DIR}. To use it, add `--dir .`"]
+        if found
+        else []
+    )
+
+
+def _data_here(given: Mapping[str, Any]) -> str:
+    """Return a file of a Redis or of a node in the working directory, unless `DATA_DIR` holds a node."""
+    if os.path.lexists(DATA_DIR / "raft") or given.get("node.group"):
+        return ""
+    names = (
+        "log.mark",
+        given.get("storage.dbfilename") or "dump.rdb",
+        given.get("storage.appenddirname", "appendonlydir"),
+        given.get("storage.appendfilename", "appendonly.aof"),
+    )
+    return next(filter(os.path.lexists, names), "")
 
 
 def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) -> dict[str, Any]:

@@ -23,16 +23,22 @@ _STRANGE: Final = re.compile("[\0\x1a\u00a0\u200b\u2018\u2019\u201c\u201d\u201e\
 """Characters that come from word processors, web pages and DOS."""
 
 
-def text_of(path: Path) -> tuple[str, Form]:
-    """Return the text of a file, and how it was saved. Raises ConfigError, without the file's name."""
+def content_of(path: Path | None) -> bytes:
+    """Return the content of a file, or of stdin. Raises ConfigError, without the file's name."""
     try:
-        with path.open("rb") as file:
+        with open(path or 0, "rb", closefd=path is not None) as file:
             content = file.read(_FILE_BYTES_MAX + 1)
-        if len(content) > _FILE_BYTES_MAX:
-            raise ConfigError("is too long for a configuration file")
-        return decode(content)
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}") from error
+    if len(content) > _FILE_BYTES_MAX:
+        raise ConfigError("is too long for a configuration file")
+    return content
+
+
+def text_of(path: Path, content: bytes | None = None) -> tuple[str, Form]:
+    """Return the text of a file, and how it was saved. Raises ConfigError, without the file's name."""
+    try:
+        return decode(content_of(path) if content is None else content)
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise ConfigError(f"is not UTF-8 text in line {line}. Save it with the encoding UTF-8") from error

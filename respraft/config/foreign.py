@@ -1,4 +1,4 @@
-"""What the settings of Redis and etcd are called here. Only errors use this: their files do not load."""
+"""What the settings of Redis and etcd are called here. These are hints for errors, not equivalents."""
 
 import re
 from typing import Final
@@ -61,8 +61,7 @@ COUNTERPARTS: Final = _by_name(
 
 _REMARKS: Final = _by_name(
     {
-        "every write is on disk before its reply, in node.data_dir": "appendonly appendfsync appendfilename "
-        "appenddirname save dbfilename",
+        "every write is on disk before its reply, in node.data_dir": "appendfsync save",
         "keys are never evicted, and node.memory_bytes limits only the caches": "maxmemory-policy "
         "maxmemory-samples",
         "a node runs in the foreground; let systemd or a container run it": "daemonize supervised pidfile",
@@ -84,7 +83,6 @@ _OF_CLUSTER: Final = re.compile(
 )
 """Settings in the replicated state."""
 
-_DIRECTIVE: Final = re.compile(r"^[ \t]*([a-z][a-z0-9-]*)[ \t]+[^=\s].*$", re.MULTILINE | re.IGNORECASE)
 _YAML_KEY: Final = re.compile(r"^[ \t]*([a-z][a-z0-9_-]*):(?:[ \t].*)?$", re.MULTILINE)
 _ASSIGNMENT: Final = re.compile(r"^[ \t]*(?:[\w.-]+[ \t]*=|\[)", re.MULTILINE)
 
@@ -97,15 +95,14 @@ def remark_on(name: str) -> str:
 
 
 def foreign_file(text: str) -> str:
-    """Return an error text for a redis.conf or a YAML file of etcd; "" for other texts. It has no values."""
-    for kind, pattern in (("a redis.conf", _DIRECTIVE), ("a YAML file of etcd", _YAML_KEY)):
-        names = [name.lower() for name in pattern.findall(text)]
-        is_known = any(name in COUNTERPARTS or remark_on(name) for name in names)
-        if is_known and len(names) > len(_ASSIGNMENT.findall(text)):
-            return (
-                f"is {kind}, but respraft reads TOML. `respraft server --example-config` prints such a file. "
-                f"This is what the settings are called here:\n{_translated(names)}"
-            )
+    """Return an error text for a YAML file of etcd; "" for other texts. It has no values."""
+    names = _YAML_KEY.findall(text)
+    is_known = any(name in COUNTERPARTS or remark_on(name) for name in names)
+    if is_known and len(names) > len(_ASSIGNMENT.findall(text)):
+        return (
+            "is a YAML file of etcd, but respraft reads TOML. `respraft server --example-config` prints such "
+            f"a file. This is what the settings are called here:\n{_translated(names)}"
+        )
     return ""
 
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from respraft.config import defaults
 from respraft.config.conversion import converted, whole_number
@@ -17,7 +17,7 @@ from respraft.config.file import text_of, values_in
 from respraft.config.groups import for_group
 from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.members import members_of
-from respraft.config.schema import SECTIONS, Config
+from respraft.config.schema import SECTIONS, Config, OfRedis
 from respraft.config.secrets import cluster_secrets, read_secrets
 from respraft.config.values import (
     PORT_MAX,
@@ -32,10 +32,22 @@ from respraft.config.values import (
 _KEY: Final = re.compile(r"\b[a-z]+\.[a-z_]+")
 
 
+class Translated(NamedTuple):
+    """A redis.conf and the flags of redis-server. The values are by their keys, `BIND` and `PORT`."""
+
+    in_file: Mapping[str, Given]
+    flags: Mapping[str, Given]
+    warnings: list[str]
+    rest: OfRedis
+
+
 def load(
     path: Path | None,
     environment: Mapping[str, str] | None = None,
     flags: Mapping[str, Given] | None = None,
+    *,
+    content: bytes | None = None,
+    redis: Translated | None = None,
 ) -> Config:
     """Return the configuration of one node. Raises ConfigError.
 
@@ -43,15 +55,17 @@ def load(
         path: Its file, if it has one.
         environment: The variables of its process.
         flags: The values on its command line, by their keys, `BIND` and `PORT`.
+        content: That of the file, if it has been read. A pipe can be read only once.
+        redis: What the file and the command line say in the words of Redis.
     """
     with _from(str(path)):
-        text = "" if path is None else text_of(path)[0]
-    return _configure(text, path, environment or {}, flags or {})
+        text = "" if path is None or (redis and redis.rest.has_file) else text_of(path, content)[0]
+    return _configure(text, path, environment or {}, flags or {}, redis)
 
 
 def parse(text: str) -> Config:
     """Return the configuration in a TOML text. Raises ConfigError, without the name of a file."""
-    return _configure(text, None, {}, {})
+    return _configure(text, None, {}, {}, None)
 
 
 @contextmanager
@@ -87,24 +101,41 @@ def _said(origin: str, text: str) -> str:
 
 
 def _configure(
-    text: str, path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Given]
+    text: str,
+    path: Path | None,
+    environment: Mapping[str, str],
+    flags: Mapping[str, Given],
+    redis: Translated | None,
 ) -> Config:
     name = str(path or "")
     with _from(name):
         in_file, warnings = values_in(text)
     variables, misspelt = of_environment(environment)
     warnings += misspelt
-    given = _merged({key: Given(value, name) for key, value in in_file.items()}, variables, flags)
-    if path is not None and not given:  # A failed copy must not make a member found a new cluster.
+    of_file = {key: Given(value, name) for key, value in in_file.items()}
+    if redis is None:
+        given = _merged(of_file, variables, flags)
+    else:
+        warnings += redis.warnings
+        given = _with_redis(redis, of_file, _merged(variables, redis.flags, flags))
+    if (
+        path is not None and not given and redis is None
+    ):  # A failed copy must not make a member found a new cluster.
         raise ConfigError(f"{path}: has no settings. To run a node with the defaults, name no file")
     host, port = given.pop(BIND, None), given.pop(PORT, None)
     origins = {key: each.origin for key, each in given.items()}
     if parts := [each.origin for each in (given.get("client.listen"), host, port) if each is not None]:
-        origins["client.listen"] = ", ".join(parts)
-    client_host, client_port = _host_of(host), _port_of(port)
+        origins["client.listen"] = ", ".join(dict.fromkeys(parts))
+    with _from(BIND):
+        client_host = host_of(host.value) if host else ""
+    client_port = _port_of(port)
     values = _converted(given, client_port, warnings)
     raw_password = _read_secret_files(values, origins, warnings)
     with naming_origins(origins, path):
+        if redis is not None:
+            values = defaults.of_redis(values, has_file=redis.rest.has_file) | values
+        elif "node.data_dir" not in values:
+            warnings += defaults.overlooked_data()
         values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
         values = for_group(values)
         tables: dict[str, dict[str, Any]] = {section: {} for section in SECTIONS}
@@ -116,7 +147,19 @@ def _configure(
             origins=origins,
             raw_password=raw_password,
             warnings=tuple(warnings),
+            redis=redis.rest if redis else OfRedis(),
         )
+
+
+def _with_redis(redis: Translated, of_toml: Mapping[str, Given], above: dict[str, Given]) -> dict[str, Given]:
+    """Return the values of the file, with variables and flags `above` them."""
+    in_file = dict(redis.in_file)
+    if redis.rest.has_file and BIND not in in_file and "cluster.members" not in above:
+        origin = "the default of bind"
+        in_file |= {BIND: Given("*", origin), "client.more_hosts": Given("-::", origin)}
+    replaced = [BIND, PORT, "client.more_hosts"] if "client.listen" in above else []
+    replaced += ["client.standalone"] if "node.group" in above or "node.sharded" in above else []
+    return _merged(of_toml, {key: each for key, each in in_file.items() if key not in replaced}, above)
 
 
 def _merged(*layers: Mapping[str, Given]) -> dict[str, Given]:
@@ -131,17 +174,16 @@ def _merged(*layers: Mapping[str, Given]) -> dict[str, Given]:
     return merged
 
 
-def _host_of(bind: Given | None) -> str:
-    if bind is None:
-        return ""
-    host = {"*": "0.0.0.0", "::*": "::"}.get(bind.value, bind.value)
+def host_of(bind: str) -> str:
+    """Return the host for one address of `bind`. Raises ConfigError."""
+    host = {"*": "0.0.0.0", "::*": "::"}.get(bind, bind)
     try:
         if host.count(":") != 1 and "," not in host:
             return parse_address(address_of(host, defaults.CLIENT_PORT))[0]
     except ConfigError:
         pass
     shown = without_login(host)
-    raise ConfigError(_said(BIND, f"{shown!r} is not one host without a port. 0.0.0.0 means all addresses"))
+    raise ConfigError(f"{shown!r} is not one host without a port. 0.0.0.0 means all addresses")
 
 
 def _port_of(port: Given | None) -> int:

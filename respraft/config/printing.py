@@ -87,6 +87,10 @@ def effective(config: Config) -> str:
                 parts.append(_line(key, getattr(table, name)))
             elif getattr(table, name) and not getattr(table, f"{name}_file"):
                 parts.append(f"# {name} is set, and not shown.\n")
+    if config.redis.users is not None or config.redis.replicated:
+        parts.append("\n# These have no keys. A cluster that has run with them keeps them:\n")
+        parts += [f"# CONFIG SET {name} {value}\n" for name, value in config.redis.replicated.items()]
+        parts += ["# The ACL users, which are not shown.\n"] if config.redis.users is not None else []
     return "".join(parts).lstrip()
 
 

@@ -824,6 +824,19 @@ class BackupConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class OfRedis:
+    """What a redis.conf and the flags of redis-server say besides keys (`cli/redis_conf/`)."""
+
+    has_file: bool = False
+    idle: tuple[str, ...] = ()
+    """The directives that hold already, or only tune Redis."""
+    replicated: Mapping[str, int] = field(default_factory=dict)
+    """Settings of the whole cluster."""
+    users: Mapping[bytes, tuple[bytes, ...]] | None = field(default=None, repr=False)
+    """The ACL rules of all users. None: they say nothing about users."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
     """The configuration of one node. Checks keys that depend on another section."""
 
@@ -844,6 +857,7 @@ class Config:
     """`client.requirepass` with the BOM or the blanks that its file has. It is a password too."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
     """About what was ignored, or is better written in another way."""
+    redis: OfRedis = field(default_factory=OfRedis, compare=False)
 
     @property
     def listeners(self) -> dict[str, str]:
@@ -886,6 +900,12 @@ class Config:
                 "slots that the clients of a sharded cluster need. Set client.standalone = false"
             )
         self._check_tls()
+        finds_cluster = self.cluster.init or self.cluster.members or self.cluster.join
+        if self.redis.users is not None and (self.node.group or self.node.sharded or not finds_cluster):
+            raise ConfigError(
+                "a node cannot load `user` lines or an aclfile if it is sharded, or waits for RAFT.CLUSTER. "
+                "Remove them, start with --requirepass and --client-acl-file FILE, and send ACL LOAD once"
+            )
         proved = self.cluster.secret or self.peer.tls == REQUIRED
         if is_exposed(self.peer.listen) and not (proved or self.peer.trust_network):
             raise ConfigError(

@@ -2,7 +2,7 @@
 
 import difflib
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from respraft.config.foreign import COUNTERPARTS, remark_on
@@ -33,7 +33,7 @@ def unknown_key(section: str, name: str) -> str:
     return f"{said}; possible are {', '.join(possible)}"
 
 
-def unknown_flag(flag: str, others: Sequence[str]) -> str:
+def unknown_flag(flag: str, others: Sequence[str], of_redis: Iterable[str] = ()) -> str:
     """Return the error for a flag. `others` are the flags of the command that stand for no key."""
     said, name = f"{flag} is not known", _plain(flag)
     if remark := remark_on(name):
@@ -42,6 +42,9 @@ def unknown_flag(flag: str, others: Sequence[str]) -> str:
         for similar in difflib.get_close_matches(f"--{name}", others, n=1, cutoff=_SIMILAR):
             return f"{said}; did you mean {similar}?"
     key = KEYS["client.listen"] if name in ("p", "h") else _meant(name, "")
+    if key is None or (name not in COUNTERPARTS and name.split("-")[0] not in SECTIONS):
+        for similar in difflib.get_close_matches(name, of_redis, n=1, cutoff=_SIMILAR):
+            return f"{said}; did you mean --{similar}?"
     if key is None:
         return f"{said}; `respraft server --help` lists the flags"
     flags = [*((PORT, BIND) if str(key) == "client.listen" else SHORT_FLAGS.get(str(key), ())[:1]), key.flag]

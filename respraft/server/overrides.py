@@ -80,5 +80,10 @@ class Overrides:
             wanted = users_in(self._server, path, content)
         except ReplyError:
             return False
-        stored = {user.name: user.text() for user in self._server.accounts.all()}
-        return stored == {DEFAULT: stored[DEFAULT]} | wanted
+        return has_users(self._server, wanted)
+
+
+def has_users(server: ServerView, wanted: dict[bytes, bytes]) -> bool:
+    """Tell whether the cluster has exactly these users, and perhaps `default`."""
+    stored = {user.name: user.text() for user in server.accounts.all()}
+    return stored == {DEFAULT: stored[DEFAULT]} | wanted

@@ -56,6 +56,7 @@ from respraft.server.cluster.founding import found_if_new
 from respraft.server.cluster.twins import refuse_twin, watch_for_twin
 from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
+from respraft.server.configured_state import ConfiguredState
 from respraft.server.runtime import supervision, systemd
 from respraft.server.runtime.bus import Topic
 from respraft.server.runtime.known_answers import check_packages
@@ -213,7 +214,7 @@ async def _run(
         undo.push_async_callback(node.stop)
         await refuse_twin(node)
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
-        server = await _start(node, undo, end, events, partial(_joining, waits, node.replica))
+        server, configured = await _start(node, undo, end, events, partial(_joining, waits, node.replica))
         sighup = asyncio.Event()
         _in_background(_reload(node, server, sighup), undo)
         loop.add_signal_handler(signal.SIGHUP, sighup.set)
@@ -222,11 +223,8 @@ async def _run(
         announcer = Announcer(node, settings, server.cluster, server.bus.sender(Topic.ADDRESSES))
         server.bus.receive(Topic.ADDRESSES, announcer)
         waits += [announcer] if auto_join is None else [auto_join, announcer]
-        waits.append(UserReset(node, server.groups, server.accounts))
-        _in_background(server.overrides.run(), undo)
-        name = f"node {node.node_id}" if node.node_id else "a new node"
-        name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
-        _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, config.client.listen)
+        waits.append(UserReset(node, server.groups, server.accounts, configured.opened))
+        _in_background(_open(server, configured, end), undo)
         for each in waits:
             _in_background(each.run(), undo)
         if note is not None:
@@ -235,7 +233,6 @@ async def _run(
             _in_background(regroup(node, server.cluster, others), undo)
         if config.cluster.join:
             _in_background(_end_beside_twin(node, server.stats.run_id, end), undo)
-        systemd.notify_started()
         await stop.wait()
         _log.info("stopping")
         stop.clear()
@@ -247,6 +244,29 @@ async def _run(
         await server.drain(DRAIN_S)
     _log.info("stopped. All acknowledged writes are on disk")
     return max(statuses)
+
+
+async def _open(server: Server, configured: ConfiguredState, end: Callable[[int], None]) -> None:
+    """Open the ports for clients, if they had to wait for `configured`. Then watch the settings."""
+    node = server.node
+    if configured.unready:
+        _log.info("clients can connect when the users and settings of the redis.conf are stored")
+        if not configured.is_alone():  # It may wait for nodes that start after it.
+            systemd.notify_started()
+        await configured.store()
+        try:
+            await _listen_for_clients(server)
+        except ConfigError as error:
+            _log.critical("%s", error)
+            end(EXIT_WRONG)
+            return
+        configured.opened.set()
+    name = f"node {node.node_id}" if node.node_id else "a new node"
+    name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
+    _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, node.config.client.listen)
+    systemd.notify_started()
+    await configured.report()
+    await server.overrides.run()
 
 
 async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> None:
@@ -316,7 +336,7 @@ async def _start(
     stop: Callable[[], None],
     events: EventLog,
     joining: Callable[[], str],
-) -> Server:
+) -> tuple[Server, ConfiguredState]:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 
     The last three arguments are those of `Server`.
@@ -332,13 +352,15 @@ async def _start(
         stop=stop,
         events=events,
         backups=backups.status if backups else None,
-        joining=joining,
+        joining=lambda: joining() or configured.unready,
     )
+    configured: ConfiguredState = ConfiguredState(server)
     page = page_of(server)
     undo.callback(server.abort)
     with naming_address("client.listen", config.client.listen):
         client_hosts = [each for host in config.client.hosts for each in await RESOLVER.resolve(host)]
-    await _listen_for_clients(server)
+    if not configured.unready:
+        await _listen_for_clients(server)
     http = HttpServer(
         live=lambda: (True, "alive"),
         ready=node.replica.readiness.check,
@@ -395,7 +417,7 @@ async def _start(
         undo.callback(asyncio.create_task(server.fingerprint_check.run()).cancel)
     quiet_garbage_collector()
     metrics.watch_garbage_collector()
-    return server
+    return server, configured
 
 
 async def _listen_for_clients(server: Server) -> None:

@@ -219,6 +219,12 @@ class Accounts(EffectReceiver):
         return bool(passwords) and {*passwords} <= {*self._of_configuration.passwords}
 
     @property
+    def stored_names(self) -> list[bytes]:
+        """The users for which the cluster has stored rules."""
+        users = self._users()
+        return [] if users is None else users.names()
+
+    @property
     def changes(self) -> int:
         """See `Users.changes`."""
         return self._known

@@ -58,7 +58,11 @@ class Reset(msgspec.Struct, frozen=True):
 
 
 class UserReset:
-    def __init__(self, node: ConsensusNode[Any], groups: Groups, accounts: Accounts) -> None:
+    def __init__(
+        self, node: ConsensusNode[Any], groups: Groups, accounts: Accounts, loaded: asyncio.Event
+    ) -> None:
+        """`loaded` is set when the users of a redis.conf can no longer replace a reset."""
+        self._loaded = loaded
         self._node = node
         self._groups = groups
         self._accounts = accounts
@@ -70,6 +74,7 @@ class UserReset:
     async def run(self) -> None:
         """Carry out each request, until the task is cancelled."""
         logged = ""
+        await self._loaded.wait()
         while True:
             if self._node.replica.has_session:
                 try:

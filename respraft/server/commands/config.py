@@ -89,6 +89,12 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
 def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """Write the settings of this node into its TOML file."""
     config = _present_config(server)
+    if config.redis.has_file:
+        raise ReplyError(
+            "ERR",
+            "Rewriting config file: a node does not change a redis.conf. Edit it, or change to the TOML that "
+            "`respraft server FILE --check` prints",
+        )
     if config.file is None:
         raise ReplyError("ERR", "The server is running without a config file")
     return server.groups.later(_rewrite(server, config, config.file))

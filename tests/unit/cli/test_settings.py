@@ -173,11 +173,11 @@ def test_a_misspelt_variable_gets_a_warning(variable, meant):
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("--maxclients 5", "--maxclients is not known; did you mean --client-max-clients?"),
+        ("--maxclient 5", "--maxclient is not known; did you mean --maxclients?"),
         ("--initial-cluster a=b", "did you mean --cluster-members?"),
         ("--listen-client-urls x", "did you mean --port or --bind or --client-listen?"),
-        ("--port 1 --appendonly yes", "--appendonly is not known; every write is on disk"),
-        ("--masterauth=hunter2", "--masterauth is not known"),
+        ("--port 1 --log-level info", "--log-level is not known; a node logs to stderr"),
+        ("--password=hunter2", "--password is not known"),
         ("-ahunter2", "-a is not known"),
         ("--node.data_dir x", "did you mean --dir or --node-data-dir?"),
         ("--client-max-cl 5", "--client-max-cl is not known"),
@@ -243,10 +243,10 @@ def test_check_warns_of_a_socket_without_a_directory_but_not_of_one_in_use(capsy
 
 
 @pytest.mark.parametrize("command", ["server", "recover", "restore a.backup"])
-def test_the_settings_of_a_redis_conf_are_listed_line_by_line(command, capsys):
-    Path("redis.conf").write_text("port 1\ndir /data\n")
+def test_the_refusals_of_a_redis_conf_are_listed_line_by_line(command, capsys):
+    Path("redis.conf").write_text("port 1\nappendonly maybe\n")
     assert main.main([*command.split(), "--config", "redis.conf"]) == 2
-    assert "  port: client.listen" in capsys.readouterr().err.splitlines()
+    assert "  redis.conf:2: appendonly: it must be yes or no" in capsys.readouterr().err.splitlines()
 
 
 def test_a_directory_with_names_that_a_node_would_overwrite_is_refused(capsys):
