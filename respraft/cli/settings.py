@@ -9,6 +9,7 @@ import shlex
 import shutil
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -126,6 +127,7 @@ def add_to_tool(parser: argparse.ArgumentParser, *, first_file: bool = True) -> 
 
 
 def _add_first_file(parser: argparse.ArgumentParser) -> None:
+    parser.set_defaults(split_directives=partial(syntax.of_flags, takes_file=True))
     parser.add_argument(
         "first_file",
         action=_File,

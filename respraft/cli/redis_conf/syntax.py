@@ -30,6 +30,9 @@ SHARED_FLAGS: Final = (
 """Flags that a node has in common with redis-server. They alone make no command line one of Redis."""
 
 _TOML_OR_YAML: Final = re.compile(rb"""[\["'`{-]|[\w.-]+\s*[=:]|\w+\s*\.\s*["'\w]+\s*=""")
+_ADDRESS: Final = re.compile(r"-?([\d.]{7,}|[\da-fA-F]*:[\w:.%*]+|\*|localhost)")
+_LIKE_FLAG: Final = re.compile(r"-(?![\d.]*$)\S+")
+"""A value that argparse would refuse."""
 _FLAG: Final = re.compile(r"--([\w.-]+)(?:([=\s])(.*))?", re.DOTALL)
 
 
@@ -100,10 +103,13 @@ def as_bytes(word: str) -> bytes:
     return word.encode("utf-8", "surrogateescape")
 
 
-def of_flags(words: Sequence[str], own: Collection[str]) -> tuple[list[Directive], list[str]]:
+def of_flags(
+    words: Sequence[str], own: Collection[str], *, takes_file: bool = False
+) -> tuple[list[Directive], list[str]]:
     """Return the flags of redis-server on a command line, and the other words.
 
     `own` are the flags of the subcommand. A command line that it can read alone stays whole.
+    With `takes_file`, its only other argument is a file. So any other word is a value, perhaps of a password.
     """
     found, others, left, is_of_redis = [], [], deque(words), False
     while left and left[0] != "--":
@@ -116,21 +122,24 @@ def of_flags(words: Sequence[str], own: Collection[str]) -> tuple[list[Directive
         is_line = flag[2] not in (None, "=")  # "--maxmemory 1gb" in one word.
         start = _of_line(as_bytes(word[2:] if is_line else written), origin, 0)
         values = [flag[3]] if flag[2] == "=" else list(start.values)
-        while left and _is_value(left[0], start.name, own, is_first=not values):
+        if left and not values and not left[0].startswith("--") and left[0] not in own:
+            values.append(left.popleft())
+            is_of_redis |= bool(_LIKE_FLAG.fullmatch(values[0]))
+        while left and _is_further_value(left[0], start.name, takes_file=takes_file):
             values.append(left.popleft())
         found.append(Directive(written, tuple(values), origin, problem=start.problem))
         is_of_redis |= is_line or origin not in own or (written == "bind" and " " in found[-1].value)
     return (found, [*others, *left]) if is_of_redis else (found, list(words))
 
 
-def _is_value(word: str, name: str, own: Collection[str], *, is_first: bool) -> bool:
-    if word.startswith("--") or word in own:
+def _is_further_value(word: str, name: str, *, takes_file: bool) -> bool:
+    if word.startswith(("--", "-c", "-h", "-v") if name != "user" else "--") or word == STANDARD_STREAM:
         return False
-    if is_first:
+    if name in SEVERAL_VALUES and name != "bind":
         return True
-    if word == STANDARD_STREAM:
+    if os.path.lexists(os.path.expanduser(word)):  # noqa: PTH111 (It raises no error.)
         return False
-    return (name != "bind" and name in SEVERAL_VALUES) or not os.path.isfile(word)  # noqa: PTH113
+    return takes_file or (name == "bind" and bool(_ADDRESS.fullmatch(word)))
 
 
 class Includes:

@@ -1,0 +1,100 @@
+"""Nodes that start with a redis.conf."""
+
+import socket
+import subprocess
+import sys
+
+import pytest
+import redis
+
+from respraft.cli import health
+from tests.integration.commands import done
+from tests.integration.eventually import eventually
+from tests.integration.ports import free_base
+
+USERS = "user default on >secret ~* &* +@all -flushall\nuser alice on >hers ~a:* +@all -@json\n"
+
+
+class Node:
+    def __init__(self, home):
+        home.mkdir()
+        self.port = free_base([100, 200])
+        self.address = f"127.0.0.1:{self.port}"
+        self.file, self.log = home / "redis.conf", home / "output"
+        self.process = None
+
+    def start(self, text, *flags):
+        self.kill()
+        self.file.write_text(f"bind 127.0.0.1\nport {self.port}\n{text}")
+        with self.log.open("w") as log:
+            command = [sys.executable, "-m", "respraft", "server", "redis.conf", *flags]
+            self.process = subprocess.Popen(command, cwd=self.file.parent, stderr=log)
+        return self
+
+    def listens(self, host="127.0.0.1"):
+        assert self.process.poll() is None, self.log.read_text()
+        with socket.socket() as trial:
+            return trial.connect_ex((host, self.port)) == 0
+
+    def ask(self, line, password="secret", user=None):
+        eventually(self.listens)
+        with redis.Redis("127.0.0.1", self.port, username=user, password=password, protocol=3) as client:
+            return client.execute_command(*line.split())
+
+    def logs(self, text):
+        eventually(lambda: text in self.log.read_text())
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    made = [Node(tmp_path / name) for name in "abc"]
+    yield made
+    for each in made:
+        each.kill()
+
+
+def test_a_single_node_follows_its_file_at_each_start(nodes, monkeypatch):
+    node = nodes[0].start(USERS + "hash-max-ziplist-entries 7\n", "--bind", "127.0.0.1", "127.0.0.2", "-::1")
+    with pytest.raises(redis.AuthenticationError):
+        node.ask("GET a", password=None)
+    assert node.ask("SET a:1 x", "hers", "alice")
+    assert node.ask("CONFIG GET hash-max-listpack-entries") == {b"hash-max-listpack-entries": b"7"}
+    assert node.listens("127.0.0.2") and not node.listens("127.0.0.3")
+    saved = node.file.read_bytes()
+    with pytest.raises(redis.ResponseError, match="does not change a redis.conf"):
+        node.ask("CONFIG REWRITE")
+    assert node.file.read_bytes() == saved
+    monkeypatch.chdir(node.file.parent)
+    assert health.check([node.process.pid]) == 0
+
+    node.kill()
+    node.file.with_name("password").write_text("his")
+    done("reset-user", "bob", "--config", node.file, "--dir", node.file.parent, "--password-file", "password")
+    node.file.with_name("users.acl").write_text("user default on >new ~* +@all\n")
+    node.start("aclfile users.acl\n")
+    with pytest.raises(redis.AuthenticationError):
+        node.ask("GET a:1", "hers", "alice")
+    assert node.ask("GET a:1", "new") == b"x"
+    eventually(lambda: node.ask("ACL USERS", "new") == [b"bob", b"default"])
+
+
+def test_founders_store_their_users_and_later_starts_undo_no_change(nodes):
+    first, second, third = nodes
+    text = USERS + "requirepass secret\nset-max-intset-entries 7\n"
+    members = ("--cluster-members", f"{first.address},{second.address}", "--node-id")
+    first.start(text, *members, "1").logs("clients can connect when")
+    assert not first.listens()
+    second.start(text, *members, "2")
+    assert second.ask("SET a:1 x", "hers", "alice")
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        first.ask("JSON.GET a:2", "hers", "alice")
+    assert first.ask("ACL DELUSER alice") == 1
+    for node in (second.start(text, *members, "2"), third.start(text, "--join", first.address)):
+        node.logs("`user` lines of this node do not count")
+        node.logs("ignoring set-max-intset-entries")
+        assert node.ask("ACL USERS") == [b"default"]
