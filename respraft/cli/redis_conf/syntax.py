@@ -29,7 +29,7 @@ SHARED_FLAGS: Final = (
 )
 """Flags that a node has in common with redis-server. They alone make no command line one of Redis."""
 
-_TOML_OR_YAML: Final = re.compile(rb"""[\["'`{-]|[\w.-]+\s*[=:]|\w+\s*\.\s*["'\w]+\s*=""")
+_TOML_OR_YAML: Final = re.compile(rb"""[\["'`{-]|[\w.-]+(\s*=|:)|\w+\s*\.\s*["'\w]+\s*=""")
 _ADDRESS: Final = re.compile(r"-?([\d.]{7,}|[\da-fA-F]*:[\w:.%*]+|\*|localhost)")
 _LIKE_FLAG: Final = re.compile(r"-(?![\d.]*$)\S+")
 """A value that argparse would refuse."""

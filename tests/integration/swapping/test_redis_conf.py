@@ -73,8 +73,7 @@ def test_a_single_node_follows_its_file_at_each_start(nodes, monkeypatch):
     assert health.check([node.process.pid]) == 0
 
     node.kill()
-    node.file.with_name("password").write_text("his")
-    done("reset-user", "bob", "--config", node.file, "--dir", node.file.parent, "--password-file", "password")
+    done("reset-user", "bob", "--config", node.file, "--dir", node.file.parent)
     node.file.with_name("users.acl").write_text("user default on >new ~* +@all\n")
     node.start("aclfile users.acl\n")
     with pytest.raises(redis.AuthenticationError):
