@@ -1,5 +1,6 @@
 """ACL: users and what they may do. `engine/acl/rules.py` has the rules."""
 
+import codecs
 import logging
 import secrets
 from collections.abc import Callable, Sequence
@@ -263,7 +264,7 @@ def users_in(server: ServerView, path: Path, content: bytes) -> dict[bytes, byte
     """Return the rules of the users in an ACL file. Raises ReplyError."""
     found: dict[bytes, bytes] = {}
     compat = server.compat.for_acl_file()
-    for number, line in enumerate(content.splitlines(), 1):
+    for number, line in enumerate(content.removeprefix(codecs.BOM_UTF8).splitlines(), 1):
         words = line.split()
         if not words or words[0].startswith(b"#"):
             continue
@@ -272,8 +273,9 @@ def users_in(server: ServerView, path: Path, content: bytes) -> dict[bytes, byte
             raise ReplyError("ERR", f"{place}: a line must begin with 'user' and a name. Nothing was changed")
         if words[1] in found:
             raise ReplyError("ERR", f"{place}: user '{quoted(words[1])}' is there twice. Nothing was changed")
+        rules = [word for word in words[2:] if word != b"alldbs"]  # Valkey writes that.
         try:
-            found[words[1]] = stored_form(changed(User(words[1], compat=compat), words[2:], known_only=True))
+            found[words[1]] = stored_form(changed(User(words[1], compat=compat), rules, known_only=True))
         except ReplyError as error:
             raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
     return found

@@ -74,12 +74,13 @@ def test_a_single_node_follows_its_file_at_each_start(nodes, monkeypatch):
 
     node.kill()
     done("reset-user", "bob", "--config", node.file, "--dir", node.file.parent)
-    node.file.with_name("users.acl").write_text("user default on >new ~* +@all\n")
+    node.file.with_name("users.acl").write_bytes(b"\xef\xbb\xbfuser default on >new ~* alldbs +@all\r\n")
     node.start("aclfile users.acl\n")
     with pytest.raises(redis.AuthenticationError):
         node.ask("GET a:1", "hers", "alice")
     assert node.ask("GET a:1", "new") == b"x"
     eventually(lambda: node.ask("ACL USERS", "new") == [b"bob", b"default"])
+    assert node.ask("ACL LOAD", "new")
 
 
 def test_founders_store_their_users_and_later_starts_undo_no_change(nodes):
