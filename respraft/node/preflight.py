@@ -187,12 +187,14 @@ def socket_warning(config: Config) -> str:
 def exposures(config: Config) -> list[str]:
     """Return warnings about ports that other hosts can use without a password."""
     found = []
+    default = (config.redis.users or {}).get(b"default")  # Its rules win over the password.
+    has_login = {b"on", b"nopass"} - {*map(bytes.lower, default)} if default else config.client.requirepass
     widest = max(_with_client_port(config, config.client.hosts), key=is_exposed, default="")
     for key, address, risk in (
         ("listen", widest, "read, change and delete all data"),
         ("sentinel_listen", config.client.sentinel_listen, "read all messages, and pause or close clients"),
     ):
-        if is_exposed(address) and not config.client.requirepass:
+        if is_exposed(address) and not has_login:
             others = (
                 f"client.trust_network is true, so anybody who can reach this port can {risk}"
                 if config.client.trust_network
@@ -207,6 +209,11 @@ def exposures(config: Config) -> list[str]:
             f"peer.listen = {config.peer.listen}: peer.trust_network is true, so anybody who can reach this "
             f"port can read, change and delete all data. Set cluster.secret, or use a firewall that lets "
             f"only the other nodes reach the port"
+        )
+    elif config.redis.has_file and has_login and not config.cluster.secret and config.peer.tls != REQUIRED:
+        found.append(
+            f"peer.listen = {config.peer.listen}: the password does not guard this port from other users of "
+            "this host. Set --cluster-secret-file"
         )
     if is_exposed(config.http.listen):
         found.append(

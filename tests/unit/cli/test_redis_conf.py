@@ -19,6 +19,7 @@ from respraft.cli.redis_conf.translation import REFUSALS_MAX, translated
 from respraft.config import ConfigError
 from respraft.config.loader import load, parse
 from respraft.config.printing import effective
+from respraft.node.preflight import exposures
 from respraft.resp.quoting import quote
 from respraft.server.commands.settings import SETTINGS
 from tests.integration.ports import free_ports
@@ -190,6 +191,13 @@ def test_what_would_open_more_than_redis_is_refused():
     assert "1 to 16 addresses" in refusal("bind ''")
     assert "cannot be read" in refusal("aclfile gone")
     assert "ACL LOAD" in refusal("user default off", "--group 1")
+
+
+@pytest.mark.parametrize("text", ["requirepass a", "user default on >a", "user default off nopass"])
+def test_a_login_guards_the_client_port_but_not_the_peer_port(text):
+    [warning] = exposures(configured(text))
+    assert warning.startswith("peer.listen")
+    assert not exposures(configured(text, f"--cluster-secret {'s' * 16}"))
 
 
 def test_includes_and_errors_have_limits():
