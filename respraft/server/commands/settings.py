@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 import tomlkit
 
 from respraft.commands.internal import INT32_MAX, Limits, parse_setting, refused
-from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
+from respraft.config import KEY_EVENT_LETTERS, OFF, Config, ConfigError, parse_address
 from respraft.config.conversion import converted
 from respraft.config.file import text_of, values_in
 from respraft.config.keys import KEYS
@@ -173,7 +173,9 @@ def _change_output_limits(name: str, value: bytes, config: Config) -> Config:
 _BUSY_REPLY: Final = _client_number("busy_reply_ms", Limits(0, (1 << 63) - 1))
 
 SETTINGS: Final = {
+    "aclfile": Setting(lambda config: config.client.acl_file, _never),
     "acllog-max-len": _client_number("acl_log_max", Limits(0, 100_000)),
+    "aof-load-truncated": _fixed(lambda config: "yes" if config.storage.aof_load_truncated else "no"),
     "appendfsync": _always("always", _DURABLE),
     "appendonly": _always("yes", _DURABLE),
     "bind": _fixed(lambda config: " ".join([tcp_address(config)[0], *config.client.more_hosts])),
@@ -220,6 +222,8 @@ SETTINGS: Final = {
     "slowlog-max-len": _client_number("slowlog_max", Limits(0, 100_000)),
     "slaveof": _immutable(""),
     "timeout": _client_number("idle_timeout_s", Limits(0, INT32_MAX)),
+    "tls-auth-clients": _fixed(lambda config: "yes" if config.tls.verify_clients else "no"),
+    "tls-port": _fixed(lambda config: 0 if config.client.tls == OFF else tcp_address(config)[1]),
     "tracking-table-max-keys": _client_number("tracking_keys_max", Limits(0, 1 << 40)),
     "unixsocket": Setting(lambda config: config.client.unixsocket, _never),
     "unixsocketperm": Setting(lambda config: f"{socket_mode(config.client.unixsocketperm):o}", _never),
