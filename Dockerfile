@@ -7,6 +7,7 @@
 #
 #   docker run -v ./respraft.toml:/etc/respraft/respraft.toml:ro -v respraft-1:/data respraft
 #
+# In place of a Redis, on its volume: docs/redis-conf.md
 # Three of them: docker compose -f conf/compose.yaml up
 
 # In the official image, Python is built with --enable-optimizations. Without that, respraft is 17 % slower.
