@@ -13,9 +13,9 @@ import msgspec
 from msgspec import Meta
 
 from respraft.engine.parsing.glob import PATTERN_BYTES_MAX
+from respraft.engine.patterns import Patterns
 from respraft.raft.message import Count, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.pubsub.patterns import Patterns
 from respraft.server.runtime.bus import Send, decoded
 
 CHANNEL: Final = 0

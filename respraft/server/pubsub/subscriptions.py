@@ -18,11 +18,11 @@ from typing import Any, Final, TypeAlias
 
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
+from respraft.engine.patterns import Patterns
 from respraft.node.interface import EffectReceiver
 from respraft.proxy.wire import Cursor, Name
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
-from respraft.server.pubsub.patterns import Patterns
 from respraft.server.pubsub.recent_messages import MESSAGE_BYTES, RecentMessages
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, RemoteSubscribers
 from respraft.server.runtime.bus import Send

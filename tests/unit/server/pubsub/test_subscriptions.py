@@ -5,12 +5,12 @@ from unittest.mock import patch
 
 import pytest
 
+from respraft.engine import patterns
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import MESSAGE
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, encode
-from respraft.server.pubsub import patterns
 from respraft.server.pubsub import subscriptions as module
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred

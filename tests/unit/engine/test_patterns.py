@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from respraft.engine.parsing.glob import PATTERN_BYTES_MAX, PatternMatcher
+from respraft.engine.patterns import CHANNEL_BYTES_MAX, COMPILED_BYTES_MAX, Patterns
 from respraft.resp.errors import ReplyError
-from respraft.server.pubsub.patterns import CHANNEL_BYTES_MAX, COMPILED_BYTES_MAX, Patterns
 
 TEXTS = st.one_of(st.text("ab*", max_size=8), st.text("ab*?[]\\", max_size=6)).map(str.encode)
 
