@@ -62,6 +62,7 @@ MODULES: Final = (
     "respraft/engine/parsing/arguments.py",
     "respraft/engine/parsing/numbers.py",
     "respraft/engine/resolver.py",
+    "respraft/engine/scripts/publishers.py",
     "respraft/engine/scripts/scripting.py",
     "respraft/engine/slot_check.py",
     "respraft/engine/state_machine.py",

@@ -214,6 +214,8 @@ class Compat:
         """The log has `Verdict.ENDED_NODE`, and the quarantine bars such writes from workers."""
         self.resumes_connections: Final = level >= 6
         """Batches can have stamps, and the state has records of connections (`engine/ledger.py`)."""
+        self.scripts_count_subscribers: Final = level >= 6
+        """Batches can have counts for PUBLISH in scripts (`engine/scripts/subscriber_counts.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

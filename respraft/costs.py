@@ -34,6 +34,9 @@ READ_ELEMENT_BYTES: Final = 256
 PATTERN_BYTES_PER_ELEMENT: Final = 2
 """Bytes of a glob pattern that are compiled in the time of one element."""
 
+CHANNEL_STEPS_PER_ELEMENT: Final = 4
+"""Steps of matching a channel (`engine/patterns.py`) that take as long as one element."""
+
 GLOB_STEPS_PER_ELEMENT: Final = 2048
 """Steps of a glob search that take as long as one element."""
 

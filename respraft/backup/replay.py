@@ -22,6 +22,7 @@ from respraft.replica.payload import (
     Body,
     kind_of,
     parse_commands,
+    parse_counts,
     parse_ruling,
     parse_spans,
     read_header,
@@ -127,7 +128,8 @@ class Replay:
         commands, databases = parse_commands(entry.payload) if kind_of(entry) == KIND_BATCH else ((), [])
         if count >= len(commands):
             raise BadBackup(f"entry {entry.index} has no command {count}")
-        body = Body(list(commands)[:count], databases[:count], PACKED_BYTES_MAX, parse_spans(entry.payload))
+        spans, counts = parse_spans(entry.payload), parse_counts(entry.payload)
+        body = Body(list(commands)[:count], databases[:count], PACKED_BYTES_MAX, spans, lambda _: counts)
         self._waiting = [replace(entry, payload=body.payload(*read_header(entry.payload)[1:]))]
         self.step(lambda _entry: True)
 

@@ -8,9 +8,9 @@ from respraft.resp.local_count import LocalCount
 
 @command("PUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, kind=Kind.WRITE, differs=True)
 def publish(ctx: Context, args: Args) -> int:
-    """Send a message through the log to the subscribers of all nodes. In a script it returns 0."""
+    """Send a message through the log to the subscribers of all nodes."""
     kind = MESSAGE if ctx.keyspace.slots is None else MESSAGE | FOR_ALL_GROUPS
-    return LocalCount(ctx.publish(kind, args[1], args[2]))
+    return _publish(ctx, kind, args)
 
 
 @command(
@@ -18,4 +18,9 @@ def publish(ctx: Context, args: Args) -> int:
 )
 def spublish(ctx: Context, args: Args) -> int:
     """Send a message through the log to the subscribers of a shard channel, as PUBLISH does."""
-    return LocalCount(ctx.publish(SHARD_MESSAGE, args[1], args[2]))
+    return _publish(ctx, SHARD_MESSAGE, args)
+
+
+def _publish(ctx: Context, kind: int, args: Args) -> int:
+    count = ctx.publish(kind, args[1], args[2])
+    return count if ctx.in_script else LocalCount(count)

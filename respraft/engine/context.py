@@ -18,8 +18,16 @@ from typing import Final, TypeVar, cast
 from respraft.compat import NEW_CLUSTER
 from respraft.engine.budget import Budget
 from respraft.engine.effect_types import KeyEffect, Message
-from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
+from respraft.engine.effects import (
+    EXPIRED_EVENT,
+    GENERIC_EVENT,
+    HASH_EVENT,
+    NEW_EVENT,
+    SHARD_MESSAGE,
+    Effects,
+)
 from respraft.engine.key_stats import LargeCollections, Lookups
+from respraft.engine.scripts.subscriber_counts import EntryCounts
 from respraft.keyspace.database import Database
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.ordered_map import undo
@@ -112,6 +120,8 @@ class Context:
         """Of a write: (log index << 20) | its position in the entry."""
         self.revision_step = 1
         """In a series: how much larger the revision of the next call is. 0 in a transaction."""
+        self.subscriber_counts: EntryCounts | None = None
+        """Of the present entry, for its scripts."""
         self.in_script = False
         self.may_pause = False
         """The reads of a turn are running, which can continue in a later turn (`long/sliced_reads.py`)."""
@@ -204,12 +214,19 @@ class Context:
 
         Returns:
             How many subscribers get it, as far as this node knows. Never store this: other nodes may know
-            another number.
+            another number. A script gets the count of its entry, which is the same on all nodes.
         """
         if kind & self.effects.wanted and self.is_write:
             self.effects.add(Message(kind, channel, text, self.revision))
             self.keyspace.journal.append(self.effects)
-        return self.effects.receivers(kind, channel)
+        counts = self.subscriber_counts
+        if not self.in_script:
+            return self.effects.receivers(kind, channel)
+        if counts is None:
+            return 0
+        if kind == SHARD_MESSAGE:
+            return counts.of_shard_channel(channel)
+        return counts.of_channel(channel, self.budget.spend)
 
     # Strings.
 

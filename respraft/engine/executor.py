@@ -62,6 +62,7 @@ from respraft.engine.read_quarantine import IN_SERIES, ReadQuarantine
 from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
+from respraft.engine.scripts.subscriber_counts import EntryCounts
 from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
 from respraft.keyspace.keyspace import Expired, Keyspace
 from respraft.keyspace.revision_clock import PLACE_BITS
@@ -496,12 +497,14 @@ class Executor:
         reads: Sequence[tuple[int, int, Args]],
         pipelines: Sequence[Pipeline] = (),
         spans: Sequence[Span] = (),
+        counts: bytes = b"",
     ) -> list[Outcome]:
         """Run the writes of a committed entry, and this node's reads between them (`Machine.apply`)."""
         self._index = index
         assert len(commands) < 1 << PLACE_BITS, "a revision has room for the position"
         context, keyspace, resolver = self.context, self._keyspace, self.resolver
         context.now_ms = context.log_time_ms = time_ms
+        context.subscriber_counts = EntryCounts(counts) if counts else None
         first, self._has_held = keyspace.revisions.for_writes(index, time_ms, len(commands)), False
         resolver.is_disk_full = full_node(keyspace.shortages, time_ms) is not None
         self.budget.shared.begin_entry(context.compat)
@@ -770,7 +773,7 @@ class Executor:
             raise budget.too_much(ReplyError("ERR", text))
 
     def _call_for_script(self, definition: Definition, args: Args) -> Reply:
-        return _without_count(definition, self.call(definition, args, _SCRIPT))
+        return self.call(definition, args, _SCRIPT)
 
     def call_wrapped(self, args: Args) -> Reply:
         """Run the command of RAFT.IF or RAFT.ONCE."""

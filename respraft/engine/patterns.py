@@ -3,6 +3,8 @@
 Most patterns have one star: `user:17:*`, `*.error`, `order:*:paid`. Those that match a channel are found by
 the text in front of the star and behind it, however many there are. Other patterns are compared with all
 channels that begin with the same text, so their number is limited.
+
+Scripts use the matches and the steps (`scripts/subscriber_counts.py`), so a change needs a feature level.
 """
 
 import re

@@ -46,6 +46,7 @@ from respraft.engine.quarantine import (
 )
 from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.engine.ready_keys import ReadyKeys
+from respraft.engine.scripts.publishers import Publishers
 from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.keyspace.cache import CACHE_BYTES_MAX
 from respraft.keyspace.connection_records import ConnectionRecords
@@ -132,6 +133,7 @@ class KeyspaceMachine:
         self._vector_bytes = vector_bytes
         self._commands = 0  # Of the entry that is being applied.
         self._spans: Sequence[Span] = ()  # Of the next one.
+        self._counts = b""  # The same.
         self._run_load = 0.0  # The sum of `Budget.entry_load` since the last commit.
         self._wanted_effects = 0
         self._compat = NEW_CLUSTER
@@ -172,6 +174,7 @@ class KeyspaceMachine:
             meter=self.meter,
         )
         self._foresight = Foresight(self._keyspace, store, self._executor.resolver)
+        self._publishers = Publishers(self._keyspace)
         self._ready_keys = ReadyKeys(self._keyspace, self._rng)
         self._executor.context.want_effects(self._wanted_effects)
         self._executor.use_compat(self._compat)
@@ -246,7 +249,8 @@ class KeyspaceMachine:
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
         spans, self._spans = self._spans, ()
-        outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines, spans)
+        counts, self._counts = self._counts, b""
+        outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines, spans, counts)
         left, self._executor.left_reads = self._executor.left_reads, None
         if left is not None:
             self._long_reads.start_entry(left, [args for _, _, args in reads], outcomes)
@@ -265,6 +269,14 @@ class KeyspaceMachine:
     def use_spans(self, spans: Sequence[Span]) -> None:
         """Take the stamps of the next batch (`Machine.use_spans`)."""
         self._spans = spans
+
+    def use_counts(self, counts: bytes) -> None:
+        """Take the subscriber counts of the next batch (`Machine.use_counts`)."""
+        self._counts = counts
+
+    def channels_in(self, commands: Sequence[Args]) -> list[bytes] | None:
+        """Return the likely channels of the scripts in a new batch. None: it gets no subscriber counts."""
+        return self._publishers.channels_in(commands) if self._compat.scripts_count_subscribers else None
 
     def wants_read_ahead(self) -> bool:
         """Tell whether the store waits for the disk, so that `read_ahead` pays."""

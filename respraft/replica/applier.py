@@ -22,6 +22,9 @@ from respraft.replica.payload import (
     ABANDON_PAYLOAD,
     COMPARE_PAYLOAD,
     CONTINUE_PREFIX,
+    FORM_AT,
+    FORM_COUNTED,
+    FORM_STAMPED,
     KIND_BATCH,
     KIND_LEVEL,
     KIND_OFFSET,
@@ -34,6 +37,7 @@ from respraft.replica.payload import (
     is_skipped,
     newest_offset,
     parse_commands,
+    parse_counts,
     parse_header,
     parse_ruling,
     parse_spans,
@@ -369,8 +373,11 @@ class Applier:
         Returns:
             The replies, and whether the entry has ended in front of a write that is too long.
         """
-        if spans := parse_spans(entry.payload):
+        form = entry.payload[FORM_AT]
+        if form & FORM_STAMPED and (spans := parse_spans(entry.payload)):
             self.machine.use_spans(spans)
+        if form & FORM_COUNTED:
+            self.machine.use_counts(parse_counts(entry.payload))
         replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads, bundles)
         is_too_long = bool(replies) and isinstance(replies[-1], TooLong)
         if is_too_long:
@@ -433,6 +440,7 @@ class Applier:
             self.fingerprints.value,
             partial(with_fingerprint, meta, self.fingerprints.since),
             parse_spans(entry.payload),
+            parse_counts(entry.payload),
         )
 
     def keep_long(self, entry: Entry, run: LongRun, now_ms: float) -> tuple[list[Answer], list[Effect]]:

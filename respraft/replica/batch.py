@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from respraft.raft.message import Index
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.bundle import Bundle, Client
-from respraft.replica.payload import EMPTY, KIND_BATCH, KIND_LONG, Body
+from respraft.replica.payload import EMPTY, KIND_BATCH, KIND_LONG, Body, CountsFor
 from respraft.replica.stamp import Span
 from respraft.replica.state_machine import AttachedRead, Command, Reply
 
@@ -61,18 +61,19 @@ class Batch:
                 return bundle
         return None
 
-    def payload(self, session: int, pack_bytes_min: int) -> bytes:
+    def payload(self, session: int, pack_bytes_min: int, counts_for: CountsFor | None = None) -> bytes:
         """Return the log payload under `session` and this batch's sequence. The body is encoded once.
 
         Args:
             session: This node's session.
             pack_bytes_min: See `RaftConfig`.
+            counts_for: See `Body`.
         """
         if self._body is None:
             commands, databases = self.writes()
             if self.is_long:
                 del commands[1:], databases[1:]
-            self._body = Body(commands, databases, pack_bytes_min, self._spans())
+            self._body = Body(commands, databases, pack_bytes_min, self._spans(), counts_for)
         return self._body.payload(session, self.sequence, KIND_LONG if self.is_long else KIND_BATCH)
 
     def writes(self) -> tuple[list[Command], list[int]]:

@@ -16,6 +16,7 @@ Forms of a body:
     COLUMNS 1    msgpack [name, [first arguments, second arguments, ...]]: commands of one name, in database 0
     PACKED  + 2  size u32 | one of the two forms, compressed as an LZ4 block
     STAMPED + 4  any of these | msgpack spans (`stamp.py`) | their size u32
+    COUNTED + 8  any of these | subscriber counts, which only the state machine reads | their size u32
 
 The header of a batch has session and sequence, so a leader can check them without reading the body.
 
@@ -27,8 +28,8 @@ Limits on disk and network use the compressed size. Limits on the time and memor
 """
 
 import struct
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, TypeAlias
 
 import lz4.block
 import msgspec
@@ -51,7 +52,11 @@ KIND_RULING: Final = 8
 FORM_ROWS: Final = 0
 FORM_COLUMNS: Final = 1
 FORM_PACKED: Final = 2  # Added to one of the others.
-FORM_STAMPED: Final = 4  # So is this.
+FORM_STAMPED: Final = 4  # So are these.
+FORM_COUNTED: Final = 8
+
+CountsFor: TypeAlias = Callable[[Sequence[Command]], bytes]
+"""Returns the subscriber counts for the writes of a batch (`Machine.use_counts`). Empty: they need none."""
 
 PACKED_BYTES_MAX: Final = 256 << 20
 """Larger bodies are neither compressed nor decompressed."""
@@ -69,7 +74,7 @@ _HEADER: Final = struct.Struct("<BQQ")
 _OFFSET: Final = struct.Struct("<BqQ")
 _BATCH_HEADER: Final = struct.Struct("<BQQB")
 _PACKED_HEADER: Final = struct.Struct("<BQQBL")
-_SPANS_SIZE_BYTES: Final = 4
+_TRAILER_SIZE_BYTES: Final = 4
 FORM_AT: Final = _HEADER.size
 """Position of the form in a payload."""
 _encode = msgspec.msgpack.Encoder().encode
@@ -113,6 +118,7 @@ class Body:
         databases: Sequence[int],
         pack_bytes_min: int,
         spans: Sequence[Span] = (),
+        counts_for: CountsFor | None = None,
     ) -> None:
         """Encode commands.
 
@@ -121,6 +127,7 @@ class Body:
             databases: The database of each command; empty: all are 0.
             pack_bytes_min: Smaller bodies are not compressed.
             spans: Of the commands of proxied connections.
+            counts_for: Is called once.
         """
         columns = None if databases else columns_of(commands)
         if columns is not None:
@@ -133,9 +140,13 @@ class Body:
             if len(packed) <= size - size // PACK_SPARES:
                 self._form, self._data = self._form + FORM_PACKED, packed
         if spans:
-            encoded = _encode(spans)
-            self._form += FORM_STAMPED
-            self._data += encoded + len(encoded).to_bytes(_SPANS_SIZE_BYTES, "little")
+            self._append(FORM_STAMPED, _encode(spans))
+        if counts_for is not None and (counts := counts_for(commands if columns is None else columns)):
+            self._append(FORM_COUNTED, counts)
+
+    def _append(self, form: int, trailer: bytes) -> None:
+        self._form += form
+        self._data += trailer + len(trailer).to_bytes(_TRAILER_SIZE_BYTES, "little")
 
     def payload(self, session: int, sequence: int, kind: int = KIND_BATCH) -> bytes:
         """Return the payload of a batch with this body."""
@@ -162,7 +173,7 @@ def marked_as_skipped(payload: bytes) -> bytes:
 
 def is_skipped(payload: bytes) -> bool:
     """Tell whether a batch is a result of `marked_as_skipped`."""
-    return size_of(payload) < len(payload) - _PACKED_HEADER.size and not payload[FORM_AT] & FORM_STAMPED
+    return size_of(payload) < len(payload) - _PACKED_HEADER.size and payload[FORM_AT] < FORM_STAMPED
 
 
 def open_payload(node_id: int, nonce: int) -> bytes:
@@ -260,10 +271,10 @@ def parse_commands(payload: bytes) -> tuple[Sequence[Command], list[int]]:
     """
     try:
         form = payload[FORM_AT]
-        if form > FORM_COLUMNS + FORM_PACKED + FORM_STAMPED:
+        if form >= 2 * FORM_COUNTED:
             raise UnknownPayload(f"the form {form} of a batch is not known to this version of respraft")
-        if form & FORM_STAMPED:
-            form, payload = form - FORM_STAMPED, payload[: _spans_at(payload)]
+        if form >= FORM_STAMPED:
+            form, payload = form % FORM_STAMPED, payload[: _spans_at(payload)]
         if form < FORM_PACKED:
             return _decode(form, memoryview(payload)[_BATCH_HEADER.size :])
         return _decode(form - FORM_PACKED, _unpacked(payload))
@@ -276,14 +287,33 @@ def parse_spans(payload: bytes) -> Sequence[Span]:
     if not payload[FORM_AT] & FORM_STAMPED:
         return ()
     try:
-        spans: list[Span] = _decode_spans(payload[_spans_at(payload) : -_SPANS_SIZE_BYTES])
+        spans: list[Span] = _decode_spans(
+            payload[_spans_at(payload) : _counts_at(payload) - _TRAILER_SIZE_BYTES]
+        )
     except msgspec.DecodeError as error:
         raise UnknownPayload(f"the stamps of a batch cannot be decoded: {error}") from error
     return spans
 
 
+def parse_counts(payload: bytes) -> bytes:
+    """Return the subscriber counts of a batch that `parse_commands` has read. Empty: it has none."""
+    return payload[_counts_at(payload) : -_TRAILER_SIZE_BYTES]
+
+
+def _counts_at(payload: bytes) -> int:
+    return _trailer_at(payload, FORM_COUNTED, len(payload))
+
+
 def _spans_at(payload: bytes) -> int:
-    return max(0, len(payload) - _SPANS_SIZE_BYTES - int.from_bytes(payload[-_SPANS_SIZE_BYTES:], "little"))
+    return _trailer_at(payload, FORM_STAMPED, _counts_at(payload))
+
+
+def _trailer_at(payload: bytes, form: int, end: int) -> int:
+    """Return where the trailer of a form begins, given its end. They are equal if the batch has none."""
+    if not payload[FORM_AT] & form:
+        return end
+    size_at = end - _TRAILER_SIZE_BYTES
+    return max(0, size_at - int.from_bytes(payload[size_at:end], "little"))
 
 
 def parse_foreign(payload: bytes, databases_max: int) -> tuple[Sequence[Command], list[int]]:

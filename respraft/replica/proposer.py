@@ -33,7 +33,7 @@ from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.batch import Batch
 from respraft.replica.bundle import Bundle, Client
-from respraft.replica.payload import open_payload
+from respraft.replica.payload import CountsFor, open_payload
 from respraft.replica.session import Session
 from respraft.replica.state_machine import Command
 from respraft.replica.window import Window
@@ -80,6 +80,7 @@ class Proposer:
         self._resent_after = -1  # `_applied` when batches were last sent again because one was skipped.
         self._gap_at = 0  # The sequence from which batches were last sent again because of a refusal.
         self.window = Window()
+        self.counts_for: CountsFor | None = None
         self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
         self.gate_is_closed = False  # This node waits in front of a long entry (`gate.py`).
         self.awaits_verdict = False  # It knows no verdict of that entry yet.
@@ -432,7 +433,7 @@ class Proposer:
             self._deliver(0, [open_payload(self._node_id, self._nonce)])
 
     def _payload(self, batch: Batch) -> bytes:
-        return batch.payload(self._session, self._raft.pack_bytes_min)
+        return batch.payload(self._session, self._raft.pack_bytes_min, self.counts_for)
 
     def _unsent(self) -> Iterator[Batch]:
         first = self._sent - self._applied

@@ -70,7 +70,7 @@ from respraft.replica.message import (
     TransferRequest,
     WorkerReport,
 )
-from respraft.replica.payload import KIND_LONG, has_commands
+from respraft.replica.payload import KIND_LONG, CountsFor, has_commands
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.readiness import Readiness
@@ -331,6 +331,10 @@ class Replica:
         else:
             self._barrier.submit(bundle)
         return None
+
+    def count_subscribers(self, counts_for: CountsFor) -> None:
+        """Let a function add subscriber counts to each batch of this node."""
+        self._proposer.counts_for = counts_for
 
     @property
     def overlaps_reads(self) -> bool:

@@ -84,6 +84,7 @@ class LongWrite:
     meta: Callable[[int], Mapping[bytes, bytes]]
     """Takes the continued checksum, and returns what to store with the changes, as `Machine.commit` does."""
     spans: Sequence[Span] = ()
+    counts: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,6 +258,10 @@ class Machine(Protocol):
     def use_spans(self, spans: Sequence[Span]) -> None:
         """Let the next `apply` fence these writes of proxied connections, and store their replies."""
         raise TypeError("the log has writes of a proxy, but this state machine has no keyspace")
+
+    def use_counts(self, counts: bytes) -> None:
+        """Let PUBLISH in the scripts of the next `apply` return these subscriber counts."""
+        raise TypeError("the log has subscriber counts, but this state machine has no keyspace")
 
     def wants_read_ahead(self) -> bool:
         """Return whether to call `read_ahead` now. This is asked once in each turn."""

@@ -73,6 +73,7 @@ from respraft.server.overrides import Overrides
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications, present_setting
+from respraft.server.pubsub.script_counts import ScriptCounts
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Bus, Topic
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -346,6 +347,7 @@ class Server:
         bus.receive(Topic.BAD_READS, bad_reads)
         bus.receive(Topic.REPORTS, self.reports)
         keyspace.count_receivers(self.subscriptions.receivers)
+        self.replica.count_subscribers(ScriptCounts(self.subscriptions, keyspace.channels_in).for_batch)
         keyspace.meter.attach(on_slow=self.stats.slow_log.add, running_function=self.busy.running_function)
 
     # -- Start, stop and configuration ---------------------------------------------------------------

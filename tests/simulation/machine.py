@@ -50,6 +50,7 @@ class Batch(NamedTuple):
     charges: tuple[int, int]
     """The work and the bytes that the entry had left at its end."""
     spans: Sequence[Span] = ()
+    counts: bytes = b""
 
 
 class WatchedMachine(KeyspaceMachine):
@@ -104,7 +105,7 @@ class WatchedMachine(KeyspaceMachine):
         pipelines: Sequence[Pipeline] = (),
     ) -> list[Reply]:
         cut = self.cut(index, len(commands)) if at_level(self.level).long_commands else None
-        spans = self._spans
+        spans, counts = self._spans, self._counts
         if cut is None or (spans and not self._is_write(commands[cut])):
             outcomes = super().apply(index, time_ms, commands, databases, reads, pipelines)
         else:
@@ -126,6 +127,7 @@ class WatchedMachine(KeyspaceMachine):
             [replies[place] for place in places],
             entry_left(self._executor.budget),
             spans,
+            counts,
         )
         return outcomes
 
@@ -151,6 +153,7 @@ class WatchedMachine(KeyspaceMachine):
         """Execute a long write for the reference: without a worker, if it is within the limits."""
         number = self._keyspace.number
         self.use_spans(write.spans)
+        self.use_counts(write.counts)
         [outcome] = super().apply(write.index, write.time_ms, [write.command], [write.database], ())
         self._commands = 0  # No expiry follows a long entry, so its command must not count for the next one.
         effects = list(self.commit({}))

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from respraft.engine.context import Context
 from respraft.engine.ledger import Ledger
 from respraft.server.connections.proxied import ProxiedConnection
 from respraft.server.connections.resumption import Resumption
@@ -62,6 +63,13 @@ PROXY_MUTATIONS: Final = (
         "for each in missed:",
         "for each in missed[1:]:",
         "a gap in a subscription",
+    ),
+    Mutation(
+        "a script counts the subscribers that its node knows",
+        300,
+        _edit(Context.publish, "not self.in_script", "True"),
+        shows="differ",
+        kind=_Subscribers,
     ),
     Mutation(
         "a subscriber continues on a node that lacks messages",

@@ -216,6 +216,7 @@ class Reference:
             machine.set_wall_offset(offset_ms)
         if batch is not None:
             machine.use_spans(batch.spans)
+            machine.use_counts(batch.counts)
             machine.apply(index, time_ms, batch.commands, batch.databases, ())
         if first.abandoned:
             machine.abandon_history(*first.abandoned)

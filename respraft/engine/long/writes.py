@@ -112,7 +112,7 @@ def _run(
 ) -> _Result:
     """Runs in the worker."""
     begin = partial(_begin, lookup, level, counting, store)
-    entry = write.index, write.time_ms, [write.command], [write.database], (), (), write.spans
+    entry = write.index, write.time_ms, [write.command], [write.database], (), (), write.spans, write.counts
     executor, meter = begin()
     effects: list[PackedEffects] = []  # They take less memory when they are packed.
     executor.on_forget = lambda: effects.extend(pack(executor.context.effects.take()))

@@ -83,12 +83,17 @@ class RemoteSubscribers:
         self._call_soon = call_soon
         self._nodes: dict[NodeId, _Names] = {}
         self._changed: dict[Name, None] = {}
+        self.names_total = 0
+        """How many names of all kinds the other nodes have told."""
+        self.changes = 0
+        """Grows when a number changes, here or on another node."""
 
     def changed(self, kind: int, name: bytes) -> None:
         """Tell the others at the end of this pass that the number of subscribers has changed."""
         if not self._changed:
             self._call_soon(self.tell_changes)
         self._changed[kind, name] = None
+        self.changes += 1
 
     def tell_changes(self) -> None:
         """Tell the others now which numbers have changed."""
@@ -112,7 +117,9 @@ class RemoteSubscribers:
 
     def link_down(self, peer: NodeId) -> None:
         """Forget the subscribers of a node. It tells them again when the link comes back."""
-        self._nodes.pop(peer, None)
+        if peer in self._nodes:
+            self.names_total -= len(self._nodes.pop(peer).counts)
+            self.changes += 1
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the numbers that a node tells. Raises ValueError if it makes no sense."""
@@ -120,6 +127,7 @@ class RemoteSubscribers:
             return  # Older nodes send such bus messages if clients subscribe to many long names.
         changes = decoded(_decode, data)
         node = self._nodes.setdefault(sender, _Names())
+        self.changes += 1
         for kind, name, number in changes:
             if not number:
                 self._remove(node, kind, name)
@@ -138,9 +146,9 @@ class RemoteSubscribers:
         return sum([node.patterns.steps for node in self._nodes.values()])
 
     @property
-    def has_patterns(self) -> bool:
-        """Whether clients of other nodes have subscribed to patterns."""
-        return any(len(node.patterns) > 0 for node in self._nodes.values())
+    def patterns_total(self) -> int:
+        """How many patterns the other nodes have told."""
+        return sum([len(node.patterns) for node in self._nodes.values()])
 
     def receivers(self, channel: bytes) -> int:
         """Return how many subscriptions of the other nodes get a message."""
@@ -161,11 +169,6 @@ class RemoteSubscribers:
             else:
                 yield from (name for each, name in list(node.counts) if each == kind)
 
-    @property
-    def names_total(self) -> int:
-        """How many names of all kinds the other nodes have told."""
-        return sum([len(node.counts) for node in self._nodes.values()])
-
     def _add(self, node: _Names, kind: int, name: bytes, number: int) -> None:
         if kind == PATTERN:
             if len(name) > PATTERN_BYTES_MAX:
@@ -175,11 +178,13 @@ class RemoteSubscribers:
             except ReplyError:
                 return  # Older nodes allow more patterns of some kinds. They are not counted.
         node.counts[kind, name] = number
+        self.names_total += 1
         node.bytes += len(name) + NAME_BYTES
 
     def _remove(self, node: _Names, kind: int, name: bytes) -> None:
         if node.counts.pop((kind, name), None) is None:
             return
+        self.names_total -= 1
         node.bytes -= len(name) + NAME_BYTES
         if kind == PATTERN:
             node.patterns.remove(name)

@@ -152,7 +152,8 @@ class Subscriptions(EffectReceiver):
         self._call_soon = call_soon
         self._when_used = when_used
         self._warn = warn
-        self._used = False
+        self.is_used = False
+        """Whether this node has a subscriber."""
         self.journals: dict[Any, list[tuple[Name, bool]]] = {}
         """Each proxied connection adds a list here, which gets the subscriptions that begin or end."""
         self._recent: RecentMessages | None = None
@@ -231,7 +232,7 @@ class Subscriptions(EffectReceiver):
         """
         if kind == SHARD_MESSAGE:
             return self.count_all(self.shard_channels, channel)
-        if not self._compared and not self.remote.has_patterns:
+        if not self._compared and not self.remote.patterns_total:
             return self.count_all(self.channels, channel)
         steps = self._compared.steps + self.remote.steps
         if self._count_until is None:
@@ -337,7 +338,7 @@ class Subscriptions(EffectReceiver):
         """Send the messages of a portion."""
         if self._recent is not None:
             self._recent.add(effects)
-        if not self._used:
+        if not self.is_used:
             return
         first = self._effects.first_new_revision
         self.publish([(each.kind, each.channel, each.text) for each in effects if each.revision >= first])
@@ -426,14 +427,14 @@ class Subscriptions(EffectReceiver):
             self.journals[client].append(((names.kind, name), name in names.by_client.get(client, ())))
         self.remote.changed(names.kind, name)
         used = any(each.by_name for each in self._kinds())
-        if used != self._used:
-            self._used = used
+        if used != self.is_used:
+            self.is_used = used
             self._listen()
             self._when_used(used)
 
     def _listen(self) -> None:
-        is_wanted = self._used or self._recent is not None
-        self._effects.listen(self, MESSAGE | SHARD_MESSAGE if is_wanted else 0, for_clients=self._used)
+        is_wanted = self.is_used or self._recent is not None
+        self._effects.listen(self, MESSAGE | SHARD_MESSAGE if is_wanted else 0, for_clients=self.is_used)
 
 
 _Outgoing: TypeAlias = defaultdict[Subscriber, list[bytes]]

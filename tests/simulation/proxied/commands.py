@@ -30,6 +30,9 @@ PASSWORD: Final = b"secret"
 DROPPED: Final = Error("DROPPED")
 LARGE_BYTES: Final = 3000
 
+PUBLISHER: Final = b"return redis.call('PUBLISH', ARGV[1], ARGV[2])"
+"""All nodes and the reference must agree on its reply."""
+
 SCRIPT: Final = (
     b"if ARGV[1] then return redis.call('APPEND', KEYS[1], ARGV[1]) end return redis.call('STRLEN', KEYS[1])"
 )
@@ -306,6 +309,8 @@ class Commands:
             assert type(reply) is int and reply >= 0, f"PUBLISH gets {reply!r}"
             assert token in self._history.messages[channel], f"PUBLISH of {token!r} is lost"
 
+        if int(token[1:-1]) % 2:
+            return Step((b"EVAL", PUBLISHER, b"0", channel, token), check)
         return Step((b"PUBLISH", channel, token), check)
 
     def _subscribe(self) -> list[Step]:

@@ -132,7 +132,7 @@ def test_a_batch_that_cannot_be_decoded_is_an_error() -> None:
     assert parse_header(open_payload(1, 2))[0] == KIND_OPEN
 
 
-@pytest.mark.parametrize("form", [8, 9, 0x92, 0xFF])
+@pytest.mark.parametrize("form", [16, 17, 0x92, 0xFF])
 def test_an_unknown_form_is_named_before_the_body_is_decompressed(form: int) -> None:
     payload = packed_payload()
     payload[17] = form
