@@ -38,7 +38,9 @@ class Node:
 
     def ask(self, line, password="secret", user=None):
         eventually(self.listens)
-        with redis.Redis("127.0.0.1", self.port, username=user, password=password, protocol=3) as client:
+        with redis.Redis(
+            "127.0.0.1", self.port, username=user, password=password, protocol=3, retry=None
+        ) as client:
             return client.execute_command(*line.split())
 
     def logs(self, text):
