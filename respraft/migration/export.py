@@ -4,12 +4,11 @@ The file has keys, expire times, databases and libraries of functions. An RDB fi
 and scripts, and it gets no search indexes. It has the oldest version that holds all values, which is that of
 Redis 7.0 for most data.
 
-A large collection is written element by element. So the memory does not grow with the data.
+A large value is written in parts. So the memory does not grow with the data.
 """
 
 import random
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
 from typing import BinaryIO, Final
 
 import msgspec
@@ -19,17 +18,35 @@ from respraft.commands.types.table import TYPES
 from respraft.engine.context import Context
 from respraft.keyspace.indexes import indexes_of
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.rows.record import DATABASES, HASH, JSON, META, STREAM, Record, without_place
+from respraft.keyspace.rows.record import (
+    DATABASES,
+    HASH,
+    JSON,
+    META,
+    PARTS_EXPIRE,
+    STREAM,
+    STRING,
+    Record,
+    decode_record,
+    expiry_of,
+    reference_of,
+    type_of,
+    value_start,
+    without_place,
+)
 from respraft.keyspace.slots import slot_of
 from respraft.rdb.file_writer import RdbWriter
+from respraft.rdb.values import encode_text
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.sharding.owners import holders_of
 from respraft.storage.state_interface import StateStore
 from respraft.version import VERSION
 
-TRIM_KEYS: Final = 1000
-"""After this many keys, the keyspace trims its read cache."""
+PROGRESS_KEYS: Final = 1000
+
+ROW_CACHE_BYTES: Final = 1 << 20
+"""No row is needed again after its key is written."""
 
 _SERVERS: Final = {
     REDIS_7_0: "Redis 7.0",
@@ -111,19 +128,18 @@ def export_groups(
         if count := sum([ctx.data.count for ctx, _ in states]):
             writer.database(number, count, sum([ctx.data.expiring for ctx, _ in states]))
             for ctx, keyspace in states:
-                for key, record in _records(ctx, keyspace, advance):
+                for key, stored in _records(ctx, advance):
                     holder = holders[slot_of(key)] if holders else None
                     if holder and keyspace.slots and holder.group != keyspace.slots.group:
                         continue
-                    value = TYPES[record.type].export(ctx, key, record, exported.version)
-                    writer.entry(key, ctx.unix_time.from_log(record.expire_at), value)
+                    _write(writer, ctx, key, stored, exported.version)
                     exported.keys += 1
     writer.end()
     return exported
 
 
 def _opened(store: StateStore) -> tuple[Context, Keyspace]:
-    keyspace = Keyspace(store)
+    keyspace = Keyspace(store, read_bytes_max=ROW_CACHE_BYTES)
     ctx = Context(keyspace, random.Random())
     ctx.now_ms = ctx.log_time_ms = decode_applied(store.get(META + META_APPLIED))[2]
     return ctx, keyspace
@@ -135,23 +151,43 @@ def _survey(ctx: Context, keyspace: Keyspace, newest: int, found: Exported) -> N
         ctx.use(number)
         if (indexes := indexes_of(ctx.data)) is not None:
             found.indexes += len(indexes.by_name)
-        for key, record in _records(ctx, keyspace, lambda _keys: None):
-            version, loses = TYPES[record.type].exported_as(ctx, key, newest)
+        for key, stored in _records(ctx, lambda _keys: None):
+            kind = type_of(stored)
+            if kind == STRING or (kind == HASH and not stored[0] & PARTS_EXPIRE):
+                continue
+            version, loses = TYPES[kind].exported_as(ctx, key, newest)
             found.version = max(found.version, version)
-            found.hashes_without_ttls += loses and record.type == HASH
-            found.reduced_streams += loses and record.type == STREAM
-            found.has_json |= record.type == JSON
+            found.hashes_without_ttls += loses and kind == HASH
+            found.reduced_streams += loses and kind == STREAM
+            found.has_json |= kind == JSON
+            _trim(keyspace)
 
 
-def _records(
-    ctx: Context, keyspace: Keyspace, advance: Callable[[int], object]
-) -> Iterator[tuple[bytes, Record]]:
-    """Yield the keys of the selected database that have not expired."""
-    keys = map(without_place, ctx.data.records.keys())
-    while batch := list(islice(keys, TRIM_KEYS)):
-        ctx.data.prefetch(batch)
-        for key in batch:
-            if (record := ctx.find(key)) is not None:
-                yield key, record
-        keyspace.cache.trim()
-        advance(len(batch))
+def _records(ctx: Context, advance: Callable[[int], object]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the keys of the selected database that have not expired, with their stored records."""
+    count = 0
+    for count, (placed, stored) in enumerate(ctx.data.records.items(held=False), 1):
+        if ctx.is_live(stored):
+            yield without_place(placed), stored
+        if not count % PROGRESS_KEYS:
+            advance(PROGRESS_KEYS)
+    advance(count % PROGRESS_KEYS)
+
+
+def _write(writer: RdbWriter, ctx: Context, key: bytes, stored: bytes, version: int) -> None:
+    expire_at = ctx.unix_time.from_log(expiry_of(stored))
+    if type_of(stored) == STRING and not reference_of(stored):
+        writer.entry(key, expire_at, (encode_text(stored[value_start(stored) :]),))
+    else:
+        writer.entry(key, expire_at, _parts(ctx, key, decode_record(stored), version))
+
+
+def _parts(ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+    for part in TYPES[record.type].export(ctx, key, record, version):
+        yield part
+        _trim(ctx.keyspace)
+
+
+def _trim(keyspace: Keyspace) -> None:
+    keyspace.cache.unpin()
+    keyspace.cache.trim()

@@ -1,7 +1,7 @@
 """The data types of Redis 7.4."""
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from itertools import chain
 from typing import ClassVar, Final, TypeVar
 
 from respraft.commands.types.data_type import DataType
@@ -35,8 +35,8 @@ EMBEDDED_BYTES_MAX: Final = 44
 """The longest string that Redis reports as `embstr`."""
 
 WHOLE_MAX: Final = 10_000
-PART_ELEMENTS: Final = 1000
-"""An export encodes a collection at once up to the first number of elements, and a larger one in parts."""
+WHOLE_BYTES_MAX: Final = 4 << 20
+"""An export encodes a value at once up to so many elements and bytes, and a larger one in parts."""
 
 _STREAM_VERSIONS: Final = {streams.FORM_8_6: REDIS_8_6, streams.FORM_8_8: REDIS_8_8}
 
@@ -51,9 +51,11 @@ def _in_parts(
     form: Form, count: int, elements: Iterable[_Element], encode: Callable[[_Element], bytes]
 ) -> Iterator[bytes]:
     yield bytes((form,)) + encode_length(count)
-    rest = iter(elements)
-    while part := b"".join(map(encode, islice(rest, PART_ELEMENTS))):
-        yield part
+    yield from map(encode, elements)
+
+
+def _is_large(found: Hash | List | Set | SortedSet) -> bool:
+    return len(found) > WHOLE_MAX or found.size > WHOLE_BYTES_MAX
 
 
 class StringType(DataType):
@@ -73,6 +75,18 @@ class StringType(DataType):
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
         ctx.set_string(key, value.elements[0])
 
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+        if (length := length_of(record)) <= WHOLE_BYTES_MAX:
+            yield self.dump(ctx, key, version)
+            return
+        yield bytes((Form.STRING,)) + encode_length(length)
+        written = 0
+        for offset, part in chain(ctx.string_parts(key, 0, length), [(length, b"")]):
+            for start in range(written, offset, WHOLE_BYTES_MAX):
+                yield bytes(min(WHOLE_BYTES_MAX, offset - start))
+            yield part
+            written = offset + len(part)
+
 
 class ListType(DataType):
     number, name, forms, letter, event = LIST, "list", _forms("LIST"), "l", LIST_EVENT
@@ -91,7 +105,7 @@ class ListType(DataType):
         ctx.save(key, new)
 
     def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        if record.reference and len(found := ctx.open(List, key)) > WHOLE_MAX:
+        if record.reference and _is_large(found := ctx.open(List, key)):
             return _in_parts(Form.LIST, len(found), found.elements(), encode_string)
         return super().export(ctx, key, record, version)
 
@@ -129,7 +143,7 @@ class SetType(_MembersType):
         ctx.save(key, new)
 
     def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        if record.reference and len(found := ctx.open(Set, key)) > WHOLE_MAX:
+        if record.reference and _is_large(found := ctx.open(Set, key)):
             return _in_parts(Form.SET, len(found), found.members(), encode_string)
         return super().export(ctx, key, record, version)
 
@@ -181,7 +195,7 @@ class HashType(_MembersType):
         found = ctx.open(Hash, key)
         if version >= REDIS_7_4 and found.first_expiry != NEVER:
             return self._with_ttls(ctx, found, version)
-        if record.reference and len(found) > WHOLE_MAX:
+        if record.reference and _is_large(found):
             return _in_parts(
                 Form.HASH, len(found), found.items(), lambda pair: b"".join(map(encode_string, pair))
             )
@@ -216,7 +230,7 @@ class SortedSetType(_MembersType):
         def encode(entry: bytes) -> bytes:
             return encode_string(entry[SCORE_BYTES:]) + values.encode_score(decode_score(entry))
 
-        if record.reference and len(found := ctx.open(SortedSet, key)) > WHOLE_MAX:
+        if record.reference and _is_large(found := ctx.open(SortedSet, key)):
             return _in_parts(Form.SORTED_SET, len(found), found.entries(), encode)
         return super().export(ctx, key, record, version)
 
