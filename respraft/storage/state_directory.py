@@ -49,6 +49,7 @@ class StateDirectories:
         """Remove and return all directories except that of state `current`."""
         left_over = [path for path in _numbered(self._states) if path != self.path(current)]
         left_over += _numbered(self._checkpoints) + _numbered(self._workers)
+        left_over += self._checkpoints.glob("[0-9]*.tmp")  # RocksDB builds a checkpoint under this name.
         for path in left_over:
             remove_state(path)
         return left_over
