@@ -128,6 +128,10 @@ class ProcessWorkers(Workers):
         request = Request(job, self._shared.path, self._block_cache_bytes, None)
         return self._start(self._reads, self._shared, request, buffered)
 
+    def new_call(self) -> "Call":
+        """Return a worker besides those of long commands. The caller brings the thread and the checkpoint."""
+        return Call(self._launcher)
+
     def cpu_s(self) -> tuple[float, float]:
         return self._launcher.cpu_s()
 
@@ -169,6 +173,61 @@ class ProcessWorkers(Workers):
                 self._shared = None
 
 
+class Call:
+    """One request to a worker of its own."""
+
+    def __init__(self, launcher: Launcher) -> None:
+        self.pid = 0
+        """Of the worker, once it has told it."""
+        self._launcher = launcher
+        self._lock = threading.Lock()  # For the next two.
+        self._killed = ""
+        self._worker: Worker | None = None
+
+    def run(
+        self,
+        request: Request,
+        buffered: Step | None = None,
+        started: Callable[[], None] = lambda: None,
+        finished: Callable[[Finished], None] = lambda _outcome: None,
+    ) -> Finished | Failed:
+        """Block until the worker has ended, which takes a while after `finished`. Raises OSError."""
+        worker = self._launcher.start(is_write=request.table_file is not None)
+        outcome: Finished | Failed | None = None
+        try:
+            with self._lock:
+                self._worker = worker
+                if self._killed:
+                    worker.kill()
+            started()
+            channel = Channel(worker.connection, shares_gil=True)
+            with contextlib.suppress(ConnectionError, EOFError):
+                self.pid = channel.receive()
+                send_request(channel, request, buffered)
+                outcome = channel.receive()
+            if isinstance(outcome, Finished):
+                finished(outcome)
+                return outcome
+        finally:
+            worker.kill()
+            ending = worker.wait()
+            with self._lock:
+                self._worker = None
+                worker.close()
+        if outcome is not None:
+            return Failed(f"has failed: {outcome.reason.rstrip()}", outcome.out_of_memory)
+        if ending is None:
+            return Failed("was ended, because the node would exceed node.memory_bytes", out_of_memory=True)
+        return Failed(self._killed or ending, out_of_memory=False)
+
+    def kill(self, reason: str = "was ended") -> None:
+        """Let `run` fail soon. Any thread may call it."""
+        with self._lock:
+            self._killed = reason
+            if self._worker is not None:
+                self._worker.kill()
+
+
 class _ProcessTask(Generic[Result]):
     running: Future[None]
     """Done when `run` has returned."""
@@ -184,21 +243,18 @@ class _ProcessTask(Generic[Result]):
         self.state = TaskState.PREPARING
         self.is_write: Final = request.table_file is not None
         self.checkpoint: Final = checkpoint
-        self._launcher = launcher
+        self._call = Call(launcher)
         self._input: tuple[Request, Callable[[], Step] | None] | None = request, buffered
         self._closed = closed
-        self._lock = threading.Lock()  # For the next two.
         self._is_closed = False
-        self._worker: Worker | None = None
         self._finished: Finished | None = None
-        self._pid = 0  # Of the worker, once it has told it.
         self._sample, self._sampled_s, self._busy_s = Sample(None), time.monotonic(), 0.0
 
     @property
     def busy_ms(self) -> float:
-        if self._pid and time.monotonic() - self._sampled_s >= SAMPLE_S:
+        if self._call.pid and time.monotonic() - self._sampled_s >= SAMPLE_S:
             with contextlib.suppress(OSError):  # The worker has ended.
-                last, self._sample = self._sample, sample_of_process(self._pid)
+                last, self._sample = self._sample, sample_of_process(self._call.pid)
                 self._busy_s += busy_s(last, self._sample)
             self._sampled_s = time.monotonic()
         return 1000 * self._busy_s
@@ -215,13 +271,11 @@ class _ProcessTask(Generic[Result]):
             store.ingest(self.checkpoint.table_file, self._finished.cleared, self._finished.samples)
 
     def close(self) -> None:
-        with self._lock:
-            if self._is_closed:
-                return
-            self._is_closed = True
-            self._input = None
-            if self._worker is not None:
-                self._worker.kill()
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._input = None
+        self._call.kill()
         self._closed(self)
 
     # -- On the task's thread ------------------------------------------------------------------------
@@ -242,34 +296,15 @@ class _ProcessTask(Generic[Result]):
             return
         request, buffered = taken
         step = None if buffered is None else buffered()
-        worker = self._launcher.start(is_write=self.is_write)
-        outcome: Finished | Failed | None = None
-        try:
-            with self._lock:
-                self._worker = worker
-                if self._is_closed:
-                    return
-            self.state = TaskState.RUNNING
-            channel = Channel(worker.connection, shares_gil=True)
-            with contextlib.suppress(ConnectionError, EOFError):
-                self._pid = channel.receive()
-                send_request(channel, request, step)
-                outcome = channel.receive()
-            if isinstance(outcome, Finished):
-                self._finished, self.state = outcome, TaskState.DONE
-        finally:
-            worker.kill()
-            ending = worker.wait()
-            with self._lock:
-                self._worker = None
-                worker.close()
+        outcome = self._call.run(request, step, self._start, self._finish)
         if isinstance(outcome, Failed):
-            state = TaskState.OUT_OF_MEMORY if outcome.out_of_memory else TaskState.DIED
-            self._fail(state, f"has failed: {outcome.reason.rstrip()}")
-        elif outcome is None and ending is None:
-            self._fail(TaskState.OUT_OF_MEMORY, "was ended, because the node would exceed node.memory_bytes")
-        elif outcome is None:
-            self._fail(TaskState.DIED, f"{ending}")
+            self._fail(TaskState.OUT_OF_MEMORY if outcome.out_of_memory else TaskState.DIED, outcome.reason)
+
+    def _start(self) -> None:
+        self.state = TaskState.RUNNING
+
+    def _finish(self, outcome: Finished) -> None:
+        self._finished, self.state = outcome, TaskState.DONE
 
     def _fail(self, state: TaskState, what: str) -> None:
         if not self._is_closed:
