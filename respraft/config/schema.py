@@ -719,6 +719,11 @@ class RaftConfig:
         return self.election_timeout_ms // TICK_MS
 
 
+_OWN_FILES: Final = """activity check-log checkpoint cluster-seen lock lock.link log-check log.mark older-copy
+raft removed restoring rolled-back saving state underway worker wrong-state"""
+"""In the data directory (`storage/directory.py`)."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageConfig:
     """[storage]: memory for the data, and the files of Redis. Acknowledged writes are always durable."""
@@ -781,6 +786,8 @@ class StorageConfig:
         ):
             if name in ("", ".", "..") or "/" in name or "\0" in name:
                 raise ConfigError(f"storage.{key} is {name!r}; it must be a name without a directory")
+            if name in _OWN_FILES.split() or name.endswith(".json"):
+                raise ConfigError(f"storage.{key} is {name!r}; a node has a file of its own with such a name")
 
     @property
     def rdb_name(self) -> str:

@@ -138,6 +138,15 @@ def export_groups(
     return exported
 
 
+def export_libraries(store: StateStore, file: BinaryIO) -> Exported:
+    """Write an RDB file that has only the function libraries."""
+    writer = RdbWriter(file)
+    for code in library_codes(Keyspace(store).libraries):
+        writer.library(code)
+    writer.end()
+    return Exported()
+
+
 def _opened(store: StateStore) -> tuple[Context, Keyspace]:
     keyspace = Keyspace(store, read_bytes_max=ROW_CACHE_BYTES)
     ctx = Context(keyspace, random.Random())

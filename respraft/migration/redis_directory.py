@@ -9,7 +9,7 @@ import os
 import re
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -102,9 +102,12 @@ def hand_over(file: int, model: os.stat_result, mode: int) -> bool:
     return os.fstat(file).st_uid == model.st_uid
 
 
-def keep(path: Path) -> Path:
-    """Give a file that is about to be replaced a second name, and return that. Raises OSError."""
-    _link(path, aside := _aside(path))
+def keep(path: Path, before_copy: Callable[[int], object] = int) -> Path:
+    """Give a file that is about to be replaced a second name, and return that. Raises OSError.
+
+    If the file cannot be linked, `before_copy` gets its size.
+    """
+    _link(path, aside := _aside(path), before_copy)
     return aside
 
 
@@ -158,10 +161,11 @@ def _aside(path: Path) -> Path:
     return aside
 
 
-def _link(path: Path, name: Path) -> None:
+def _link(path: Path, name: Path, before_copy: Callable[[int], object] = int) -> None:
     try:
         name.hardlink_to(path)
     except OSError:  # It has another owner, or is on another file system.
+        before_copy(path.stat().st_size)
         with path.open("rb") as source, new_file(name) as copy:
             shutil.copyfileobj(source, copy)
     sync_directory(name.parent)

@@ -22,6 +22,7 @@ from respraft.engine.slot_check import MOVED
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.pieces import ROW_BYTES
 from respraft.keyspace.slots import Slots
+from respraft.migration.dump_file import Point
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
 from respraft.net.tls import Incoming
@@ -76,6 +77,7 @@ from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications,
 from respraft.server.pubsub.script_counts import ScriptCounts
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Bus, Topic
+from respraft.server.runtime.dumps import Dumps
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.persistence import Persistence
@@ -89,6 +91,7 @@ from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.stats import Stats
 from respraft.sharding.ownership import Ownership
 from respraft.sharding.standing import Standing
+from respraft.worker.processes import ProcessWorkers
 
 TICK_S: Final = 1.0
 """How often to update the rates, close idle clients and repeat what peers are told."""
@@ -109,6 +112,7 @@ class Server:
         events: EventLog | None = None,
         backups: Callable[[], BackupStatus] | None = None,
         joining: Callable[[], str] = lambda: "",
+        workers: ProcessWorkers | None = None,
     ) -> None:
         """Prepare to serve clients, on the running event loop.
 
@@ -121,6 +125,7 @@ class Server:
             events: Gets what this process logs. None: no command shows it.
             backups: Returns how much can be restored. None: this node makes no backups.
             joining: Returns what this node has to do before clients use it, or "".
+            workers: They write RDB files. None: this node writes none.
         """
         self.node = node
         self.replica = node.replica
@@ -145,7 +150,8 @@ class Server:
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
         )
-        self.persistence = Persistence(node)
+        dumps = Dumps(node.config, node.states, workers.new_call, self._point) if workers else None
+        self.persistence = Persistence(node, dumps)
         self.clients = ConnectionRegistry(self, node.replica, lambda: node.node_id, loop.call_soon)
         self.pause = Pause(loop, self.clients.renew_checks, keyspace.only_reads if keyspace else _never)
         self.overrides = Overrides(node, self)
@@ -397,6 +403,8 @@ class Server:
         self.pause.end()  # First, because the commands that it held may block.
         self.replica_waits.close()
         self.backups.close()
+        if self.persistence.dumps is not None:
+            self.persistence.dumps.close()
         self.change_feed.tell_positions()
         await self.clients.drain(seconds)
         self.accounts.audit.tick(is_last=True)
@@ -626,6 +634,9 @@ class Server:
 
     def _applied_index(self) -> int:
         return self.replica.applied_index
+
+    def _point(self) -> Point:
+        return Point(self.replica.applied_index, self._newest_revision())
 
     def _first_revision(self, index: int) -> int:
         return 0 if self._keyspace is None else self._keyspace.revisions.first_of(index)

@@ -8,6 +8,7 @@
         state/N/      the state (`state_directory.py`)
         checkpoint/N/ copies of the state that are being sent to other nodes
         worker/N/     copies of the state on which long commands run (`worker/processes.py`)
+        saving/       what the node knows of its dump.rdb (`migration/dump_file.py`)
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
         underway      its reads, and what its workers run (`watchdog/underway.py`)
         deaths.json   the work in which its processes have died (`replica/deaths.py`)

@@ -124,7 +124,7 @@ def _serve(config: Config) -> int:
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
             _check_can_join(node)
-            return runner.run(_run(config, node, join.note_of(node), events))
+            return runner.run(_run(config, node, join.note_of(node), events, workers))
     except StartRefused as error:
         _log.critical("%s", error)
         return EXIT_WRONG
@@ -196,7 +196,11 @@ def _keyspace(config: Config, workers: Workers, store: StateStore) -> KeyspaceMa
 
 
 async def _run(
-    settings: Config, node: ConsensusNode[KeyspaceMachine], note: Rejoin | None, events: EventLog
+    settings: Config,
+    node: ConsensusNode[KeyspaceMachine],
+    note: Rejoin | None,
+    events: EventLog,
+    workers: ProcessWorkers,
 ) -> int:
     """Run the node. `settings` are as the operator has given them, and `note` is that of a repair."""
     config, loop = node.config, asyncio.get_running_loop()
@@ -214,7 +218,9 @@ async def _run(
         undo.push_async_callback(node.stop)
         await refuse_twin(node)
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
-        server, configured = await _start(node, undo, end, events, partial(_joining, waits, node.replica))
+        server, configured = await _start(
+            node, undo, end, events, partial(_joining, waits, node.replica), workers
+        )
         sighup = asyncio.Event()
         _in_background(_reload(node, server, sighup), undo)
         loop.add_signal_handler(signal.SIGHUP, sighup.set)
@@ -336,10 +342,11 @@ async def _start(
     stop: Callable[[], None],
     events: EventLog,
     joining: Callable[[], str],
+    workers: ProcessWorkers,
 ) -> tuple[Server, ConfiguredState]:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 
-    The last three arguments are those of `Server`.
+    The last four arguments are those of `Server`.
     """
     config = node.config
     with naming_address("peer.listen", config.peer.listen):
@@ -353,6 +360,7 @@ async def _start(
         events=events,
         backups=backups.status if backups else None,
         joining=lambda: joining() or configured.unready,
+        workers=workers,
     )
     configured: ConfiguredState = ConfiguredState(server)
     page = page_of(server)
@@ -374,7 +382,8 @@ async def _start(
 
     def pins() -> list[Pin]:
         sent = [Pin(path, node.states.abort_sending) for path in node.states.sent_checkpoints()]
-        return [*sent, *server.backups.pins(), *(backups.pins if backups else ())]
+        dumped = server.persistence.dumps.pins if server.persistence.dumps else []
+        return [*sent, *dumped, *server.backups.pins(), *(backups.pins if backups else ())]
 
     disk = DiskWatch(
         config.node.data_dir,

@@ -226,6 +226,7 @@ def _persistence(server: ServerView) -> Fields:
         "aof_current_size": status.log_file_bytes,
         "current_fork_perc": "0.00",
         **dict.fromkeys(_NO_FORKS, 0),
+        **server.persistence.info_fields(),
     }
 
 

@@ -185,7 +185,8 @@ SETTINGS: Final = {
     "cluster-enabled": _immutable("no"),  # Clients would use the protocol of Redis Cluster.
     "daemonize": _immutable("no"),
     "databases": _immutable(DATABASES),
-    "dir": _fixed(lambda config: str(config.node.data_dir)),
+    "dbfilename": _fixed(lambda config: config.storage.rdb_name),
+    "dir": _fixed(lambda config: str(config.node.data_dir.absolute())),
     "io-threads": _immutable(1),
     "latency-monitor-threshold": _client_number("latency_threshold_ms", Limits(0, INT32_MAX)),
     "latency-tracking": Setting(
