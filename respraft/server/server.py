@@ -47,6 +47,7 @@ from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.parked import ParkedCommands
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.sync import Syncs
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -263,6 +264,7 @@ class Server:
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
             call_soon=self._loop.call_soon,
         )
+        self.syncs = Syncs()
         self.held = HeldClients(self._loop, self.effects)
         self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
         self.waiting = WaitingClients(
@@ -403,6 +405,7 @@ class Server:
         self.pause.end()  # First, because the commands that it held may block.
         self.replica_waits.close()
         self.backups.close()
+        self.syncs.close()
         if self.persistence.dumps is not None:
             self.persistence.dumps.close()
         self.change_feed.tell_positions()

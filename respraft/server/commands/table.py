@@ -27,6 +27,7 @@ from respraft.server.commands import (
     replication,
     sentinel,
     slowlog,
+    sync,
 )
 from respraft.server.commands import client as client_commands
 from respraft.server.commands.unsupported import ABSENT, REFUSED
@@ -51,6 +52,7 @@ _REDIS: Final = defined_in(
     replication,
     sentinel,
     slowlog,
+    sync,
 )
 """What only the Redis server has, so that other state machines can have own commands with these names."""
 

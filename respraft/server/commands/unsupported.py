@@ -5,9 +5,9 @@ They are not in COMMAND, so programs can find out that they are missing.
 
 from typing import Final
 
-_COPY: Final = (
-    "respraft does not send its data to Redis servers. `respraft export` writes an RDB file. To add a node "
-    "to the cluster, send it RAFT.CLUSTER JOIN"
+NO_REPLICAS: Final = (
+    "respraft sends no stream of writes to replicas. `redis-cli --rdb` and `respraft export` get an RDB "
+    "file. To add a node to the cluster, send it RAFT.CLUSTER JOIN"
 )
 _SLOTS: Final = (
     "respraft manages slots and nodes by itself. RAFT.NODE changes the members, and RAFT.TRANSFER_LEADER the "
@@ -44,8 +44,7 @@ REFUSED: Final = {
     b"MODULE|LOAD": _MODULES,
     b"MODULE|LOADEX": _MODULES,
     b"MODULE|UNLOAD": _MODULES,
-    b"PSYNC": _COPY,
-    b"REPLCONF": _COPY,
+    b"PSYNC": NO_REPLICAS,
     b"SCRIPT|DEBUG": "it would stop all nodes. redis.log writes to the log of each node",
     b"SENTINEL|CONFIG": _ELECTIONS,
     b"SENTINEL|DEBUG": _ELECTIONS,
@@ -59,7 +58,6 @@ REFUSED: Final = {
     b"SENTINEL|RESET": _ELECTIONS,
     b"SENTINEL|SET": _ELECTIONS,
     b"SENTINEL|SIMULATE-FAILURE": _ELECTIONS,
-    b"SYNC": _COPY,
 }
 """By the name in upper case."""
 

@@ -22,6 +22,7 @@ from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.sync import Syncs
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
@@ -218,6 +219,7 @@ class ServerView(Protocol):
     blocked: BlockedClients
     pause: Pause
     proxies: Proxies
+    syncs: Syncs
     tracking: TrackingTable
     watches: WatchedKeys
     backups: BackupSource

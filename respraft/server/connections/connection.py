@@ -455,6 +455,8 @@ class ClientConnection(ClientSocket):
         self._hold.since_ms = None
         if isinstance(definition, ReplyError):
             self._may_wait = False
+            if args[0].upper() == b"PSYNC":  # A Redis tries SYNC next.
+                self._server.syncs.replicas.add(self)
             reply: LocalReply = definition
         else:
             self.last_local = definition.name

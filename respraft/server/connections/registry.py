@@ -171,6 +171,7 @@ class ConnectionRegistry:
         server.blocked.leave(client)
         server.replica_waits.unblock(client, None)
         server.backups.end(client)
+        server.syncs.forget(client)
         server.pause.leave(client)
         server.monitors.remove(client)
         server.subscriptions.disconnected(client)

@@ -134,7 +134,7 @@ def test_shutdown_save_writes_the_dump(node, client, dump):
 
 
 def test_a_follower_saves_each_acknowledged_write_and_nothing_without_a_quorum(make_cluster):
-    settings = {**STEADY, "storage": {"dbfilename": "shop.rdb"}, "client": {"park_ms": 500}}
+    settings = {**STEADY, "storage": {"dbfilename": "shop.rdb"}, "client": {"park_ms": 300}}
     cluster = make_cluster(settings=settings).start()
     follower = cluster.followers()[0]
     with cluster.client(cluster.leader()) as writer, cluster.client(follower) as client:

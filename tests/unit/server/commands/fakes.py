@@ -29,6 +29,7 @@ from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.sync import Syncs
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -385,6 +386,7 @@ class FakeServer:
         self.limited_log = LimitedLog(lambda: 0.0)
         self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
         self.output_limits = make_output_limits()
+        self.syncs = Syncs()
         self.persistence = Persistence(
             SimpleNamespace(
                 compact=lambda done, **_: self.flushes.append(done),
