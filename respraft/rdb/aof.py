@@ -17,6 +17,9 @@ from respraft.resp.requests import split_inline
 LINE_BYTES_MAX: Final = 1024
 MANIFEST_BYTES_MAX: Final = 1 << 20
 
+_LENGTHS: Final = {b"$%d\r\n" % length: length for length in range(256)}
+"""The usual lines in front of an argument."""
+
 _REPAIR: Final = "`redis-check-aof --fix` cuts off an incomplete end"
 
 
@@ -69,7 +72,8 @@ def files_of_manifest(text: bytes) -> list[str]:
 
 
 def _argument(file: BinaryIO, size: int) -> bytes:
-    length = _number(file.readline(LINE_BYTES_MAX), b"$", least=0)
+    line = file.readline(LINE_BYTES_MAX)
+    length = _LENGTHS.get(line) or _number(line, b"$", least=0)
     if length > VALUE_BYTES_MAX:
         raise BadValue("an argument is too long")
     if length > LINE_BYTES_MAX and length > size - file.tell():

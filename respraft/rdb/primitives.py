@@ -81,11 +81,16 @@ class Reader:
 
     def byte(self) -> int:
         """Return the next byte."""
-        return self.take(1)[0]
+        at = self._at
+        if at >= len(self._data):
+            return self.take(1)[0]
+        self._at = at + 1
+        return self._data[at]
 
     def length(self) -> int:
         """Return a length."""
-        return self._length(self.byte())
+        first = self.byte()
+        return first if first < _SHORT_BYTES else self._length(first)
 
     def _length(self, first: int) -> int:
         if first >> 6 == 0:
@@ -128,6 +133,8 @@ class Reader:
     def string(self) -> bytes:
         """Return a string."""
         first = self.byte()
+        if first < _SHORT_BYTES:
+            return self.take(first)
         if 0xC0 <= first <= 0xC2:
             return b"%d" % int.from_bytes(self.take(1 << first - 0xC0), "little", signed=True)
         if first != 0xC3:
