@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from respraft.backup.new_cluster import founder
-from respraft.backup.restore import MEMORY_BYTES, restore_state
+from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
 from respraft.migration.import_files import Checked, check, find_files, size_of
 from respraft.migration.redis_files import LOADED, NODE_DATA, NOTE, RedisFiles, decide, outdated
@@ -29,9 +29,6 @@ LOADING: Final = "respraft-loading"
 
 REPORT_S: Final = 10.0
 """Time between two log lines about the progress."""
-
-MEMORY_SHARE: Final = 32
-"""Each cache and buffer of a load gets at most this part of the node's memory."""
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -70,8 +67,10 @@ def _load(config: Config, source: Path) -> None:
     founder(config)  # A wrong address is refused before the work.
     _log.info("this is the first start, so the node loads %s before it serves", source)
     stamps = RedisFiles.of(config).stamps()
-    is_aof = source != RedisFiles.of(config).rdb
-    files = _checked(source, may_be_cut=is_aof and config.storage.aof_load_truncated)
+    if source == RedisFiles.of(config).rdb and (size := size_of(source)):
+        files = [Checked(source, size, size)]  # The load finds any damage, and has no effect until its end.
+    else:
+        files = _checked(source, may_be_cut=config.storage.aof_load_truncated)
     make_directory(state.parent)
     try:
         keys, omissions = build_state(
@@ -79,7 +78,6 @@ def _load(config: Config, source: Path) -> None:
             state,
             _Progress("loaded", sum([file.size for file in files])),
             time_ms=time.time_ns() // 1_000_000,
-            buffer_bytes=min(MEMORY_BYTES, config.node.memory_bytes // MEMORY_SHARE),
         )
     except BadValue as error:
         raise _damaged(source, error) from error

@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from respraft.backup.restore import MEMORY_BYTES, open_state
+from respraft.backup.restore import open_state
 from respraft.commands.registry import lookup
 from respraft.compat import CURRENT
 from respraft.engine.command_stats import Meter
@@ -25,6 +25,9 @@ from respraft.resp.errors import ReplyError
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_interface import StateStore
 
+BUFFER_BYTES: Final = 8 << 20
+"""For each cache and buffer. A load then fits into the memory of the smallest node."""
+
 BATCH_ARGUMENTS: Final = 2000
 """Of the commands that run together, like those of a log entry."""
 
@@ -32,9 +35,9 @@ BATCH_ARGUMENTS: Final = 2000
 class _State:
     """A `Destination` in this process."""
 
-    def __init__(self, store: StateStore, time_ms: int, buffer_bytes: int) -> None:
+    def __init__(self, store: StateStore, time_ms: int) -> None:
         self.omissions = Omissions()
-        self.keyspace = Keyspace(store, read_bytes_max=buffer_bytes, changed_bytes_max=buffer_bytes)
+        self.keyspace = Keyspace(store, read_bytes_max=BUFFER_BYTES, changed_bytes_max=BUFFER_BYTES)
         self._executor = Executor(self.keyspace, lookup, random.Random(0), Meter())
         self._executor.use_compat(CURRENT)
         self._executor.budget.in_worker = True
@@ -85,7 +88,7 @@ class _State:
 
 
 def build_state(
-    files: list[Checked], path: Path, advance: Advance, *, time_ms: int = 0, buffer_bytes: int = MEMORY_BYTES
+    files: list[Checked], path: Path, advance: Advance, *, time_ms: int = 0
 ) -> tuple[int, Omissions]:
     """Make a state with the data of files, at the newest feature level.
 
@@ -94,7 +97,6 @@ def build_state(
         path: A new directory for the state. Large streams wait beside it.
         advance: Gets the number of bytes that were read since its last call.
         time_ms: The Unix time at which the commands run.
-        buffer_bytes: Memory for each cache and buffer.
 
     Returns:
         The number of keys, and what is left out.
@@ -103,9 +105,9 @@ def build_state(
         StorageFailed, OSError: The disk is full or fails.
     """
     with closing(
-        RocksStateStore(path, write_buffer_bytes=buffer_bytes, block_cache_bytes=buffer_bytes)
+        RocksStateStore(path, write_buffer_bytes=BUFFER_BYTES, block_cache_bytes=BUFFER_BYTES)
     ) as store:
-        state = _State(store, time_ms, buffer_bytes)
+        state = _State(store, time_ms)
         import_files(files, Importer(state, path.parent, keeps_expired=has_commands(files)), advance)
         return sum([database.count for database in state.keyspace.databases]), state.omissions
 

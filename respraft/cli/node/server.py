@@ -142,8 +142,8 @@ def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
     try:
         load_if_due(config)
     finally:
-        for number, handler in usual.items():
-            signal.signal(number, handler)
+        for number, action in usual.items():
+            signal.signal(number, action)
     return ConsensusNode(config, partial(_keyspace, config, workers), arithmetic=fingerprint())
 
 

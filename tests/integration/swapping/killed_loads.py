@@ -12,7 +12,7 @@ from respraft.migration.first_start import load_if_due
 
 
 def config_for(data_dir, more=""):
-    return parse(f'[node]\ndata_dir = "{data_dir}"\nmemory_bytes = {1 << 30}\n{more}')
+    return parse(f'[node]\ndata_dir = "{data_dir}"\n{more}')
 
 
 def _load(data_dir, last_step):

@@ -111,6 +111,7 @@ def test_a_first_start_loads_what_redis_would_and_leaves_its_files(tmp_path, fil
         (dict(list(aof(SET, SET).items())[1:]), YES, "aof.0 cannot be read"),
         ({"dump.rdb": b""}, "", "not an RDB file"),
         ({"dump.rdb": rdb()[:-10]}, "", "ends too early"),
+        ({"dump.rdb": rdb()[:-1] + b"!"}, "", "checksum is wrong"),
         ({"appendonly.aof": rdb()[:-10]}, "", "ends too early"),
         (aof(SET[:-1]), YES + "aof_load_truncated = false", "redis-check-aof --fix"),
         (aof(SET[:-1], b""), YES, "ends too early"),
@@ -135,7 +136,7 @@ def test_a_start_that_would_leave_data_out_is_refused_and_changes_nothing(tmp_pa
 @pytest.mark.parametrize("name", ["dump.rdb", "appendonlydir"])
 def test_a_link_to_a_missing_disk_is_no_empty_directory(tmp_path, name):
     (tmp_path / name).symlink_to("missing")
-    with pytest.raises(StartRefused, match="cannot be read"):
+    with pytest.raises((ConfigError, StartRefused), match="cannot be read"):
         started(tmp_path)
 
 
