@@ -22,13 +22,16 @@ from respraft.engine.catalog.definition import (
     command,
 )
 from respraft.resp.errors import ReplyError, syntax_error
-from respraft.resp.replies import Reply, SimpleString
-from respraft.server.commands.views import NO_REPLY, Ask, ClientView, LocalReply, ServerView, after
+from respraft.resp.replies import Encoded, Reply, SimpleString
+from respraft.server.commands.views import NO_REPLY, Ask, ClientView, LocalReply, ServerView
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.dumps import Dumps, error_of
 
 BARRIER: Final = ([b"DBSIZE"],)
 """Any read is one."""
+
+NOTHING: Final = Encoded(b"", b"")
+"""What NO_REPLY is for a command that has waited."""
 
 _STARTED: Final = SimpleString("Background saving started")
 
@@ -105,11 +108,11 @@ def shutdown(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
         raise ReplyError("ERR", "this node is a part of another program. Stop that program instead")
     stop = server.stop
 
-    def end(saved: Reply) -> ReplyError | None:
+    def end(saved: Reply) -> Reply:
         if isinstance(saved, ReplyError) and b"force" not in options:
             return ReplyError("ERR", "Errors trying to SHUTDOWN. Check logs.")
         stop()
-        return None
+        return NOTHING
 
     if b"save" not in options or (dumps := server.persistence.dumping()) is None:
         end(None)
@@ -120,5 +123,4 @@ def shutdown(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
         dumps.save().when_resolved(lambda saved: ended.resolve(end(saved)))  # Even if the client has gone.
         return ended
 
-    saving = Ask(begin, reads=BARRIER, refused=lambda error: end(dumps.fail(error)))
-    return after(saving, lambda error: NO_REPLY if error is None else error)
+    return Ask(begin, reads=BARRIER, refused=lambda error: end(dumps.fail(error)))

@@ -15,9 +15,9 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
-from respraft.server.commands.persistence import BARRIER
+from respraft.server.commands.persistence import BARRIER, NOTHING
 from respraft.server.commands.unsupported import NO_REPLICAS
-from respraft.server.commands.views import NO_REPLY, Ask, ClientView, LocalReply, ServerView, after
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
 
 _BACKUP: Final = [b"RAFT.BACKUP", b"BEGIN"]
 
@@ -38,7 +38,7 @@ def sync(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
         raise ReplyError("ERR", "this connection gets messages. Send SYNC on a new one")
     bytes_max = server.config.client.output_buffer_bytes_max
     sending = Ask(lambda _replies: server.syncs.begin(client, dumps, bytes_max), reads=BARRIER)
-    return after(sending, lambda error: NO_REPLY if error is None else error)
+    return after(sending, lambda error: NOTHING if error is None else error)
 
 
 @command("REPLCONF", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | ALLOW_BUSY, differs=True)

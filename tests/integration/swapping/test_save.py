@@ -18,6 +18,7 @@ from tests.integration.swapping.dumps import checkpoints_of, exports_held, keys_
 def node(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("saving"), nodes=1, settings=PATIENT) as cluster:
         yield cluster.start()
+        assert "Traceback" not in cluster.log_text(1)
 
 
 @pytest.fixture

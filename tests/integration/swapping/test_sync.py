@@ -44,6 +44,7 @@ def node(tmp_path_factory, files):
                 client.set(key, os.urandom(100_000))
             client.function_load("#!lua name=shelf\nredis.register_function('one', function() return 1 end)")
         yield cluster
+        assert "Traceback" not in cluster.log_text(1)
 
 
 def cli(port, *words, beside="redis-cli"):
