@@ -407,7 +407,7 @@ class Server:
         self.backups.close()
         self.syncs.close()
         if self.persistence.dumps is not None:
-            self.persistence.dumps.close()
+            await self.persistence.dumps.close()
         self.change_feed.tell_positions()
         await self.clients.drain(seconds)
         self.accounts.audit.tick(is_last=True)

@@ -50,6 +50,7 @@ class Dumps:
         self._exporting = asyncio.Lock()
         self._saves: set[asyncio.Task[Reply]] = set()
         self._has_failed = self.file.is_unfinished()
+        self._is_closed = False
         self._count = 0
         self._began_s = 0.0
         self._took_s = -1
@@ -91,9 +92,13 @@ class Dumps:
         _log.error("%s was not saved: %s", self.file.path, error.text)
         return error
 
-    def close(self) -> None:
+    async def close(self) -> None:
+        """End the saves, and wait until the last export has given up its files."""
+        self._is_closed = True
         for task in self._saves:
             task.cancel()
+        async with self._exporting:
+            pass
 
     def check_room(self) -> None:
         """Raise OSError if the disk has no room for RDB files."""
@@ -103,6 +108,8 @@ class Dumps:
     async def exported(self, *, only_libraries: bool = False) -> AsyncIterator[tuple[Path, Point]]:
         """Yield a new RDB file, which is removed afterwards. Raises one of `FAILURES`."""
         async with self._exporting:
+            if self._is_closed:
+                raise SnapshotFailed(STOPPING.text)
             self.check_room()
             point, taking = self._point(), asyncio.create_task(self._snapshots.take_snapshot())
             try:
