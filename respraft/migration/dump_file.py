@@ -30,17 +30,9 @@ NICENESS: Final = 8
 """On top of that of a worker."""
 
 
-class Point(NamedTuple):
-    """A dump has all writes up to here."""
-
-    applied_index: int
-    revision: int
-
-
 class _Written(msgspec.Struct):
     size: int
     modified_ns: int
-    point: Point
 
 
 class DumpFile:
@@ -70,16 +62,15 @@ class DumpFile:
             return int(self.path.with_name("lock").stat().st_mtime)
         return 0
 
-    def point(self) -> Point | None:
-        """None: this node has not written the dump."""
-        return next((each.point for each in self._own()), None)
+    def is_own(self) -> bool:
+        return bool(self._own())
 
     def begin(self) -> None:
         with suppress(OSError):  # Then the save fails too.
             self._unfinished.parent.mkdir(mode=0o700, exist_ok=True)
             self._unfinished.touch(0o600)
 
-    def replace(self, new: Path, point: Point) -> Path | None:
+    def replace(self, new: Path) -> Path | None:
         """Make a file the dump. Return where a foreign one was set aside. Blocks, and raises OSError."""
         with new.open("rb") as file:
             with suppress(FileNotFoundError):
@@ -87,12 +78,12 @@ class DumpFile:
                 hand_over(file.fileno(), old, old.st_mode & 0o666)
             os.fsync(file.fileno())
         status = new.stat()
-        written = [*self._own(), _Written(status.st_size, status.st_mtime_ns, point)]
+        written = [*self._own(), _Written(status.st_size, status.st_mtime_ns)]
         make_directory(self._note.parent)
         with new_file(self._note) as note:  # It has both, because a kill may come before the rename.
             note.write(msgspec.json.encode(written))
         aside = None
-        if self.path.exists() and not self._own():
+        if self.path.exists() and not self.is_own():
             aside = keep(self.path, lambda size: check_room(new, self._storage.free_bytes_min, size))
         new.rename(self.path)
         self._written = written
@@ -105,8 +96,8 @@ class DumpFile:
             status = self.path.stat()
         except OSError:
             return []
-        identity = status.st_size, status.st_mtime_ns
-        return [each for each in self._written if (each.size, each.modified_ns) == identity]
+        present = _Written(status.st_size, status.st_mtime_ns)
+        return [present] if present in self._written else []
 
 
 def check_room(path: Path, free_bytes_min: int, size: int = 0) -> None:

@@ -22,7 +22,6 @@ from respraft.engine.slot_check import MOVED
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.pieces import ROW_BYTES
 from respraft.keyspace.slots import Slots
-from respraft.migration.dump_file import Point
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
 from respraft.net.tls import Incoming
@@ -151,7 +150,7 @@ class Server:
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
         )
-        dumps = Dumps(node.config, node.states, workers.new_call, self._point) if workers else None
+        dumps = Dumps(node.config, node.states, workers.new_call, self._changes) if workers else None
         self.persistence = Persistence(node, dumps)
         self.clients = ConnectionRegistry(self, node.replica, lambda: node.node_id, loop.call_soon)
         self.pause = Pause(loop, self.clients.renew_checks, keyspace.only_reads if keyspace else _never)
@@ -638,8 +637,8 @@ class Server:
     def _applied_index(self) -> int:
         return self.replica.applied_index
 
-    def _point(self) -> Point:
-        return Point(self.replica.applied_index, self._newest_revision())
+    def _changes(self) -> int:
+        return self.replica.counters.commands_applied + self.replica.counters.snapshots_installed
 
     def _first_revision(self, index: int) -> int:
         return 0 if self._keyspace is None else self._keyspace.revisions.first_of(index)

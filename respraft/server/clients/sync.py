@@ -76,7 +76,7 @@ class Syncs:
     async def _serve(self, client: Reader, dumps: Dumps, part_bytes: int) -> ReplyError | None:
         keepalive = asyncio.create_task(_keep_alive(client))
         try:
-            async with dumps.exported(only_libraries=client in self.only_libraries) as (path, _):
+            async with dumps.exported(only_libraries=client in self.only_libraries) as path:
                 file = path.open("rb")
         except FAILURES as error:
             _log.error("SYNC of %s: %s", client.address, error_of(error).text)

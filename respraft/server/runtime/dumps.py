@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.config import MIB, Config
-from respraft.migration.dump_file import DumpFile, Point, check_room, write_rdb
+from respraft.migration.dump_file import DumpFile, check_room, write_rdb
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.peer.snapshot_transfer import Offer
 from respraft.resp.errors import ReplyError
@@ -39,14 +39,15 @@ class Dumps:
     """Create it on the event loop."""
 
     def __init__(
-        self, config: Config, snapshots: Snapshots, new_call: Callable[[], Call], point: Callable[[], Point]
+        self, config: Config, snapshots: Snapshots, new_call: Callable[[], Call], changes: Callable[[], int]
     ) -> None:
         self.file: Final = DumpFile(config)
         self.pins: Final[list[Pin]] = []
         self._config = config
         self._snapshots = snapshots
         self._new_call = new_call
-        self._point = point
+        self._changes = changes
+        self._saved_changes = -1  # Those before the start are unknown, and count as one.
         self._exporting = asyncio.Lock()
         self._saves: set[asyncio.Task[Reply]] = set()
         self._has_failed = self.file.is_unfinished()
@@ -65,8 +66,7 @@ class Dumps:
         return self._before_s if self._saves else self.file.modified_s()
 
     def info_fields(self) -> dict[str, str | int]:
-        now, saved = self._point(), self.file.point() or Point(0, -1)
-        changes = 0 if now.revision == saved.revision else max(1, now.applied_index - saved.applied_index)
+        changes = self._changes() - (self._saved_changes if self.file.is_own() else -1)
         return {
             "rdb_changes_since_last_save": changes,
             "rdb_bgsave_in_progress": int(self.is_saving),
@@ -105,18 +105,18 @@ class Dumps:
         check_room(self._config.node.data_dir, self._config.storage.free_bytes_min)
 
     @asynccontextmanager
-    async def exported(self, *, only_libraries: bool = False) -> AsyncIterator[tuple[Path, Point]]:
+    async def exported(self, *, only_libraries: bool = False) -> AsyncIterator[Path]:
         """Yield a new RDB file, which is removed afterwards. Raises one of `FAILURES`."""
         async with self._exporting:
             if self._is_closed:
                 raise SnapshotFailed(STOPPING.text)
             self.check_room()
-            point, taking = self._point(), asyncio.create_task(self._snapshots.take_snapshot())
+            taking = asyncio.create_task(self._snapshots.take_snapshot())
             try:
                 _, files = await asyncio.shield(taking)
                 path = files.path.absolute() / "export.rdb"
                 await self._export(path, only_libraries)
-                yield path, point
+                yield path
             finally:
                 taking.add_done_callback(self._remove)
 
@@ -145,15 +145,17 @@ class Dumps:
     async def _save(self, is_polled: bool) -> Reply:
         if is_polled and 0 <= (past_s := time.time() - self._before_s) < 1:
             await asyncio.sleep(1.02 - past_s)  # The times of files lag by a tick of the kernel.
+        changes = self._changes()
         try:
-            async with self.exported() as (path, point):
-                aside = await asyncio.to_thread(self.file.replace, path, point)
+            async with self.exported() as path:
+                aside = await asyncio.to_thread(self.file.replace, path)
         except FAILURES as error:
             return self.fail(error_of(error))
         if aside is not None:
             _log.warning("kept a dump that this node has not written as %s", aside)
         _log.info("saved %s", self.file.path)
         self._has_failed, self._count = False, self._count + 1
+        self._saved_changes = changes
         return OK
 
     def _ended(self, reply: Deferred, task: asyncio.Task[Reply]) -> None:

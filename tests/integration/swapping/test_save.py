@@ -77,8 +77,8 @@ def test_only_a_dump_counts_as_a_save(client, dump):
     assert told(client, "changes_since_last_save") > [0]
     client.save()
     assert told(client, "saves", "changes_since_last_save") == [saves + 1, 0]
-    client.set("b", 1)
-    assert told(client, "changes_since_last_save") > [0]
+    client.pipeline(transaction=False).set("b", 1).set("c", 1).execute()
+    assert told(client, "changes_since_last_save") == [2]
 
 
 def test_one_save_runs_at_a_time_beside_the_clients(node, client, dump):
