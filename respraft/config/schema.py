@@ -720,7 +720,8 @@ class RaftConfig:
 
 
 _OWN_FILES: Final = """activity check-log checkpoint cluster-seen lock lock.link log-check log.mark older-copy
-raft removed restoring rolled-back saving state underway worker wrong-state"""
+raft removed respraft-loaded respraft-loading restoring rolled-back saving state underway worker
+wrong-state"""
 """In the data directory (`storage/directory.py`)."""
 
 
