@@ -26,8 +26,8 @@ from respraft.storage.state_interface import StateStore
 SPARE_BYTES: Final = 32 * MIB
 """What an RDB file leaves free above `storage.free_bytes_min`, for the node's writes meanwhile."""
 
-NICENESS: Final = 8
-"""On top of that of a worker."""
+NICENESS: Final = 3
+"""On top of that of a worker. An export then gets a third as much of a busy processor as its node."""
 
 
 class _Written(msgspec.Struct):

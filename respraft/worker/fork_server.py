@@ -5,7 +5,7 @@ start, when it has only its modules. So a worker starts in milliseconds, and has
 upgrade has replaced the files.
 
 Standard input is a socket of the node. The fork server ends its workers and itself when that is closed. Each
-request there is one byte, `READ` or `WRITE`, with two sockets:
+request there is one byte, `READ`, `WRITE` or `EXPORT`, with two sockets:
 
 * The *connection* goes to the new worker (`job.py`).
 * The *leash* stays here. When the node shuts it down, the worker is killed. When the worker has ended, the
@@ -36,6 +36,7 @@ from respraft.worker.job import work
 
 READ: Final = b"r"
 WRITE: Final = b"w"
+EXPORT: Final = b"e"
 READY: Final = b"!"
 OUT_OF_MEMORY: Final = b"memory"
 
@@ -48,6 +49,8 @@ RESERVE_BYTES: Final = 32 << 20
 NICENESS: Final = 2
 """A worker gets two thirds as much of a busy processor as its node. With much less, other programs on the
 host would make long commands time out."""
+
+_NAMES: Final = {READ: "read", WRITE: "write", EXPORT: "export"}
 
 _PR_SET_PDEATHSIG: Final = 1  # prctl.h
 _PR_SET_NAME: Final = 15
@@ -65,7 +68,7 @@ class Settings:
 @dataclass(slots=True)
 class _Worker:
     pid: int
-    is_write: bool
+    kind: bytes
     leash: socket.socket
     is_killed: bool = False
     out_of_memory: bool = False
@@ -117,12 +120,12 @@ def _turn(node: socket.socket, workers: list[_Worker], settings: Settings) -> bo
     kind, descriptors, _, _ = socket.recv_fds(node, 1, 2)
     if kind:
         with socket.socket(fileno=descriptors[0]) as connection:
-            _fork(kind == WRITE, connection, socket.socket(fileno=descriptors[1]), workers, settings)
+            _fork(kind, connection, socket.socket(fileno=descriptors[1]), workers, settings)
     return bool(kind)
 
 
 def _fork(
-    is_write: bool,
+    kind: bytes,
     connection: socket.socket,
     leash: socket.socket,
     workers: list[_Worker],
@@ -135,9 +138,9 @@ def _fork(
         _report(leash, f"could not be started: {error}".encode())
         return
     if not pid:
-        title = f"respraft: worker of {settings.node_pid} ({'write' if is_write else 'read'})"
+        title = f"respraft: worker of {settings.node_pid} ({_NAMES[kind]})"
         _exit_after(lambda: _become_worker(parent, title, connection))
-    workers.append(_Worker(pid, is_write, leash))
+    workers.append(_Worker(pid, kind, leash))
 
 
 def _become_worker(parent: int, title: str, connection: socket.socket) -> None:
@@ -174,13 +177,15 @@ def _report(leash: socket.socket, ending: bytes) -> None:
 def _limit_memory(workers: list[_Worker], settings: Settings) -> None:
     """Kill workers until the rest fits: reads before the write, and large ones first.
 
-    Pages that the processes share count for each of them, as in `ps`.
+    Pages that the processes share count for each of them, as in `ps`. An export is the exception: it runs for
+    long, also on the smallest node, and counts only with what it adds to this process.
     """
     if not workers:
         return
-    sizes = {worker.pid: resident_bytes(worker.pid) for worker in workers}
-    used = RESERVE_BYTES + resident_bytes(settings.node_pid) + resident_bytes() + sum(sizes.values())
-    for worker in sorted(workers, key=lambda worker: (worker.is_write, -sizes[worker.pid])):
+    own = resident_bytes()
+    sizes = {each.pid: max(0, resident_bytes(each.pid) - own * (each.kind == EXPORT)) for each in workers}
+    used = RESERVE_BYTES + resident_bytes(settings.node_pid) + own + sum(sizes.values())
+    for worker in sorted(workers, key=lambda worker: (worker.kind == WRITE, -sizes[worker.pid])):
         if used > settings.memory_bytes:
             used -= sizes[worker.pid]
             worker.out_of_memory = True

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.worker import fork_server
-from respraft.worker.fork_server import OUT_OF_MEMORY, READ, READY, WRITE, Settings
+from respraft.worker.fork_server import OUT_OF_MEMORY, READY, Settings
 
 ANSWER_S: Final = 20.0
 """How long the fork server may take to start, or to end a worker."""
@@ -71,7 +71,7 @@ class Launcher:
             self._spawn()
         self._watch()
 
-    def start(self, *, is_write: bool) -> Worker:
+    def start(self, kind: bytes) -> Worker:
         """Start a worker. This may wait for a new fork server. Raises OSError."""
         with contextlib.ExitStack() as ours, contextlib.ExitStack() as theirs:
             pairs = [socket.socketpair() for _ in range(2)]
@@ -79,10 +79,10 @@ class Launcher:
             descriptors = [theirs.enter_context(pair[1]).fileno() for pair in pairs]
             with self._lock:
                 try:
-                    socket.send_fds(self._socket, [WRITE if is_write else READ], descriptors)
+                    socket.send_fds(self._socket, [kind], descriptors)
                 except OSError:
                     self._replace()
-                    socket.send_fds(self._socket, [WRITE if is_write else READ], descriptors)
+                    socket.send_fds(self._socket, [kind], descriptors)
             ours.pop_all()
         return worker
 

@@ -32,7 +32,7 @@ from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from respraft.watchdog.process import SAMPLE_S, Sample, busy_s, sample_of_process
 from respraft.worker.channel import Channel
-from respraft.worker.fork_server import Settings
+from respraft.worker.fork_server import EXPORT, READ, WRITE, Settings
 from respraft.worker.interface import Refused, Result, Task, TaskState, Workers
 from respraft.worker.job import Failed, Finished, Request, send_request
 from respraft.worker.launcher import Launcher, Worker
@@ -129,8 +129,8 @@ class ProcessWorkers(Workers):
         return self._start(self._reads, self._shared, request, buffered)
 
     def new_call(self) -> "Call":
-        """Return a worker besides those of long commands. The caller brings the thread and the checkpoint."""
-        return Call(self._launcher)
+        """Return a worker for an export. The caller brings the thread and the checkpoint."""
+        return Call(self._launcher, EXPORT)
 
     def cpu_s(self) -> tuple[float, float]:
         return self._launcher.cpu_s()
@@ -176,10 +176,11 @@ class ProcessWorkers(Workers):
 class Call:
     """One request to a worker of its own."""
 
-    def __init__(self, launcher: Launcher) -> None:
+    def __init__(self, launcher: Launcher, kind: bytes) -> None:
         self.pid = 0
         """Of the worker, once it has told it."""
         self._launcher = launcher
+        self._kind = kind
         self._lock = threading.Lock()  # For the next two.
         self._killed = ""
         self._worker: Worker | None = None
@@ -192,7 +193,7 @@ class Call:
         finished: Callable[[Finished], None] = lambda _outcome: None,
     ) -> Finished | Failed:
         """Block until the worker has ended, which takes a while after `finished`. Raises OSError."""
-        worker = self._launcher.start(is_write=request.table_file is not None)
+        worker = self._launcher.start(self._kind)
         outcome: Finished | Failed | None = None
         try:
             with self._lock:
@@ -243,7 +244,7 @@ class _ProcessTask(Generic[Result]):
         self.state = TaskState.PREPARING
         self.is_write: Final = request.table_file is not None
         self.checkpoint: Final = checkpoint
-        self._call = Call(launcher)
+        self._call = Call(launcher, WRITE if self.is_write else READ)
         self._input: tuple[Request, Callable[[], Step] | None] | None = request, buffered
         self._closed = closed
         self._is_closed = False

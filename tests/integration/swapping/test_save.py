@@ -16,7 +16,8 @@ from tests.integration.swapping.dumps import checkpoints_of, exports_held, keys_
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("saving"), nodes=1, settings=PATIENT) as cluster:
+    smallest = {**PATIENT, "node": {"memory_bytes": 256 << 20}}
+    with Cluster(tmp_path_factory.mktemp("saving"), nodes=1, settings=smallest) as cluster:
         yield cluster.start()
         assert "Traceback" not in cluster.log_text(1)
 
