@@ -19,7 +19,8 @@ from tests.integration.ports import LOOPBACK, free_base
 ELSEWHERE = {
     "bad-entries.md": "test_bad_entries.py",
     "upgrade.md": "test_way_back.py",
-    "back-to-redis.md": "swapping/",
+    "back-to-redis.md": "swapping/test_round_trip.py",
+    "swap.md": "swapping/test_round_trip.py",
 }
 
 

@@ -41,6 +41,16 @@ def differences(first: Connection, second: Connection) -> Iterator[str]:
         yield "the function libraries differ"
 
 
+def contents(server: Connection) -> tuple[dict[tuple[int, bytes], Any], list[bytes]]:
+    """Return the values by database and key, and the libraries."""
+    values = {}
+    for database in reversed(range(DATABASES)):
+        server.demand("SELECT", database)
+        for keys in _keys(server):
+            values |= {(database, key): value for key, value in zip(keys, _values(server, keys), strict=True)}
+    return values, _libraries(server)
+
+
 def _libraries(server: Connection) -> list[bytes]:
     return sorted(_map(each)[b"library_code"] for each in server.demand("FUNCTION", "LIST", "WITHCODE"))
 

@@ -1,0 +1,153 @@
+"""Celery's Redis becomes one node, then three, and Redis again, by the steps of the manual."""
+
+import os
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+import redis
+from celery import Celery
+
+from respraft.net.client import Connection, Server, ServerFailed
+from tests.compat.applications.test_celery import MODULE
+from tests.compat.moving.contents import contents
+from tests.compat.moving.load import DAY_MS, Load
+from tests.integration.cluster import REPOSITORY
+from tests.integration.commands import done
+from tests.integration.eventually import eventually
+from tests.integration.manual import Console, blocks_of, replaced
+from tests.integration.ports import free_base
+from tests.integration.test_manual_procedures import serving
+
+PASSWORD = "correct-horse"
+REDIS = "redis-server-7.4"
+TASKS = 10
+
+
+@contextmanager
+def running(*words, **environment):
+    with subprocess.Popen(words, cwd=REPOSITORY, env=os.environ | environment) as process:
+        try:
+            yield
+            process.terminate()
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
+
+
+class Hosts:
+    """Three loopback addresses, each with a redis.conf."""
+
+    def __init__(self, directory):
+        self.directory, self.port = directory, free_base([100, 200])
+        for number in (1, 2, 3):
+            (home := directory / str(number)).joinpath("data").mkdir(parents=True)
+            (home / "secret").write_text("0123456789abcdef")
+            (home / "redis.conf").write_text(
+                f"bind 127.0.0.{number}\nport {self.port}\ndir {home / 'data'}\nrequirepass {PASSWORD}\n"
+                "appendonly yes\nappendfsync always\nrepl-diskless-sync-delay 0\n"
+            )
+
+    def names(self, number=1):
+        home = self.directory / str(number)
+        return {"10.0.0.": "127.0.0.", "6379": self.port, "/etc/redis": home, "/var/lib/redis": home / "data"}
+
+    def arguments(self, line, number=1):
+        """Return those of a `respraft server` in the manual."""
+        return shlex.split(replaced(line, self.names(number)), comments=True)[2:]
+
+    def connection(self, number=1):
+        return Connection(Server(host=f"127.0.0.{number}", port=self.port, password=PASSWORD))
+
+    def contents(self, number=1):
+        def serves():
+            with suppress(ServerFailed), self.connection(number) as server:
+                return server.ask(["EXISTS", "none"]) == 0
+            return False
+
+        eventually(serves)
+        with self.connection(number) as server:
+            return contents(server)
+
+
+class Jobs:
+    """Each server runs the tasks that its predecessor has queued, and queues some for its successor."""
+
+    def __init__(self, hosts):
+        self.url, self.notes = f"redis://:{PASSWORD}@127.0.0.1:{hosts.port}/0", hosts.directory / "notes"
+        self.ids = []
+
+    def queue(self):
+        with Celery(broker=self.url, set_as_current=False) as app:
+            for _ in range(TASKS):
+                self.ids.append(app.send_task(f"{MODULE}.double", [len(self.ids)]).id)
+
+    def work(self):
+        flags = "--pool", "solo", "--without-mingle", "--without-gossip"
+        worker = sys.executable, "-m", "celery", "--app", MODULE, "worker", *flags
+        results = [f"celery-task-meta-{each}" for each in self.ids]
+        with (
+            running(*worker, APPLICATION_URL=self.url, APPLICATION_NOTES=str(self.notes)),
+            redis.Redis.from_url(self.url) as client,
+        ):
+            eventually(lambda: client.exists(*results) == len(results) and not client.exists("unacked"))
+        assert sorted(map(int, self.notes.read_text().split())) == list(range(len(self.ids)))
+        self.queue()
+
+
+@pytest.mark.requires_tool(REDIS)
+def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
+    monkeypatch.setenv("REDISCLI_AUTH", PASSWORD)
+    hosts = Hosts(tmp_path)
+    jobs, names, redis_conf = Jobs(hosts), hosts.names(), tmp_path / "1/redis.conf"
+    names["Redis 7.0"] = "Redis 7.4"  # Hash fields have TTLs.
+    check, alone, first, joining = "".join(blocks_of("swap.md", "sh")).splitlines()
+
+    def worked():
+        jobs.work()
+        found = hosts.contents()
+        names["48211"] = len(found[0])
+        return found
+
+    with running(REDIS, redis_conf):
+        hosts.contents()
+        with hosts.connection() as server:
+            (load := Load(server, DAY_MS, seed=0)).fill(100)
+            load.step(200)
+        jobs.queue()
+        expected = worked()
+        done("server", *hosts.arguments(check))
+
+    with (
+        Console("swap.md", tmp_path, names) as there,
+        Console("back-to-redis.md", tmp_path, names) as back,
+        ExitStack() as nodes,
+    ):
+        with serving(*hosts.arguments(alone)):
+            assert hosts.contents() == expected
+            with pytest.raises(redis.AuthenticationError):
+                redis.Redis(port=hosts.port, retry=None).get("k")
+            there.run("--verify")
+            expected = worked()
+
+        node = nodes.enter_context(serving(*hosts.arguments(first)))
+        for number in (2, 3):
+            nodes.enter_context(serving(*hosts.arguments(joining, number)))
+        there.repeat("status")
+        assert [hosts.contents(number) for number in (1, 2, 3)] == [expected] * 3
+        expected = worked()
+
+        back.run("export")
+        node.terminate()
+        assert node.wait() == 0
+        with running(REDIS, redis_conf):
+            assert hosts.contents() == expected
+            back.run("--verify")
+            nodes.close()
+            back.run("mkdir", "mv", "mv")
+            expected = worked()
+
+    with serving(*hosts.arguments(alone)):
+        assert hosts.contents() == expected
