@@ -46,7 +46,6 @@ from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.parked import ParkedCommands
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
-from respraft.server.clients.sync import Syncs
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -54,14 +53,17 @@ from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.bad_reads import BadReads
 from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
+from respraft.server.cluster.dumps import Dumps
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.older_history import OlderHistory
+from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.skipping import Skipping
+from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
@@ -77,10 +79,8 @@ from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications,
 from respraft.server.pubsub.script_counts import ScriptCounts
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Bus, Topic
-from respraft.server.runtime.dumps import Dumps
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits
-from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.refusals import NO_CLUSTER, refusal_error, with_suspect
 from respraft.server.runtime.scheduler import LongWork, Scheduler
 from respraft.server.stats.audit import Audit

@@ -1,4 +1,4 @@
-"""SYNC and REPLCONF, as far as `redis-cli --rdb` needs them (`server/clients/sync.py`)."""
+"""SYNC and REPLCONF, as far as `redis-cli --rdb` needs them (`server/cluster/sync.py`)."""
 
 from typing import Final
 

@@ -22,7 +22,6 @@ from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
-from respraft.server.clients.sync import Syncs
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
@@ -30,8 +29,10 @@ from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills
 from respraft.server.cluster.members import Cluster
+from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.skipping import Skipping
+from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
@@ -39,7 +40,6 @@ from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.scheduler import LongWork
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats

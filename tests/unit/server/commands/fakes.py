@@ -29,13 +29,14 @@ from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
-from respraft.server.clients.sync import Syncs
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
+from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts
+from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.commands.client import run_for_peer
 from respraft.server.commands.dispatch import execute
@@ -48,7 +49,6 @@ from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits
-from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.scheduler import LongWork, Scheduler
 from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog

@@ -11,8 +11,8 @@ from functools import partial
 from typing import BinaryIO, Final, Protocol
 
 from respraft.resp.errors import ReplyError
+from respraft.server.cluster.dumps import FAILURES, Dumps, error_of
 from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.dumps import FAILURES, Dumps, error_of
 
 CLIENTS_MAX: Final = 4
 PART_BYTES: Final = 128 << 10

@@ -4,8 +4,8 @@ from typing import Any
 
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
+from respraft.server.cluster.dumps import Dumps
 from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.dumps import Dumps
 
 
 class Persistence:
