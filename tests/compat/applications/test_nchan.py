@@ -18,10 +18,13 @@ from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 
 PACKAGES: Final = ("nginx", "libnginx-mod-nchan")
+SPOOL: Final = Path("/var/lib/nginx/body")
+"""Nchan needs it, whatever its configuration says. nginx gives it to its user, so that must be Debian's."""
 MESSAGES: Final = [f"message {number}" for number in range(20)]
 
 CONFIGURATION: Final = """
 load_module {root}/usr/lib/nginx/modules/ngx_nchan_module.so;
+user www-data;
 daemon off;
 pid nginx.pid;
 error_log stderr notice;
@@ -52,6 +55,10 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Unpack the packages, and return where. An installation would add a service to the host."""
     if shutil.which("apt-get") is None:
         pytest.skip("apt-get is missing: nginx and Nchan come from Debian")
+    try:
+        SPOOL.mkdir(parents=True, exist_ok=True)
+    except PermissionError:
+        pytest.skip(f"Nchan needs a directory: sudo mkdir -p {SPOOL}")
     root = tmp_path_factory.mktemp("nginx")
     ended = subprocess.run(["apt-get", "download", *PACKAGES], cwd=root, check=False)
     assert ended.returncode == 0, "the download has failed. Run `apt-get update`, and try again"
