@@ -55,7 +55,7 @@ class Publishers:
 
     def channels_in(self, commands: Sequence[Args]) -> list[bytes] | None:
         """Return the likely channels of the scripts among these writes. None: no script may publish."""
-        if isinstance(commands, Columns) and commands.name.upper() not in _RELEVANT:
+        if type(commands) is Columns and commands.name.upper() not in _RELEVANT:
             return None
         names: list[bytes] = []
         publishes = changes_functions = False
