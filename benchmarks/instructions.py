@@ -36,6 +36,12 @@ ROWS: Final = {
     "GET 50 clients": (50, 5000, ["GET", "key:__rand_int__"]),
     "SET 50 clients": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
     "Lua rate limiter 50 clients": (50, 1000, ["EVALSHA", "SHA", "1", "limit:__rand_int__"]),
+    "SET 50 clients, with a subscriber": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
+    "Lua rate limiter 50 clients, with a subscriber": (
+        50,
+        1000,
+        ["EVALSHA", "SHA", "1", "limit:__rand_int__"],
+    ),
 }
 
 
@@ -66,12 +72,16 @@ def measure(home: Path, installed: Path | None, only: str) -> dict[str, str]:
         for dump, title in enumerate([title for title in ROWS if only in title], 1):
             clients, requests, words = ROWS[title]
             port = cluster.nodes[cluster.others(leader)[0] if "follower" in title else leader].client_port
+            subscriber = redis.Redis(port=port, socket_timeout=None).pubsub()
+            if "subscriber" in title:
+                subscriber.execute_command("SUBSCRIBE", "news")
             for count in (requests // 5, requests):  # The first run warms up.
                 _control(pids, "--zero")
                 command = ["redis-benchmark", *f"-p {port} -c {clients} -n {count} -r 100".split()]
                 command += [sha if word == "SHA" else word for word in words]
                 subprocess.run(command, check=True, capture_output=True)
             _control(pids, "--dump")
+            subscriber.close()
             texts = [(node.directory / f"counts.{dump}").read_text() for node in cluster.nodes.values()]
             totals = [re.findall(r"^summary: (\d+) (\d+)", text, re.MULTILINE)[0] for text in texts]
             instructions, calls = (sum(map(int, column)) / requests for column in zip(*totals, strict=True))
