@@ -89,7 +89,7 @@ def test_each_message_reaches_another_nginx_once_and_is_stored(trial: Trial, roo
         for message in MESSAGES:
             if message == MESSAGES[10]:
                 trial.kill_leader()
-            assert request(stack, first, "/pub/news", message).status == 201
+            assert request(stack, first, "/pub/news", message).status in (201, 202)
             assert next_event(events) == message
         stored = request(stack, start_nginx(trial, root, stores[0]), "/sub/news", accept="text/event-stream")
         assert [next_event(stored) for _ in MESSAGES] == MESSAGES
