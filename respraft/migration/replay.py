@@ -38,7 +38,8 @@ class _State:
     def __init__(self, store: StateStore, time_ms: int) -> None:
         self.omissions = Omissions()
         self.keyspace = Keyspace(store, read_bytes_max=BUFFER_BYTES, changed_bytes_max=BUFFER_BYTES)
-        self._executor = Executor(self.keyspace, lookup, random.Random(0), Meter())
+        self._meter = Meter()
+        self._executor = Executor(self.keyspace, lookup, random.Random(0), self._meter)
         self._executor.use_compat(CURRENT)
         self._executor.budget.in_worker = True
         self.keyspace.imports.is_writing = True
@@ -79,6 +80,7 @@ class _State:
                 self._index, self._time_ms, commands, [self._database] * len(commands), []
             )
             flusher.commit({})
+            self._meter.heavy.clear()  # They are kept for a slow log.
             for args, reply in zip(commands, replies, strict=False):
                 if isinstance(reply, ReplyError):
                     self.omissions.add_refused(self._database, [*args], str(reply))

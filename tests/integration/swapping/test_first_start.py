@@ -14,7 +14,9 @@ from respraft.backup.restore import open_state
 from respraft.config import ConfigError
 from respraft.migration.export import export
 from respraft.migration.first_start import load_if_due
+from respraft.migration.import_files import check
 from respraft.migration.redis_files import NODE_DATA, decide
+from respraft.migration.replay import build_state
 from respraft.net.client import Connection, Server, packed
 from respraft.rdb.file_reader import RdbReader
 from respraft.storage.interface import StartRefused
@@ -149,6 +151,14 @@ def test_a_kill_at_any_step_leaves_a_directory_that_loads_whole(tmp_path):
         assert started(directory) == {b"k": b"rdb"}
         assert (directory / "dump.rdb").read_bytes() == rdb()
         assert not list(directory.glob("respraft-*"))
+
+
+def test_a_load_keeps_none_of_its_commands_in_memory(tmp_path):
+    put(tmp_path, {"a.aof": packed(["ZADD", "z", *range(10_000, 12_000)]) * 40})
+    blocks = []
+    files = [check(tmp_path / "a.aof", int)]
+    build_state(files * 2, tmp_path / "state", lambda _size: blocks.append(sys.getallocatedblocks()))
+    assert blocks[-1] - blocks[1] < 20_000
 
 
 def test_a_node_that_has_run_only_warns(tmp_path):
