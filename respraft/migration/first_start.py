@@ -19,7 +19,8 @@ from respraft.backup.new_cluster import founder
 from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
 from respraft.migration.import_files import Checked, check, find_files, size_of
-from respraft.migration.redis_files import LOADED, NODE_DATA, NOTE, RedisFiles, decide, outdated
+from respraft.migration.redis_directory import NOTE, redis_in
+from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide
 from respraft.migration.replay import build_state
 from respraft.rdb.primitives import BadValue
 from respraft.storage.directory import DataDirectory, make_directory, new_file, sync_directory
@@ -58,12 +59,21 @@ def load_if_due(config: Config) -> None:
             finally:
                 shutil.rmtree(data_dir / LOADING, ignore_errors=True)
             _move_in(data_dir)
-            _log.warning("from now on, %s", outdated(source))
+            _log.warning(
+                "a node does not keep %s current: a copy of it is no backup, and Redis would serve old data "
+                "from it. The way back, to Redis 7.0 or later, is in docs/back-to-redis.md",
+                source,
+            )
 
 
 def _load(config: Config, source: Path) -> None:
     data_dir, began_s = config.node.data_dir, time.monotonic()
     state, result = data_dir / LOADING / "state", data_dir / LOADING / "node"
+    if (pid := redis_in(data_dir)) is not None:
+        raise StartRefused(
+            f"a Redis (process {pid}) runs in {data_dir}, so {source} may lack its writes. Stop it first, or "
+            "try the node on a copy of the directory. Nothing was changed"
+        )
     founder(config)  # A wrong address is refused before the work.
     _log.info("this is the first start, so the node loads %s before it serves", source)
     stamps = RedisFiles.of(config).stamps()

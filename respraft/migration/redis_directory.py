@@ -19,6 +19,12 @@ from respraft.config.schema import StorageConfig
 from respraft.storage.directory import PARTIAL, dated, make_directory, new_file, sync_directory
 
 MANIFEST: Final = ".manifest"
+MARK: Final = "log.mark"
+"""Shows that a directory has a node."""
+
+NOTE: Final = "loaded.json"
+"""Shows that a node has shared its directory with a Redis. It has `RedisFiles.stamps` of what was loaded."""
+
 _ASIDE: Final = ".before"
 
 
@@ -42,6 +48,9 @@ class RedisDirectory:
         with _locked(self.dump.parent), self._new(self.dump) as file:
             yield file
             file.flush()
+            if self.dump.with_name(MARK).exists() and not self.dump.with_name(NOTE).exists():
+                with self._new(self.dump.with_name(NOTE)) as note:
+                    note.write(b"{}")
             if self._with_aof:
                 self._replace_aof(self.dump.with_name(self.dump.name + PARTIAL))
             if self.dump.exists():

@@ -4,7 +4,7 @@ the node                                       the start
 has never run, and founds a cluster alone      loads the files that Redis would load (`first_start.py`)
 has never run, and is any other node           is refused
 has run, or was restored or repaired           warns
-has loaded files, and a Redis has run since    is refused: the node would serve older data
+has swapped, and a Redis has written since     is refused: only the operator knows which data is right
 """
 
 from pathlib import Path
@@ -14,19 +14,17 @@ import msgspec
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
+from respraft.migration.dump_file import DumpFile
+from respraft.migration.redis_directory import MANIFEST, MARK, NOTE
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
 from respraft.storage.rejoin import NOTE as REJOIN
 from respraft.storage.state_directory import STATES
 
-MARK: Final = "log.mark"
 NODE_DATA: Final = ("raft", STATES, MARK)
 
 LOADED: Final = "respraft-loaded"
 """A directory with the complete result of a load, until that is moved into the data directory."""
-
-NOTE: Final = "loaded.json"
-"""The `stamps` of Redis's files when the node loaded them."""
 
 Stamps: TypeAlias = dict[str, tuple[int, int]]
 
@@ -42,7 +40,7 @@ class RedisFiles(NamedTuple):
     def of(cls, config: Config) -> "RedisFiles":
         data_dir, storage = config.node.data_dir, config.storage
         rdb, directory = data_dir / storage.rdb_name, data_dir / storage.appenddirname
-        manifest, single = directory / f"{storage.appendfilename}.manifest", data_dir / storage.appendfilename
+        manifest, single = directory / (storage.appendfilename + MANIFEST), data_dir / storage.appendfilename
         parts = list(directory.iterdir()) if directory.exists() else []
         # Redis 7 takes over a single file in two steps: it writes the manifest, and then moves the file.
         if _is_there(single) and (manifest not in parts or parts == [manifest]):
@@ -55,15 +53,15 @@ class RedisFiles(NamedTuple):
         """Return the files of the AOF that have data."""
         if self.aof is None:
             return []
-        paths = sorted(self.aof.parent.iterdir()) if self.aof.suffix == ".manifest" else [self.aof]
-        return [
-            each for each in paths if each.suffix != ".manifest" and each.is_file() and each.stat().st_size
-        ]
+        paths = sorted(self.aof.parent.iterdir()) if self.aof.suffix == MANIFEST else [self.aof]
+        return [each for each in paths if each.suffix != MANIFEST and each.is_file() and each.stat().st_size]
+
+    def with_data(self) -> list[Path]:
+        return [*self.aof_parts(), *([self.rdb] if self.rdb and self.rdb.is_file() else [])]
 
     def stamps(self) -> Stamps:
         """Return what changes when Redis writes a file, but not when it is copied, by the file's name."""
-        paths = [*self.aof_parts(), *([self.rdb] if self.rdb and self.rdb.is_file() else [])]
-        return {path.name: (path.stat().st_size, _saved_s(path)) for path in paths}
+        return {path.name: (path.stat().st_size, _saved_s(path)) for path in self.with_data()}
 
 
 class Decision(NamedTuple):
@@ -122,7 +120,7 @@ def _chosen(config: Config, files: RedisFiles) -> Path | None:
             f"{source} has no {config.storage.appendfilename}.manifest. Give the node the appendfilename of "
             "Redis, or move the directory away. Nothing was changed"
         )
-    if rdb and is_own(rdb) and all(each.stat().st_mtime < _saved_s(rdb) for each in files.aof_parts()):
+    if rdb and _is_own(rdb) and all(each.stat().st_mtime < _saved_s(rdb) for each in files.aof_parts()):
         raise ConfigError(
             f"respraft has written {rdb} after the last change of {aof}. To load the newer data, start once "
             f"with --appendonly no. To load the AOF, move {rdb.name} away. Nothing was changed"
@@ -161,53 +159,56 @@ def _noted(data_dir: Path) -> Stamps | None:
         return None
 
 
+def _written_by_redis(files: RedisFiles, noted: Stamps) -> list[Path]:
+    """Return the files that have changed since a note, other than by respraft."""
+    stamps = files.stamps()
+    return [
+        each
+        for each in files.with_data()
+        if stamps.get(each.name) != noted.get(each.name) and not _is_own(each)
+    ]
+
+
 def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None:
-    if _noted(config.node.data_dir) == files.stamps():
+    data_dir = config.node.data_dir
+    if (noted := _noted(data_dir)) is not None and not _written_by_redis(files, noted):
         raise ConfigError(
-            f"a node has loaded {source} before, and that node's data is gone. Put it back, or restore a "
-            f"backup. To begin again without its writes, delete {config.node.data_dir / NOTE}. Nothing was "
-            "changed"
+            f"a node has run beside {source}, and that node's data is gone. Put it back, or restore a backup. "
+            f"To load the file, which may lack the last writes, delete {data_dir / NOTE}. Nothing was changed"
         )
 
 
 def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
     data_dir = config.node.data_dir
-    if (loaded := _noted(data_dir)) is None or not (data_dir / MARK).exists():
+    if (noted := _noted(data_dir)) is None or not (data_dir / MARK).exists():
         return
-    last_write_s = (data_dir / MARK).stat().st_mtime
-    later = [path for path in files.aof_parts() if path.stat().st_mtime >= last_write_s]
-    if files.rdb and _saved_s(files.rdb) >= int(last_write_s):
-        later.append(files.rdb)
-    stamps = files.stamps()
-    for path in later:
-        if stamps.get(path.name) != loaded.get(path.name) and not is_own(path):
+    last_write_s = int((data_dir / MARK).stat().st_mtime)
+    for path in _written_by_redis(files, noted):
+        if (_saved_s(path) if path == files.rdb else path.stat().st_mtime) >= last_write_s:
             raise ConfigError(
-                f"Redis has written {path} after this node's last write, so the node may have older data. To "
-                f"found a new cluster with Redis's data, move {', '.join(NODE_DATA)} out of {data_dir}. To "
-                "go on with the node's data, move Redis's files away. Nothing was changed"
+                f"Redis has written {path} after this node's last write. If Redis was started without "
+                "`respraft export`, it lacks the node's writes: move its files away, to go on with the node's "
+                f"data. If you had gone back to Redis, move {', '.join(NODE_DATA)} out of {data_dir}, to found "
+                "a new cluster with Redis's data. Nothing was changed"
             )
 
 
 def _unloaded(config: Config, files: RedisFiles) -> list[str]:
     """Return warnings about files that somebody may take for the node's data."""
     data_dir = config.node.data_dir
-    if (data_dir / NOTE).exists() and not is_first_start(config):
-        return [outdated(path) for path in files if path and not is_own(path)]
-    others = [*sorted(data_dir.glob("*.rdb")), *sorted(data_dir.glob("appendonly*"))]
-    found = [path for path in (*files, *others) if path and not (path == files.rdb and is_own(path))]
-    return [f"this node does not load {path}. To get its data, use `respraft import`" for path in found[:1]]
+    found = [path for path in files if path] or sorted(
+        [*data_dir.glob("*.rdb"), *data_dir.glob("appendonly*")]
+    )[:1]
+    return [
+        f"this node neither loads {path} nor keeps it current. `respraft import` gets its data, and "
+        "`respraft export` writes current files for Redis"
+        for path in found
+        if path != files.rdb or not DumpFile(config).is_own()
+    ]
 
 
-def outdated(path: Path) -> str:
-    """Return the warning about a file that Redis has left."""
-    return (
-        f"{path} lacks the writes since this node's first start: a copy of it is no backup, and Redis would "
-        "serve old data from it. See docs/back-to-redis.md"
-    )
-
-
-def is_own(path: Path) -> bool:
-    """Tell whether respraft has written an RDB file."""
+def _is_own(path: Path) -> bool:
+    """Tell whether any node or `export` has written an RDB file."""
     return b"respraft-ver" in fields_of(path)
 
 

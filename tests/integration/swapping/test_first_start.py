@@ -15,6 +15,7 @@ from respraft.config import ConfigError
 from respraft.migration.export import export
 from respraft.migration.first_start import load_if_due
 from respraft.migration.import_files import check
+from respraft.migration.redis_directory import RedisDirectory
 from respraft.migration.redis_files import NODE_DATA, decide
 from respraft.migration.replay import build_state
 from respraft.net.client import Connection, Server, packed
@@ -161,6 +162,23 @@ def test_a_load_keeps_none_of_its_commands_in_memory(tmp_path):
     assert blocks[-1] - blocks[1] < 20_000
 
 
+@pytest.mark.requires_tool("redis-server")
+def test_the_files_of_a_running_redis_are_not_loaded(tmp_path):
+    put(tmp_path, RDB)
+    with redis_server(tmp_path), pytest.raises(StartRefused, match="Stop it first"):
+        started(tmp_path)
+
+
+def test_a_node_that_began_empty_notices_a_redis_after_an_export(tmp_path):
+    started(tmp_path)
+    with RedisDirectory(tmp_path, config_for(tmp_path).storage).replacing() as file:
+        file.write(rdb(respraft_ver=1, ctime=LATER_S))
+    assert started(tmp_path) == {}
+    put(tmp_path, {"appendonlydir/appendonly.aof.1.incr.aof": SET})
+    with pytest.raises(ConfigError, match="after this node's last write"):
+        started(tmp_path)
+
+
 def test_a_node_that_has_run_only_warns(tmp_path):
     assert started(tmp_path) == {}
     put(tmp_path, {"dump.rdb": rdb(ctime=LATER_S)})
@@ -171,6 +189,8 @@ def test_a_node_that_has_run_only_warns(tmp_path):
 def test_a_node_that_has_lost_its_data_does_not_load_the_old_files_again(tmp_path):
     put(tmp_path, RDB)
     started(tmp_path)
+    put(tmp_path, {"dump.rdb": rdb(respraft_ver=1, ctime=LATER_S)})
+    assert "respraft import" in decide(config_for(tmp_path)).warnings[0]
     set_aside(tmp_path)
     with pytest.raises(ConfigError, match="that node's data is gone"):
         started(tmp_path)
@@ -189,7 +209,7 @@ def test_a_second_swap_does_not_serve_the_data_of_the_first(tmp_path, files, new
     os.utime(tmp_path / "log.mark", (1, 1))  # A copy of the directory may have any times.
     assert started(tmp_path) == loaded
     put(tmp_path, newer)
-    with pytest.raises(ConfigError, match="the node may have older data"):
+    with pytest.raises(ConfigError, match="after this node's last write"):
         started(tmp_path)
     for name in NODE_DATA:
         (tmp_path / name).rename(tmp_path / f"old-{name}")
