@@ -105,9 +105,11 @@ def hand_over(file: int, model: os.stat_result, mode: int) -> bool:
     """Give a file a mode, and the owner and group of another, as far as allowed. Tell if it has the owner."""
     with suppress(OSError):
         os.fchmod(file, mode & ~0o070)
-        os.fchown(file, -1, model.st_gid)
+        if os.fstat(file).st_gid != model.st_gid:  # A filter of system calls may kill for a needless one.
+            os.fchown(file, -1, model.st_gid)
         os.fchmod(file, mode)
-        os.fchown(file, model.st_uid, -1)
+        if os.geteuid() == 0 != model.st_uid:
+            os.fchown(file, model.st_uid, -1)
     return os.fstat(file).st_uid == model.st_uid
 
 
