@@ -141,6 +141,10 @@ def advise(
     if directory is not None:
         for path in directory.set_aside:
             tell(f"Kept the old data as {path}.")
+            if path.name.startswith(f"{directory.single_aof.name}."):
+                warn(
+                    "warning: that AOF is of Redis 6 or older, which would now start EMPTY. Use 7.0 or later"
+                )
         if directory.has_other_owner:
             warn("warning: the new files belong to you. Give them to the user of Redis, with `chown`")
         if arguments.appendonly != "no":

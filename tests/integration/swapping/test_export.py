@@ -62,7 +62,7 @@ def test_a_server_loads_and_keeps_the_export_with_and_without_aof(backup, tmp_pa
 
 def test_the_aof_of_redis_6_is_set_aside(backup, tmp_path):
     (tmp_path / "appendonly.aof").write_bytes(old := b"*2\r\n$4\r\nINCR\r\n$7\r\ninvoice\r\n")
-    in_process("export", backup, tmp_path, "--for", "redis-7.0")
+    assert "start EMPTY" in in_process("export", backup, tmp_path, "--for", "redis-7.0").stderr
     assert [each.read_bytes() for each in tmp_path.glob("appendonly.aof.before-*")] == [old]
     with redis_server(tmp_path, *AOF) as new:
         assert new.get("invoice") == b"250"

@@ -146,7 +146,7 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
             assert hosts.contents() == expected
             back.run("--verify")
             nodes.close()
-            back.run("mkdir", "mv", "mv")
+            back.run("mv")
             expected = worked()
 
     with serving(*hosts.arguments(alone)):
