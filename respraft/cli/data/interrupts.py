@@ -1,4 +1,4 @@
-"""Ctrl-C for tools that run compiled modules.
+"""Ctrl-C and SIGTERM for tools that run compiled modules.
 
 Python runs signal handlers inside the multiplication of large integers. If one raises there, mypyc aborts the
 process with "fatal: out of memory". So the interrupt waits for the next call of an interpreted function.
@@ -18,14 +18,14 @@ BLOCKED_S: Final = 0.25
 @contextmanager
 def interrupts_at_calls() -> Iterator[None]:
     is_main = threading.current_thread() is threading.main_thread()
-    if not is_main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
-        yield
-        return
-    signal.signal(signal.SIGINT, interrupt_at_call)
+    defaults = {signal.SIGINT: signal.default_int_handler, signal.SIGTERM: signal.SIG_DFL}
+    taken = [number for number, usual in defaults.items() if is_main and signal.getsignal(number) is usual]
+    before = {number: signal.signal(number, interrupt_at_call) for number in taken}
     try:
         yield
     finally:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
+        for number, usual in before.items():
+            signal.signal(number, usual)
 
 
 def interrupt_at_call(*_: object) -> None:

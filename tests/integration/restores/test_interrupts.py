@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import signal
 from respraft.cli.data.interrupts import interrupts_at_calls
@@ -11,7 +13,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 steps = []
 with interrupts_at_calls():
     try:
-        signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signal.%s)
         steps.append("native")
         (lambda: steps.append("interpreted"))()
     except KeyboardInterrupt:
@@ -19,5 +21,6 @@ with interrupts_at_calls():
 """
 
 
-def test_ctrl_c_waits_for_the_next_interpreted_call():
-    assert subprocess.check_output([sys.executable, "-c", PROGRAM], text=True) == "native\n"
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
+def test_an_interrupt_waits_for_the_next_interpreted_call(name):
+    assert subprocess.check_output([sys.executable, "-c", PROGRAM % name], text=True) == "native\n"
