@@ -173,8 +173,9 @@ def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None
     data_dir = config.node.data_dir
     if (noted := _noted(data_dir)) is not None and not _written_by_redis(files, noted):
         raise ConfigError(
-            f"a node has run beside {source}, and that node's data is gone. Put it back, or restore a backup. "
-            f"To load the file, which may lack the last writes, delete {data_dir / NOTE}. Nothing was changed"
+            f"a node has run beside {source}, and that node's data is gone. Put it back, or restore a "
+            f"backup. To load the file, which may lack the last writes, delete {data_dir / NOTE}. Nothing "
+            "was changed"
         )
 
 
@@ -187,9 +188,9 @@ def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
         if (_saved_s(path) if path == files.rdb else path.stat().st_mtime) >= last_write_s:
             raise ConfigError(
                 f"Redis has written {path} after this node's last write. If Redis was started without "
-                "`respraft export`, it lacks the node's writes: move its files away, to go on with the node's "
-                f"data. If you had gone back to Redis, move {', '.join(NODE_DATA)} out of {data_dir}, to found "
-                "a new cluster with Redis's data. Nothing was changed"
+                "`respraft export`, it lacks the node's writes: move its files away, to go on with the "
+                f"node's data. If you had gone back to Redis, move {', '.join(NODE_DATA)} out of {data_dir}, "
+                "to found a new cluster with Redis's data. Nothing was changed"
             )
 
 
