@@ -842,6 +842,8 @@ class OfRedis:
     """Settings of the whole cluster."""
     users: Mapping[bytes, tuple[bytes, ...]] | None = field(default=None, repr=False)
     """The ACL rules of all users. None: they say nothing about users."""
+    has_password: bool = False
+    """They have `requirepass`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

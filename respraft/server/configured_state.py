@@ -1,4 +1,4 @@
-"""Stores the users and the replicated settings of a redis.conf in the cluster, before clients can connect.
+"""Stores the users, the password and the replicated settings of a redis.conf, before clients can connect.
 
 The only member of a cluster does that at each start, as Redis does. A member of several must not undo what
 the others have stored: it only gives its users to a cluster that has none. It warns of other differences.
@@ -13,6 +13,7 @@ from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import Args
 from respraft.keyspace.settings import has_setting
 from respraft.resp.errors import ReplyError
+from respraft.server.commands.acl import rule_changes
 from respraft.server.overrides import has_users
 from respraft.server.server import Server
 
@@ -28,7 +29,8 @@ class ConfiguredState:
         self._server = server
         self.opened = asyncio.Event()
         """Clients may connect. Unless it is set from the start, `store` must come first."""
-        may_differ = self.is_alone() and server.config.redis.users is not None  # The log is not replayed yet.
+        has_logins = server.config.redis.users is not None or _password(server)
+        may_differ = self.is_alone() and has_logins  # The log is not replayed yet.
         if not (may_differ or self._changes()):
             self.opened.set()
 
@@ -84,10 +86,20 @@ class ConfiguredState:
         may_load = self.unready and (is_alone or not server.accounts.stored_names)
         if users is not None and may_load and not _holds(server, users):
             commands.append([b"ACL", b"LOAD", *(arg for pair in users.items() for arg in pair)])
+        password = _password(server)
+        if password and self.unready and is_alone and not server.accounts.has_configured_password:
+            commands += rule_changes(server, DEFAULT, [b"resetpass", b">" + password])
         if is_alone and (settings := _differing_settings(server)):
             pairs = (str(arg).encode() for pair in settings.items() for arg in pair)
             commands.append([b"CONFIG", b"SET", *pairs])
         return commands
+
+
+def _password(server: Server) -> bytes:
+    """Return the password that replaces a stored one. With `user` lines, ACL LOAD decides instead."""
+    redis = server.config.redis
+    counts = redis.has_password and redis.users is None and server.slots is None
+    return server.config.client.requirepass.encode() if counts else b""
 
 
 def _users(server: Server) -> dict[bytes, bytes] | None:

@@ -78,6 +78,7 @@ class _Translation:
             idle=tuple(sorted(self._idle)),
             replicated=self._replicated,
             users=self._users if self._has_own_users() else None,
+            has_password=bool(self._value("requirepass")),
         )
         return Translated(self._file, self._flags, [*self._warnings, *ignored], rest)
 

@@ -100,3 +100,20 @@ def test_founders_store_their_users_and_later_starts_undo_no_change(nodes):
         node.logs("`user` lines of this node do not count")
         node.logs("ignoring set-max-intset-entries")
         assert node.ask("ACL USERS") == [b"default"]
+
+
+def test_requirepass_replaces_the_stored_password_of_a_single_node(nodes):
+    node = nodes[0].start("user default on nopass ~* &* +@all -flushall\n")
+    assert node.ask("SET a x", None)
+    with pytest.raises(redis.AuthenticationError):
+        node.start("requirepass secret\n").ask("GET a", None)
+    assert node.ask("CONFIG SET requirepass old")
+    with pytest.raises(redis.AuthenticationError):
+        node.start("", "--requirepass", "secret").ask("GET a", "old")
+    assert node.ask("GET a") == b"x"
+    node.process.terminate()  # After a kill, logins would have to wait for the replay of the log.
+    node.process.wait()
+    with pytest.raises(redis.AuthenticationError):
+        node.start("").ask("GET a", None)
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        node.ask("FLUSHALL")
