@@ -146,7 +146,8 @@ _RULES: Final = {
     ),
     "rename-command": _refused(
         "the command would stay open under its own name. Remove it, and deny the command with an ACL rule, "
-        "as in `user default on >PASSWORD ~* &* +@all -flushall`"
+        "as in `user default on >PASSWORD ~* &* +@all -flushall`. With SYNC, SHUTDOWN or REPLICAOF, also "
+        "deny the RAFT commands that --check then names"
     ),
     "replicaof": _refused(
         "a node cannot follow a Redis. Remove it. `respraft import` copies the data of a Redis, and --join "

@@ -200,6 +200,8 @@ class _Translation:
                 self._add_user(words if first == b"user" else [])
 
     def _add_user(self, words: list[bytes]) -> None:
+        from respraft.cli.redis_conf.access import missing_rules  # Slow. Rules may name any command.
+
         if not words or has_spaces(words[0]):
             raise ConfigError("the line must begin with `user` and a name")
         name, rules = words[0], tuple(word for word in words[1:] if word != b"alldbs")  # Valkey writes that.
@@ -208,13 +210,21 @@ class _Translation:
         if len(self._users) >= USERS_MAX:
             raise ConfigError(f"at most {USERS_MAX} users are possible")
         try:
-            stored_form(changed(User(name, compat=CURRENT), rules, known_only=True))
+            user = changed(User(name, compat=CURRENT), rules, known_only=True)
+            stored_form(user)
         except ReplyError as error:  # Any other word may be a part of a password.
             unknown = re.search(r"modifier '([+-][\w@|.-]+)': Unknown command", error.text)
             if unknown:
                 raise ConfigError(f"a node has no such command or category. Remove {unknown[1]}") from None
             raise ConfigError("an ACL rule is not valid. ACL SETUSER with these rules says which") from None
         self._users[name] = rules
+        if missing := " ".join(missing_rules(user)):
+            where = ", also in its selectors" if user.selectors[1:] else ""
+            self._warnings.append(
+                f"the user {printable(name.decode(errors='replace'))} is denied SYNC, SHUTDOWN or REPLICAOF, "
+                "but a category gives it RAFT commands that can copy all data or change the cluster. Add "
+                f"these rules{where}, with + for those that it needs: {missing}"
+            )
 
     def _has_own_users(self) -> bool:
         """CONFIG REWRITE of Redis adds a line for the user `default`, which may only repeat `requirepass`."""

@@ -281,3 +281,17 @@ WORDS = st.sampled_from(b"0 1 -1 700 2mb yes no '' * - ~ ~x ( pubsub".split()) |
 def test_any_file_loads_or_is_refused(lines):
     with contextlib.suppress(ConfigError):
         of_content(b"\n".join(b" ".join([name, *words]) for name, words in lines))
+
+
+@pytest.mark.parametrize("rules", ["+@all -sync", "+@admin -shutdown", "+@all -replicaof +raft|node"])
+def test_a_user_with_raft_commands_from_a_category_gets_the_rules_against_them(rules):
+    Path("users").write_text(f"user a on +@all\nuser b on +@all -@admin\nuser x on {rules}")
+    [warning] = configured("save ''\naclfile users").warnings
+    missing = warning.rpartition(": ")[2]
+    assert "-raft.backup" in missing and ("-raft.node" in missing) != ("node" in rules)
+    assert not configured(f"save ''\nuser x on {rules} {missing}").warnings
+
+
+def test_a_new_process_knows_all_commands_in_rules():
+    command = [sys.executable, "-m", "respraft", "server", "--check", "-"]
+    subprocess.check_output(command, input=b"user x on +@all -raft -raft.import -json.get -ft.search")
