@@ -174,7 +174,10 @@ def configuration(arguments: argparse.Namespace, environment: Mapping[str, str] 
     reads_stdin = arguments.reads_stdin or str(home) == STANDARD_STREAM
     home = None if str(home) == STANDARD_STREAM else home
     content = _content(home) if home else b""
-    files = [(str(home), content)] if home and syntax.is_redis_conf(home, content) else []
+    has_flags = bool(arguments.directives or arguments.settings)
+    files = (
+        [(str(home), content)] if home and syntax.is_redis_conf(home, content, may_be_empty=has_flags) else []
+    )
     if reads_stdin:
         piped = _content(None)
         if not piped.strip() or (home and not files):
@@ -185,7 +188,8 @@ def configuration(arguments: argparse.Namespace, environment: Mapping[str, str] 
     from respraft.cli.redis_conf.translation import translated
 
     in_file = [each for file in files for each in syntax.of_file(*file)]
-    redis = translated(in_file if files else None, arguments.directives)
+    is_included = not home and any(each.name == "include" for each in arguments.directives)
+    redis = translated(in_file if files or is_included else None, arguments.directives)
     taken = {each.origin for each in arguments.directives}
     flags = {key: each for key, each in arguments.settings.items() if each.origin not in taken}
     return load(home, environment, flags, content=content, redis=redis)

@@ -45,7 +45,8 @@ _SIOCGIFADDR: Final = 0x8915
 def of_redis(given: Mapping[str, Any], *, has_file: bool) -> dict[str, Any]:
     """Return the defaults for a redis.conf, or for the flags of redis-server without one."""
     if not has_file:
-        return {"node.data_dir": Path.cwd()} if "node.data_dir" not in given and _data_here(given) else {}
+        here = {"node.data_dir": Path.cwd()} if "node.data_dir" not in given and _data_here(given) else {}
+        return {"storage.dbfilename": "dump.rdb", **here}
     return {
         "node.data_dir": given.get("node.data_dir") or Path.cwd(),
         "client.standalone": not (given.get("node.group") or given.get("node.sharded")),

@@ -57,11 +57,11 @@ class Directive:
         return " ".join(self.values)
 
 
-def is_redis_conf(path: Path, content: bytes) -> bool:
-    """Tell a redis.conf from TOML by its content. If it has only comments, the name decides."""
+def is_redis_conf(path: Path, content: bytes, *, may_be_empty: bool = False) -> bool:
+    """Tell a redis.conf from TOML by its content. If it has no settings, the name decides."""
     lines = [line for _, line in lines_of(content)]
     if not lines:
-        return bool(content.strip() and re.fullmatch(r"(redis|valkey).*\.conf", path.name))
+        return bool((may_be_empty or content.strip()) and re.fullmatch(r"(redis|valkey).*\.conf", path.name))
     if _TOML_OR_YAML.match(lines[0]):
         return False
     names = (_text(line.split()[0]).lower() for line in lines if not _TOML_OR_YAML.match(line))

@@ -295,3 +295,14 @@ def test_a_user_with_raft_commands_from_a_category_gets_the_rules_against_them(r
 def test_a_new_process_knows_all_commands_in_rules():
     command = [sys.executable, "-m", "respraft", "server", "--check", "-"]
     subprocess.check_output(command, input=b"user x on +@all -raft -raft.import -json.get -ft.search")
+
+
+def test_flags_of_redis_bring_its_defaults():
+    assert of_line("server --save 60 1").storage.dbfilename == "dump.rdb"
+    assert not of_line("server --port 1").storage.dbfilename
+    assert configured("", "--port 1").client.standalone
+    assert "has no settings" in refusal("")
+    assert of_line("server --include redis.conf").client.standalone
+    Path("a.toml").write_text("client.max_clients = 5")
+    client = of_line("server a.toml --include redis.conf").client
+    assert (client.standalone, client.max_clients) == (False, 5)
