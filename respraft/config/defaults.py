@@ -45,7 +45,7 @@ _SIOCGIFADDR: Final = 0x8915
 def of_redis(given: Mapping[str, Any], *, has_file: bool) -> dict[str, Any]:
     """Return the defaults for a redis.conf, or for the flags of redis-server without one."""
     if not has_file:
-        here = {"node.data_dir": Path.cwd()} if "node.data_dir" not in given and _data_here(given) else {}
+        here = {"node.data_dir": Path.cwd()} if "node.data_dir" not in given and _runs_here(given) else {}
         return {"storage.dbfilename": "dump.rdb", **here}
     return {
         "node.data_dir": given.get("node.data_dir") or Path.cwd(),
@@ -55,9 +55,22 @@ def of_redis(given: Mapping[str, Any], *, has_file: bool) -> dict[str, Any]:
     }
 
 
-def overlooked_data() -> list[str]:
-    """Return a warning if a node is about to start empty in `DATA_DIR`, beside data."""
-    found = _data_here({})
+def _runs_here(given: Mapping[str, Any]) -> bool:
+    """Tell whether the working directory has data, and `DATA_DIR` no node. Raises ConfigError."""
+    if given.get("node.group"):
+        return False
+    found, is_taken = _data_here(given), os.path.lexists(DATA_DIR / "raft")
+    if is_taken and found == "log.mark":
+        raise ConfigError(
+            f"both the working directory and {DATA_DIR} hold a node. Choose one with `--dir .` or "
+            f"`--dir {DATA_DIR}`. Nothing was changed"
+        )
+    return bool(found) and not is_taken
+
+
+def overlooked_data(given: Mapping[str, Any]) -> list[str]:
+    """Return a warning for a node in `DATA_DIR`, if the working directory has data."""
+    found = _data_here(given)
     return (
         [f"./{found} is not used: the data directory is {DATA_DIR}. To use it, add `--dir .`"]
         if found
@@ -66,9 +79,7 @@ def overlooked_data() -> list[str]:
 
 
 def _data_here(given: Mapping[str, Any]) -> str:
-    """Return a file of a Redis or of a node in the working directory, unless `DATA_DIR` holds a node."""
-    if os.path.lexists(DATA_DIR / "raft") or given.get("node.group"):
-        return ""
+    """Return a file of a Redis or of a node in the working directory."""
     names = (
         "log.mark",
         given.get("storage.dbfilename") or "dump.rdb",

@@ -134,8 +134,8 @@ def _configure(
     with naming_origins(origins, path):
         if redis is not None:
             values = defaults.of_redis(values, has_file=redis.rest.has_file) | values
-        elif "node.data_dir" not in values:
-            warnings += defaults.overlooked_data()
+        if "node.data_dir" not in values:
+            warnings += defaults.overlooked_data(values)
         values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
         values = for_group(values)
         tables: dict[str, dict[str, Any]] = {section: {} for section in SECTIONS}

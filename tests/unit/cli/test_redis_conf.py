@@ -220,7 +220,12 @@ def test_flags_of_redis_find_data_in_the_working_directory_unless_a_node_has_the
     released = of_line("server --port 1")
     assert released.node.data_dir == default and "`--dir .`" in released.warnings[0]
     (default / "raft").mkdir(parents=True)
-    assert of_line(line).node.data_dir == default
+    assert of_line("server --port 1").warnings == released.warnings
+    if name == "log.mark":
+        with pytest.raises(ConfigError, match="--dir"):
+            of_line(line)
+    else:
+        assert (of_line(line).node.data_dir, of_line(line).warnings) == (default, released.warnings)
 
 
 @pytest.mark.parametrize(
