@@ -355,6 +355,7 @@ def _server(arguments: argparse.Namespace) -> int:
         certificates = certificates_of(config)
         if arguments.check:
             return _check(config, certificates.warnings() if certificates else [])
+        _refuse_missing_dir(config)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Until the node runs. It reads its files anyway.
         check_listeners(config)
         log_to_stderr()
@@ -370,6 +371,16 @@ def _server(arguments: argparse.Namespace) -> int:
         from respraft.cli.node.server import serve
 
         return serve(config)
+
+
+def _refuse_missing_dir(config: Config) -> None:
+    cluster = config.cluster
+    is_alone = cluster.init or (len(cluster.members) == 1 and not cluster.join)
+    if is_alone and config.redis.missing_dir == config.node.data_dir:
+        raise ConfigError(
+            f"dir is {config.node.data_dir}, which does not exist. Mount its volume, or create it to start "
+            "without data. Nothing was changed"
+        )
 
 
 def _check(config: Config, of_certificates: list[str]) -> int:

@@ -844,6 +844,8 @@ class OfRedis:
     """The ACL rules of all users. None: they say nothing about users."""
     has_password: bool = False
     """They have `requirepass`."""
+    missing_dir: Path | None = None
+    """What a `dir` line names, if it does not exist."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final
 
 from respraft.cli.redis_conf.syntax import Directive, Includes, as_bytes, lines_of
@@ -55,6 +56,7 @@ class _Translation:
         self._flags: dict[str, Given] = {}
         self._replicated: dict[str, int] = {}
         self._users: dict[bytes, tuple[bytes, ...]] = {}
+        self._missing_dir: Path | None = None
         self._idle: set[str] = set()
         self._ignored: dict[str, set[str]] = {}
         self._warnings: list[str] = []
@@ -79,6 +81,7 @@ class _Translation:
             replicated=self._replicated,
             users=self._users if self._has_own_users() else None,
             has_password=bool(self._value("requirepass")),
+            missing_dir=self._missing_dir,
         )
         return Translated(self._file, self._flags, [*self._warnings, *ignored], rest)
 
@@ -243,7 +246,8 @@ class _Translation:
             raise ConfigError("it is empty. Name a directory")
         directory = self._includes.directory.absolute()
         self._set(each, "node.data_dir", str(directory))
-        if each.line and not os.path.lexists(directory):
+        if each.line and not os.path.exists(directory):  # noqa: PTH110 (It raises no error.)
+            self._missing_dir = directory
             self._warnings.append(f"dir is {directory}, which does not exist, so it has no data of Redis")
 
     def _on_databases(self, each: Directive) -> None:

@@ -96,7 +96,7 @@ def test_founders_store_their_users_and_later_starts_undo_no_change(nodes):
     with pytest.raises(redis.exceptions.NoPermissionError):
         first.ask("JSON.GET a:2", "hers", "alice")
     assert first.ask("ACL DELUSER alice") == 1
-    for node in (second.start(text, *members, "2"), third.start(text, "--join", first.address)):
+    for node in (second.start(text, *members, "2"), third.start(text + "dir new", "--join", first.address)):
         node.logs("`user` lines of this node do not count")
         node.logs("ignoring set-max-intset-entries")
         assert node.ask("ACL USERS") == [b"default"]
@@ -117,3 +117,12 @@ def test_requirepass_replaces_the_stored_password_of_a_single_node(nodes):
         node.start("").ask("GET a", None)
     with pytest.raises(redis.exceptions.NoPermissionError):
         node.ask("FLUSHALL")
+
+
+def test_no_cluster_is_founded_in_a_missing_dir(nodes):
+    node = nodes[0]
+    assert node.start("dir gone", "--check").process.wait(60) == 0
+    assert node.start("dir gone").process.wait(60) == 2
+    node.logs("Mount its volume")
+    assert not node.file.with_name("gone").exists()
+    assert node.start("dir gone", "--dir", node.file.with_name("gone")).ask("PING", None)
