@@ -122,7 +122,7 @@ def of_flags(
         is_line = flag[2] not in (None, "=")  # "--maxmemory 1gb" in one word.
         start = _of_line(as_bytes(word[2:] if is_line else written), origin, 0)
         values = [flag[3]] if flag[2] == "=" else list(start.values)
-        if left and not values and not left[0].startswith("--") and left[0] not in own:
+        if left and not values and _is_first_value(left[0], start.name, own):
             values.append(left.popleft())
             is_of_redis |= bool(_LIKE_FLAG.fullmatch(values[0]))
         while left and _is_further_value(left[0], start.name, takes_file=takes_file):
@@ -130,6 +130,11 @@ def of_flags(
         found.append(Directive(written, tuple(values), origin, problem=start.problem))
         is_of_redis |= is_line or origin not in own or (written == "bind" and " " in found[-1].value)
     return (found, [*others, *left]) if is_of_redis else (found, list(words))
+
+
+def _is_first_value(word: str, name: str, own: Collection[str]) -> bool:
+    """As in Redis 7, it may look like a flag, except after those that can stand alone."""
+    return word.partition("=")[0] not in own and not (name in ("save", "sentinel") and word.startswith("--"))
 
 
 def _is_further_value(word: str, name: str, *, takes_file: bool) -> bool:

@@ -128,6 +128,7 @@ def test_a_real_server_reads_the_same_values(program):
         ("protected-mode no", "", "http.listen", "127.0.0.1:6579"),
         ("requirepass a", "--requirepass ''", "client.requirepass", ""),
         ("requirepass a", "--requirepass -b", "client.requirepass", "-b"),
+        ("hz 1", "--save --requirepass --b", "client.requirepass", "--b"),
         (TLS, "", "client.tls", "required"),
         (TLS, "", "tls.verify_clients", True),
         ("tls-auth-clients no\n" + TLS, "", "tls.verify_clients", False),
