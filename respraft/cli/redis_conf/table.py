@@ -95,7 +95,7 @@ _SETTINGS: Final = """
 _SPECIAL: Final = """
     aclfile bind client-output-buffer-limit client-query-buffer-limit cluster-enabled databases dir include
     maxclients maxmemory maxmemory-policy min-replicas-to-write port protected-mode proto-max-bulk-len
-    tls-auth-clients tls-port unixsocketperm user
+    loadmodule tls-auth-clients tls-port unixsocketperm user
 """
 
 _NO_DUMPS: Final = "every write is on disk before its reply, but only SAVE and BGSAVE write an RDB file"
@@ -136,11 +136,6 @@ _RULES: Final = {
     ),
     "gopher-enabled rdma-port": _refused("a node does not speak this protocol. Remove it", unless="no|0"),
     "import-mode": _refused("keys always expire. Remove it, and use `respraft import`", unless="no"),
-    "loadmodule": _refused(
-        "a node loads no modules. JSON and search are built in, and take no arguments. Remove it if no "
-        "application needs it",
-        unless=r"(\S*/)?(lib)?(rejson|redisjson|redisearch|(valkey[-_]?)?(json|search|lua))\.so",
-    ),
     "lua-enable-deprecated-api lua-enable-insecure-api": _refused(
         "the Lua sandbox cannot be opened. Remove it, and test your scripts", unless="no"
     ),

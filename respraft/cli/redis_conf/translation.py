@@ -36,6 +36,7 @@ _ADDRESSES_MAX: Final = 16
 _SIZE: Final = Limits(0, 1 << 64, is_size=True)
 _COUNT: Final = Limits(0, INT32_MAX)
 _EVICTION: Final = re.compile(r"(allkeys|volatile)-(lru|lfu|lrm|random)|volatile-ttl")
+_BUILT_IN: Final = re.compile(r"(lib)?(rejson|redisjson|redisearch|(valkey[-_]?)?(json|search|lua))\.so")
 
 
 def translated(in_file: Iterable[Directive] | None, flags: Iterable[Directive]) -> Translated:
@@ -256,6 +257,21 @@ class _Translation:
             raise ConfigError(f"there are {DATABASES}. Remove it if no application selects a higher one")
         if count < DATABASES:
             self._ignore(each, f"there are always {DATABASES}")
+        else:
+            self._idle.add(each.written)
+
+    def _on_loadmodule(self, each: Directive) -> None:
+        if not each.value.strip():
+            raise ConfigError("it takes the path of a module")
+        path, *arguments = re.split(r"(?<=\.so)\s+", each.values[0], maxsplit=1)
+        module = Path(path).name
+        if not _BUILT_IN.fullmatch(module.lower()):
+            raise ConfigError(
+                f"a node loads no modules. JSON and search are built in. Remove {module} if no application "
+                "needs it"
+            )
+        if arguments or each.values[1:]:
+            self._warnings.append(f"ignoring the arguments of {module}: it is built in, and takes none")
         else:
             self._idle.add(each.written)
 

@@ -312,3 +312,10 @@ def test_flags_of_redis_bring_its_defaults():
     Path("a.toml").write_text("client.max_clients = 5")
     client = of_line("server a.toml --include redis.conf").client
     assert (client.standalone, client.max_clients) == (False, 5)
+
+
+def test_each_refused_module_is_named_and_arguments_of_search_only_warn():
+    _, first, second = refusal("hz 1", "--loadmodule /a/bloom.so hunter2 --loadmodule gears.so").splitlines()
+    assert "bloom.so" in first and "gears.so" in second
+    [warning] = of_line("server --loadmodule /a/redisearch.so MAXSEARCHRESULTS 10000").warnings
+    assert "arguments of redisearch.so" in warning
