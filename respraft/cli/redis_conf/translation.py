@@ -75,6 +75,8 @@ class _Translation:
             lines = list(self._refusals)
             lines[REFUSALS_MAX:] = ["and more"] if lines[REFUSALS_MAX:] else []
             raise ConfigError("\n  ".join(["these settings of Redis cannot be used:", *lines]))
+        if self._has_file and "save" not in self._last:
+            self._ignored.setdefault(TABLE["save"].text, set()).add("the default save points")
         ignored = [f"ignoring {', '.join(sorted(names))}: {why}" for why, names in self._ignored.items()]
         rest = OfRedis(
             has_file=self._has_file,

@@ -135,7 +135,7 @@ def test_a_real_server_reads_the_same_values(program):
         ("client-query-buffer-limit 1mb\nproto-max-bulk-len 2mb", "", "client.bulk_bytes_max", 960 << 10),
         ("client-output-buffer-limit pubsub 1k 0 0 slave 1 1 1", "", "client.subscriber_bytes_max", 1000),
         ("maxmemory 1gb", "", "node.memory_bytes", 0),
-        ("maxmemory 1gb\nmaxmemory-policy allkeys-lru", "--maxmemory 0", "warnings", ()),
+        ("maxmemory 1gb\nmaxmemory-policy allkeys-lru", "--maxmemory 0 --save", "warnings", ()),
         ("slaveof a 1\nreplicaof NO ONE\nloadmodule /lib/rejson.so\nsave ''", "", "warnings", ()),
         ("[storage]\nappendonly = true", "", "storage.appendonly", "yes"),
     ],
@@ -319,3 +319,8 @@ def test_each_refused_module_is_named_and_arguments_of_search_only_warn():
     assert "bloom.so" in first and "gears.so" in second
     [warning] = of_line("server --loadmodule /a/redisearch.so MAXSEARCHRESULTS 10000").warnings
     assert "arguments of redisearch.so" in warning
+
+
+def test_a_file_without_save_has_the_save_points_of_redis():
+    [warning] = configured("hz 1").warnings
+    assert "only SAVE and BGSAVE" in warning
