@@ -43,14 +43,14 @@ def _refused(text: str, unless: str = "") -> Rule:
 _IDLE: Final = """
     active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us active-defrag-ignore-bytes
     active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper
-    active-expire-effort activedefrag activerehashing always-show-logo aof-disable-auto-gc
-    aof-rewrite-cpulist aof-rewrite-incremental-fsync aof-timestamp-enabled aof-use-rdb-preamble
-    aof_rewrite_cpulist appendfsync array-slice-size array-sparse-kmax array-sparse-kmin
-    auto-aof-rewrite-min-size auto-aof-rewrite-percentage availability-zone bgsave-cpulist bgsave_cpulist
-    bind-source-addr bio-cpulist bio_cpulist cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down
-    cluster-allow-replica-migration cluster-announce-bus-port cluster-announce-human-nodename
-    cluster-blacklist-ttl cluster-compatibility-sample-ratio cluster-config-file cluster-config-save-behavior
-    cluster-databases cluster-link-sendbuf-limit cluster-manual-failover-timeout cluster-message-gossip-perc
+    active-expire-effort activedefrag activerehashing always-show-logo aof-disable-auto-gc aof-rewrite-cpulist
+    aof-rewrite-incremental-fsync aof-timestamp-enabled aof-use-rdb-preamble aof_rewrite_cpulist appendfsync
+    array-slice-size array-sparse-kmax array-sparse-kmin auto-aof-rewrite-min-size auto-aof-rewrite-percentage
+    availability-zone bgsave-cpulist bgsave_cpulist bind-source-addr bio-cpulist bio_cpulist
+    cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down cluster-allow-replica-migration
+    cluster-announce-bus-port cluster-announce-human-nodename cluster-blacklist-ttl
+    cluster-compatibility-sample-ratio cluster-config-file cluster-config-save-behavior cluster-databases
+    cluster-link-sendbuf-limit cluster-manual-failover-timeout cluster-message-gossip-perc
     cluster-migration-barrier cluster-node-timeout cluster-ping-interval cluster-port
     cluster-preferred-endpoint-type cluster-replica-no-failover cluster-replica-validity-factor
     cluster-require-full-coverage cluster-slot-migration-handoff-max-lag-bytes
@@ -78,7 +78,7 @@ _IDLE: Final = """
     replica-lazy-flush replica-priority replica-read-only replica-serve-stale-data sanitize-dump-payload
     server-cpulist server_cpulist set-proc-title shutdown-timeout slot-migration-max-failover-repl-bytes
     slowlog-entry-max-argc slowlog-entry-max-string-len stop-writes-on-bgsave-error stream-idmp-duration
-    stream-idmp-maxsize supervised syslog-facility syslog-ident tcp-backlog tcp-keepalive
+    stream-idmp-maxsize supervised syslog-facility syslog-ident tcp-backlog tcp-keepalive tcp-keepalive-probes
     tls-auto-reload-interval tls-client-cert-file tls-client-key-file tls-client-key-file-pass
     tls-dh-params-file tls-prefer-server-ciphers tls-session-cache-size tls-session-cache-timeout
     tls-session-caching use-exit-on-panic vset-force-single-threaded-execution watchdog-period
@@ -94,8 +94,8 @@ _SETTINGS: Final = """
 
 _SPECIAL: Final = """
     aclfile bind client-output-buffer-limit client-query-buffer-limit cluster-enabled databases dir include
-    maxclients maxmemory maxmemory-policy min-replicas-to-write port protected-mode proto-max-bulk-len
-    loadmodule tls-auth-clients tls-port unixsocketperm user
+    loadmodule maxclients maxmemory maxmemory-policy min-replicas-to-write port protected-mode
+    proto-max-bulk-len tls-auth-clients tls-port unixsocketperm user
 """
 
 _NO_DUMPS: Final = "every write is on disk before its reply, but only SAVE and BGSAVE write an RDB file"
