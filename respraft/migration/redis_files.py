@@ -7,6 +7,7 @@ has run, or was restored or repaired           warns
 has swapped, and a Redis has written since     is refused: only the operator knows which data is right
 """
 
+import re
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
@@ -14,6 +15,7 @@ import msgspec
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
+from respraft.config.file import content_of
 from respraft.migration.dump_file import DumpFile
 from respraft.migration.redis_directory import MANIFEST, MARK, NOTE
 from respraft.rdb.file_reader import fields_of
@@ -140,16 +142,16 @@ def _refuse_unless_alone(config: Config, source: Path) -> None:
         problem = "this node waits for RAFT.CLUSTER INIT or JOIN. Set cluster.init = true, or move it away"
     elif 0 < cluster.feature_level_max < FEATURE_LEVEL:
         problem = f"loading needs feature level {FEATURE_LEVEL}. Remove cluster.feature_level_max"
-    elif _is_one_shard(config.node.data_dir / "nodes.conf"):
-        problem = f"nodes.conf shows that it is only one shard of a Redis Cluster. Instead, {imports}"
+    elif lists_other_nodes(config.node.data_dir / "nodes.conf"):
+        problem = f"nodes.conf shows that it may be only one shard of a Redis Cluster. Instead, {imports}"
     else:
         return
     raise ConfigError(f"{source} has data of Redis, but {problem}. See docs/swap.md. Nothing was changed")
 
 
-def _is_one_shard(nodes: Path) -> bool:
-    """Tell whether several nodes have slots, which follow the eighth word of a line."""
-    return nodes.is_file() and sum([len(line.split()) > 8 for line in nodes.read_bytes().splitlines()]) > 1
+def lists_other_nodes(path: Path) -> bool:
+    """Tell whether there is a nodes.conf of a Redis Cluster with several nodes. Raises ConfigError."""
+    return _is_there(path) and len(re.findall(rb"(?m)^[0-9a-f]{40} ", content_of(path))) > 1
 
 
 def _noted(data_dir: Path) -> Stamps | None:

@@ -24,6 +24,7 @@ from respraft.engine.acl.rules import User, changed, has_spaces, stored_form
 from respraft.engine.acl.users import DEFAULT
 from respraft.keyspace.rows.record import DATABASES
 from respraft.logs import printable
+from respraft.migration.redis_files import lists_other_nodes
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.settings import SETTINGS
 
@@ -308,8 +309,7 @@ class _Translation:
         if not is_cluster:
             return
         path = self._includes.path(self._value("cluster-config-file", "nodes.conf"))
-        nodes = content_of(path) if os.path.lexists(path) else b""
-        if len(re.findall(rb"(?m)^[0-9a-f]{40} ", nodes)) > 1:
+        if lists_other_nodes(path):
             raise ConfigError(
                 f"{path} lists other nodes, and a node cannot be a part of a Redis Cluster. Start it in "
                 "another directory, and copy all shards with `respraft import`"

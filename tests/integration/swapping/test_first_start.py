@@ -121,7 +121,7 @@ def test_a_first_start_loads_what_redis_would_and_leaves_its_files(tmp_path, fil
         (aof(SET + bytes(9) + SET), YES, "no command"),
         ({"dump.rdb": rdb(database=16)}, "", "would be left out"),
         (aof(SET + commands("BF.ADD filter a")), "", "would be left out"),
-        (RDB | {"nodes.conf": b"id h:1 master - 0 0 1 connected 7\n" * 2}, "", "one shard"),
+        (RDB | {"nodes.conf": b"%040d h:1 master\n" % 7 * 2}, "", "one shard"),
         (RDB, 'id = 1\n[cluster]\nmembers = "1=127.0.0.1:1,2=127.0.0.1:2"', "alone.*--join.*respraft import"),
         (AOF, '[cluster]\njoin = ["127.0.0.1:1"]', "alone.*--join.*respraft import"),
         (RDB, "sharded = true", "sharded cluster"),
