@@ -1,6 +1,8 @@
 """Moves data from Redis to respraft, and back.
 
 export.py        writes an RDB file from a snapshot of a node or from a backup
+redis_directory.py  puts that file where a Redis loads it
+dump_file.py     the RDB file that SAVE keeps in a data directory
 commands.py      turns the entries of an RDB file into commands, and divides large commands
 target.py        sends commands to a node in batches, and repeats those that it has not executed
 router.py        sends each command to the group of a sharded cluster that owns its slot
