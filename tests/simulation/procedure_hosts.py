@@ -146,7 +146,10 @@ class Site:
             site=self,
             groups=self.groups,
             compat=SimpleNamespace(has_commands_of=lambda _level: True),
-            config=SimpleNamespace(node=SimpleNamespace(group=0, sharded=self.needs_map)),
+            config=SimpleNamespace(
+                node=SimpleNamespace(group=0, sharded=self.needs_map),
+                client=SimpleNamespace(standalone=False),
+            ),
             revisions_for_repair=lambda: self.machine.revisions.for_repair(self.next_log_time_ms()),
             has_indexes=self.machine.has_indexes,
             data_weight=lambda: 0,
