@@ -77,8 +77,15 @@ def test_a_handshake_that_cannot_end_fails(port: int, name: str) -> None:
 
 
 def test_handshakes_take_turns_and_those_that_wait_for_a_hung_node_fail_together() -> None:
+    attempts = []
+
+    class Counting(Resolver):
+        async def resolve(self, host):
+            attempts.append(host)
+            return await super().resolve(host)
+
     async def dial() -> None:
-        dialer = Dialer(tls_for("node.test"), (), timeout_s=0.5)
+        dialer = Dialer(tls_for("node.test"), (), resolver=Counting(), timeout_s=0.5)
         outcomes = [Outcome() for _ in range(10 * HANDSHAKES_MAX)]
         for each in outcomes:
             dialer.connect(f"{LOOPBACK}:{server.getsockname()[1]}", each)
@@ -86,11 +93,7 @@ def test_handshakes_take_turns_and_those_that_wait_for_a_hung_node_fail_together
 
     with socket.create_server((LOOPBACK, 0), backlog=2 * HANDSHAKES_MAX) as server:
         uvloop.run(dial())
-        server.setblocking(False)
-        for _ in range(HANDSHAKES_MAX):
-            server.accept()[0].close()
-        with pytest.raises(BlockingIOError):
-            server.accept()
+    assert len(attempts) == HANDSHAKES_MAX
 
 
 def test_an_announced_address_may_be_malformed_or_that_of_the_proxy(port: int) -> None:
