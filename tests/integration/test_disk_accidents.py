@@ -24,6 +24,8 @@ def tear(data: Path, lost_pages: tuple[int, ...]) -> None:
     """Add a write of five pages to the log of a stopped node, torn by a power failure during its sync."""
     image = data.with_name("image")
     with closing(open_log(data, 0, "")) as log:
+        # RocksDB deletes the files of the previous process in the background.
+        eventually(lambda: len([*data.glob("raft/*.log"), *data.glob("raft/MANIFEST-*")]) == 2)
         start, last = wal(data).stat().st_size, log.last_index()
         log.append(log.hard_state(), [Entry(last + 1, log.term(last), 0, KIND_NORMAL, noise(18_000))])
         shutil.copytree(data, image)
