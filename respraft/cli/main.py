@@ -391,6 +391,10 @@ def _check(config: Config, of_certificates: list[str]) -> int:
         print(f"respraft: warning: {warning}", file=sys.stderr)
     if config.redis.idle:
         print(f"respraft: {_idle(config)}", file=sys.stderr)
+    from respraft.migration.redis_files import decide
+
+    if source := decide(config).source:
+        warn(f"the first start will load {source}")
     with printing():
         print(effective(config), end="")
     return 0

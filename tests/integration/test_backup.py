@@ -154,7 +154,7 @@ def test_files_in_the_style_of_redis_name_their_command(tmp_path: Path) -> None:
     assert "`respraft import`" in refused("restore", tmp_path / "dump.rdb", "--dir", tmp_path / "new")
     ended = respraft("server", "--check", "--dir", tmp_path)
     said = " ".join((ended.stdout + ended.stderr).split())
-    assert "dump.rdb. To get its data, use `respraft import`" in said
+    assert f"the first start will load {tmp_path}/dump.rdb" in said
     assert "old.backup. To get its data, use `respraft restore`" in said
 
 
