@@ -25,6 +25,9 @@ Command = tuple[bytes, ...]
 
 TAKERS: Final = (b"BLPOP", b"BLMPOP", b"BLMOVE", b"BZPOPMIN", b"XREADGROUP")
 
+RELAY: Final = b"return redis.pcall(unpack(ARGV))"
+"""A script that runs its arguments as a command."""
+
 
 class Error(NamedTuple):
     """An error reply."""
@@ -57,6 +60,11 @@ def as_modelled(reply: Any) -> Any:
     if isinstance(reply, Exception):
         return TOO_MUCH if TOO_MUCH.code in str(reply) else Error(str(reply).split()[0])
     return reply
+
+
+def in_script(command: Command, keys: Sequence[bytes]) -> Command:
+    """Return a script that names these keys, and does what the command does."""
+    return b"EVAL", RELAY, b"%d" % len(keys), *keys, *command
 
 
 def keys_of(command: Command) -> Sequence[bytes]:
@@ -193,6 +201,8 @@ class Queues:
                 for inner, inner_reply in zip(commands, reply, strict=True):
                     self.executed(index, tuple(inner), inner_reply)
             return
+        if command[:2] == (b"EVAL", RELAY):
+            command = command[3 + int(command[2]) :]
         state = self.states[-1]
         if reply not in (TOO_MUCH, Error("ERR")):  # Neither changes anything.
             state, right = run(state, command)

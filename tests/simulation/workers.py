@@ -38,6 +38,9 @@ _NEW_GROUP: Final = (b"XGROUP", b"CREATE", STREAM, b"g", b"$", b"MKSTREAM")
 def draw_bundle(rng: random.Random, numbers: Iterator[int]) -> list[Command]:
     """Return commands that push jobs, take them away, or remove a queue. `numbers` makes each job unique."""
     commands = [each for _ in range(rng.choice((1, 1, 2, 3))) for each in _produce(rng, numbers)]
+    if rng.random() < 0.3:  # These scripts also name keys that they leave alone.
+        others = rng.sample((*LISTS, WORK, *HEAPS, STREAM), rng.choice((0, 1, 6)))
+        commands = [queues.in_script(each, [*others, each[1]]) for each in commands]
     if rng.random() < 0.2:
         return [tuple(encode_transaction(list(map(list, commands)), [queues.DATABASE] * len(commands)))]
     return commands

@@ -79,6 +79,8 @@ class BlockedClient:
         self.state = WaitState.NEW
         self.tried: Request | None = None
         """The try that is under way, in the states FIRST_TRY and TRIED."""
+        self.guesses: list[int] = []
+        """A hash of the script of each guess so far (`wait_queues.py`)."""
         self.late = False
         """The time is over."""
         self.ending: Reply | None = None
@@ -157,7 +159,7 @@ class BlockedClient:
 class Request:
     """A try or a read barrier for some clients. For the replica it is a client of its own."""
 
-    __slots__ = ("_answered", "_failed", "clients", "key")
+    __slots__ = ("_answered", "_failed", "clients", "is_guess", "key")
 
     def __init__(
         self,
@@ -169,6 +171,8 @@ class Request:
         self.clients = clients
         self.key = key
         """The key whose elements a try is expected to take. None: any key."""
+        self.is_guess = False
+        """The try follows a command that may push nothing."""
         self._answered = answered
         self._failed = failed
 

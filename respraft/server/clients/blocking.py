@@ -118,7 +118,15 @@ class BlockedClients:
         self.proxied: dict[Client, Proxied] = {}
         """Such connections add themselves."""
         self.queues = WaitQueues(
-            owner, self._by_client, loop, lookup, clock_s, self._try, self._try_together, self._finish
+            owner,
+            self._by_client,
+            loop,
+            lookup,
+            clock_s,
+            self._try,
+            self._try_together,
+            self._finish,
+            self._is_admitted,
         )
         self._keys_bytes = 0
         self._keys_max = keys_max
@@ -227,6 +235,10 @@ class BlockedClients:
         slots, definition = self._owner.slots, blocked.definition
         rejection = admit(None, definition, blocked.args, False, slots, lambda _args: definition)
         return None if rejection is None else rejection.error
+
+    def _is_admitted(self, blocked: BlockedClient) -> bool:
+        """Tell whether the ACL rules and the slots of this group allow a try."""
+        return _rejection(blocked) is None and (self._owner.slots is None or self._misplaced(blocked) is None)
 
     def take_answers(self, answers: Iterable[Answer]) -> Iterable[Answer]:
         """Take those answers of a turn that belong to tries and barriers, and return the others."""
@@ -426,7 +438,9 @@ class BlockedClients:
                 self.proxied[blocked.client].waits_with(reply.args)
             blocked.args = reply.args
         elif blocked.state is WaitState.BLOCKED and isinstance(reply, ReplyError):
-            reply = _late_error(self._owner, blocked, reply)
+            reply = _late_error(self._owner, blocked, reply, is_guess=answer.client.is_guess)
+            if counted and is_nil(reply):
+                self._meter.of(blocked.definition.name).failed -= 1
             is_last = False
         if not is_nil(reply):
             self._finish(blocked, (_rejection(blocked) if blocked.reads else None) or reply, counted=counted)
@@ -506,10 +520,12 @@ def _rejection(blocked: BlockedClient) -> ReplyError | None:
     return None if rejection is None else rejection.error
 
 
-def _late_error(owner: Owner, blocked: BlockedClient, error: ReplyError) -> Reply:
+def _late_error(owner: Owner, blocked: BlockedClient, error: ReplyError, *, is_guess: bool) -> Reply:
     """Return the reply to a blocked client, as Redis has it if a key is not what it was."""
     if error.code not in ("NOGROUP", "WRONGTYPE"):
         return error
+    if is_guess and blocked.group is None:  # Perhaps nothing has woken it. Otherwise another try follows.
+        return NULL_ARRAY
     ready = owner.ready_keys()
     if ready.compat.redis_7_4 and (blocked.group is not None or blocked.finds(owner, ready)):
         return error

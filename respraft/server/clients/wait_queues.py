@@ -4,6 +4,9 @@
   change of a key would not be enough: another client may take the element first, and bring one back.
 * **A push by a client of this node** brings a try with it, in the same log entry. So a blocked client gets
   the element as soon as the push is answered, and other nodes do not try their clients for it.
+* **A script may push** to each key that it names, so it brings a try too: a *guess*. So does a push inside
+  RAFT.ONCE or RAFT.IF. A guess may find nothing. So until it is answered, later pushes bring no tries for the
+  clients behind it, which would overtake it. A client gets only a few guesses, and then relies on effects.
 * **XREADGROUP CLAIM** also waits for the time at which a pending entry has been idle for long enough. A timer
   brings a try then. This node only estimates the log's time: the try decides.
 """
@@ -15,12 +18,21 @@ from itertools import islice
 from typing import Final
 
 from respraft.engine.acl.users import all_attributed, original
-from respraft.engine.catalog.definition import Args, Definition
+from respraft.engine.catalog.definition import (
+    CALLS,
+    WRAPPER_ARGUMENTS,
+    WRAPS,
+    Args,
+    Definition,
+    Kind,
+    keys_of,
+)
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import DATABASE_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction, is_slow_to_decode
 from respraft.engine.ready_keys import ReadyKeys
+from respraft.engine.slot_check import DEPTH_MAX
 from respraft.keyspace.rows.record import STREAM
 from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
@@ -38,6 +50,15 @@ PORTION_MAX: Final = 5_000
 
 BATCH_BYTES_MAX: Final = 16 << 20
 """Memory of the clients whose tries may be one transaction."""
+
+GUESSES_MAX: Final = 16
+"""Guesses during one blocking command. All but the last one have found nothing."""
+
+SCRIPT_GUESSES_MAX: Final = 2
+"""Those for the same script, so that one which never pushes leaves guesses for the others."""
+
+GUESS_BYTES_MAX: Final = 64 << 10
+"""A client with more memory, or about 100 keys, gets no guesses."""
 
 CLAIM_PAUSE_S: Final = 0.01
 """Pause after a try for an idle entry has found nothing, because this node's clock is ahead of the log's."""
@@ -71,6 +92,18 @@ class Claimers:
             self.timer = None
 
 
+class Pushed:
+    """The keys to which the writes of a bundle push."""
+
+    __slots__ = ("perhaps", "surely")
+
+    def __init__(self) -> None:
+        self.surely: list[tuple[Name, int]] = []
+        """Each with its type. Such a push may still fail."""
+        self.perhaps: list[tuple[Name, int]] = []
+        """Each with a hash of its script. Only keys that clients wait for."""
+
+
 class WaitQueues:
     """Implements `EffectReceiver`."""
 
@@ -84,14 +117,16 @@ class WaitQueues:
         try_one: Callable[[BlockedClient, Name, list[Name] | None], None],
         try_together: Callable[[list[BlockedClient], Name, Args], None],
         finish: Callable[[BlockedClient, Reply], None],
+        is_admitted: Callable[[BlockedClient], bool],
     ) -> None:
-        """Begin empty. `BlockedClients` keeps `clients` up to date, and gives the last three functions."""
+        """Begin empty. `BlockedClients` keeps `clients` up to date, and gives the last four functions."""
         self._owner = owner
         self._clients = clients
         self._loop = loop
         self._try = try_one
         self._try_together = try_together
         self._finish = finish
+        self._is_admitted = is_admitted
         self._lookup = lookup
         self._clock_s = clock_s
         # For each key and queue those who wait; the first one has waited longest.
@@ -142,11 +177,17 @@ class WaitQueues:
             return
         if self._owner.holds_writes():  # The push may be refused. Otherwise its effect brings the try.
             return
-        pushes = self._pushes_of(bundle)
-        pushed = {name for name, _ in pushes}
+        pushed = self._pushes_of(bundle)
+        if pushed.surely:
+            self._try_behind(pushed)
+        if pushed.perhaps:
+            self._guess(pushed.perhaps, is_atomic=len(bundle.writes) == 1)
+
+    def _try_behind(self, pushed: Pushed) -> None:
+        names = {name for name, _ in pushed.surely}
         first: Name | None = None
         steps = keys = 0
-        for name, kind in pushes:  # The list grows, because a try of BLMOVE is a push, too.
+        for name, kind in pushed.surely:  # The list grows, because a try of BLMOVE is a push, too.
             queues = self._queues.get(name)
             if queues is None or self._owner.ready_keys().type_of(*name) not in (0, kind):
                 continue
@@ -162,11 +203,46 @@ class WaitQueues:
                 # A client with several keys may get what is left in the first key of the bundle. And its try
                 # would prefer a key in front of that one, although it is filled later.
                 if len(blocked.keys) == 1 or (
-                    name == first and pushed.isdisjoint(blocked.keys_in_front(name))
+                    name == first and names.isdisjoint(blocked.keys_in_front(name))
                 ):
                     self._try(blocked, name, None)
                     if blocked.waits.for_keys is None:
-                        self._add_push(pushes, blocked.database, blocked.args)
+                        self._add_push(pushed, blocked.database, blocked.args)
+
+    def _guess(self, pushes: list[tuple[Name, int]], *, is_atomic: bool) -> None:
+        """Try one client for each push that may happen. `is_atomic`: one command has all of them."""
+        requests: list[Request] = []
+        steps = keys = 0
+        for name, script in pushes:  # This list grows, too.
+            for queue_name, queue in self._queues.get(name, {}).items():
+                steps += 1
+                if steps > TRIES_MAX or keys > PORTION_MAX:
+                    break
+                blocked = _next_taker(queue, queue_name[0])
+                if blocked is None or not _has_guess_left(blocked, script):
+                    continue
+                keys += blocked.key_count
+                if self._may_guess(blocked, is_atomic=is_atomic):
+                    blocked.guesses.append(script)
+                    self._try(blocked, name, None)
+                    assert blocked.tried is not None, "its answer comes in a later pass"
+                    requests.append(blocked.tried)
+                    moves = blocked.definition.pushes
+                    if moves is not None:
+                        pushes.append(((blocked.database, blocked.args[moves[0]]), script))
+        for request in requests:  # Only now: no push lies between these tries, so they keep their order.
+            request.is_guess = True
+
+    def _may_guess(self, blocked: BlockedClient, *, is_atomic: bool) -> bool:
+        """Tell whether a try is right for a client, whichever of its keys get elements, if any."""
+        ready, kind = self._owner.ready_keys(), blocked.waits.type
+        if len(blocked.keys) > 1 and not (is_atomic and ready.compat.redis_7_4):
+            return False  # The key that is filled first must serve it.
+        for name in blocked.keys:
+            is_next = _next_taker(self._queues[name][blocked.queue], kind) is blocked
+            if not is_next or ready.type_of(*name) not in (0, kind):
+                return False
+        return not ready.has_no_room_for(blocked.definition) and self._is_admitted(blocked)
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
         """Try clients for whose keys something has happened."""
@@ -199,26 +275,48 @@ class WaitQueues:
     def _keys_of_consumers(self) -> dict[Name, int]:
         return {name: 0 for each in self._clients.values() if each.group is not None for name in each.keys}
 
-    def _pushes_of(self, bundle: Bundle) -> list[tuple[Name, int]]:
-        """Return key and type of each push in a bundle, also inside transactions. A push may still fail."""
-        pushes: list[tuple[Name, int]] = []
+    def _pushes_of(self, bundle: Bundle) -> Pushed:
+        """Return the pushes of a bundle, also those inside transactions."""
+        pushed = Pushed()
         for args in bundle.writes:
             if args[0] == TRANSACTION:
                 if is_slow_to_decode(args):  # Its effects bring the tries.
                     continue
                 transaction = decode_transaction(args)
                 for database, inner in zip(transaction.databases, transaction.commands, strict=True):
-                    self._add_push(pushes, database, inner)
+                    self._add_push(pushed, database, inner)
             else:
-                self._add_push(pushes, bundle.database, args)
-        return pushes
+                self._add_push(pushed, bundle.database, args)
+        return pushed
 
-    def _add_push(self, pushes: list[tuple[Name, int]], database: int, args: Args) -> None:
+    def _add_push(self, pushed: Pushed, database: int, args: Args) -> None:
         args = original(args)
         definition = self._lookup(args[0])
         if definition is not None and definition.pushes is not None:
             position, kind = definition.pushes
-            pushes.append(((database, args[position]), kind))
+            pushed.surely.append(((database, args[position]), kind))
+        elif definition is not None and definition.flags & CALLS:
+            self._add_calls(pushed, database, definition, args)
+
+    def _add_calls(self, pushed: Pushed, database: int, definition: Definition, args: Args) -> None:
+        """Add what a script or a wrapper may push. Nothing has checked a wrapped command yet."""
+        for _ in range(DEPTH_MAX):
+            if not definition.flags & WRAPS:
+                break
+            args = args[WRAPPER_ARGUMENTS:]
+            wrapped = self._lookup(args[0])
+            if wrapped is None or len(args) < wrapped.args_min:
+                return
+            definition = wrapped
+        if definition.pushes is not None:
+            keys = [args[definition.pushes[0]]]
+        elif definition.flags & CALLS and definition.kind is Kind.WRITE:
+            keys = keys_of(definition, args)[:PORTION_MAX]
+        else:
+            return
+        awaited = [key for key in keys if (database, key) in self._queues]
+        if awaited:
+            pushed.perhaps += [((database, key), hash(args[1])) for key in dict.fromkeys(awaited)]
 
     def _serve(self, names: Mapping[Name, int]) -> None:
         """Try as many of the clients blocked on these keys as would find something.
@@ -408,11 +506,20 @@ class WaitQueues:
         return True
 
 
+def _has_guess_left(blocked: BlockedClient, script: int) -> bool:
+    if blocked.late or blocked.memory_bytes > GUESS_BYTES_MAX:
+        return False
+    return len(blocked.guesses) < GUESSES_MAX and blocked.guesses.count(script) < SCRIPT_GUESSES_MAX
+
+
 def _next_taker(queue: dict[BlockedClient, None], kind: int) -> BlockedClient | None:
-    """Return the first client of a queue that is not tried yet, if it takes elements of this type."""
+    """Return the first client of a queue that is not tried yet, if it takes elements of this type, and no
+    client in front of it has a guess under way."""
     for place, blocked in enumerate(queue):
         if blocked.reads or blocked.waits.type != kind or place == TRIES_MAX:
             break
         if blocked.tried is None:
             return blocked
+        if blocked.tried.is_guess:
+            break
     return None

@@ -22,7 +22,7 @@ from tests.simulation.proxied.history import (
     Subscription,
     tokens_in,
 )
-from tests.simulation.queues import Command, Error
+from tests.simulation.queues import Command, Error, in_script
 
 DATABASES: Final = (SHARED, SHARED + 1)
 USER: Final = b"app"
@@ -256,7 +256,8 @@ class Commands:
             assert type(reply) is int and reply > 0, f"the push of {token!r} gets {reply!r}"
             self._history.pushed.add(token)
 
-        return Step((b"ZADD", key, b"1", token) if key == SORTED else (b"RPUSH", key, token), check)
+        push = (b"ZADD", key, b"1", token) if key == SORTED else (b"RPUSH", key, token)
+        return Step(in_script(push, (*LISTS, SORTED)) if self._rng.random() < 0.3 else push, check)
 
     def _pop(self) -> list[Step]:
         timeout, key = self._rng.choice((b"0", b"0.05", b"0.5")), self._rng.choice(LISTS)

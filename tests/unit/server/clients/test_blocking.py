@@ -47,7 +47,7 @@ class Loop(FakeTimers):
         self.soon.append(callback)
 
 
-class _Pusher:
+class Pusher:
     """A client that does not care for replies."""
 
     def answer(self, answer: Answer) -> None: ...
@@ -110,7 +110,7 @@ class Node:
         """Submit a command of another client of this node, or a transaction of several commands."""
         commands = [[word.encode() for word in shlex.split(line)] for line in lines]
         command = encode_transaction(commands, [0] * len(commands)) if len(commands) > 1 else commands[0]
-        self.submit(Bundle(_Pusher(), 0, [command], [], 0))
+        self.submit(Bundle(Pusher(), 0, [command], [], 0))
         self.finish()
 
     def __call__(self, *lines: str) -> None:
