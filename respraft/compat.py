@@ -204,6 +204,8 @@ class Compat:
         """RAFT.SKIP gives up writes that clients may have seen, and says so as a restore does."""
         self.charges_search_lengths: Final = level >= 6
         """FT.* commands pay for long names, keys, values and definitions (`search/work.py`)."""
+        self.searches_in_bulk: Final = level >= 6
+        """Queries skip terms, read rows in blocks, and foresee their limit. Only their charges differ."""
         self.old_indexes_keep_terms: Final = level >= 6
         """A query on an index of level 4 reads numbers, escapes and fields as at that level."""
         self.excuses_starved_workers: Final = level >= 6

@@ -30,6 +30,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import cached_property, partial
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -40,6 +41,7 @@ from respraft.costs import (
     ENTRY_BYTES_PER_STEP,
     POSTING_BYTES_PER_STEP,
     POSTING_STEPS,
+    SEEK_STEPS,
     STEM_ELEMENTS,
     STEPS_PER_ELEMENT,
 )
@@ -104,6 +106,10 @@ EXPIRY_KEYS_MAX: Final = 1000
 WORKER_STEPS: Final = 500_000
 """A worker takes further documents up to this, because its start takes as long. Writes wait meanwhile."""
 
+PASSED_ROWS_MIN: Final = 2
+PASSED_ROWS_MAX: Final = 16
+"""A `TermCursor` reads so many rows before it seeks. A seek takes as long as the larger number."""
+
 # The values of the backlog.
 _HAS_STALE: Final = b"s"
 _NEEDS_WORKER: Final = b"w"
@@ -138,6 +144,32 @@ class Head(msgspec.Struct, array_like=True):
 
 _decode_cells: Final = msgpack.Decoder(list[Cell]).decode
 _decode_head: Final = msgpack.Decoder(Head).decode
+
+
+class TermCursor:
+    """Moves forwards over the terms of a field. It steps while terms lie close together, and else seeks."""
+
+    def __init__(self, rows: Rows, field: int, prefix: bytes) -> None:
+        self._rows: Final = rows
+        self._start: Final = _of_field(field)
+        self._high: Final = end_of(self._start + prefix)
+        self._ahead: Iterator[bytes] = iter(())
+        self._patience = PASSED_ROWS_MAX
+
+    def first_from(self, term: bytes) -> bytes | None:
+        """Return the first term that is not below this one, which must be above the last result."""
+        low = self._start + term
+        if low >= self._high:
+            return None
+        for row in islice(self._ahead, self._patience):
+            if row >= low:
+                self._patience = PASSED_ROWS_MAX
+                return row[3 : row.index(0, 3)]
+        self._patience = max(PASSED_ROWS_MIN, self._patience // 2)
+        self._rows.budget.step(SEEK_STEPS)
+        self._ahead = self._rows.keys(low, self._high, held=False)
+        row = next(self._ahead, b"")
+        return row[3 : row.index(0, 3)] if row else None
 
 
 class Index:
@@ -221,6 +253,21 @@ class Index:
             term = row[3 : row.index(0, 3)]
             yield term
             low = _of_field(field) + term + b"\1"
+
+    def cursor(self, field: int, prefix: bytes) -> TermCursor:
+        """Return a cursor over the terms of `vocabulary`. The prefix has at most `TERM_BYTES_MAX`."""
+        return TermCursor(self._rows, field, prefix)
+
+    def initials(self, field: int) -> list[bytes]:
+        """Return prefixes that divide the terms of a field: one byte, or two unless it is ASCII."""
+        cursor, low, found = self.cursor(field, b""), b"", []
+        while (term := cursor.first_from(low)) is not None:
+            self._spend(1)
+            found.append((term + b"\0")[: 2 if b"\x80" <= term < b"\xff" else 1])
+            if term >= b"\xff":
+                break
+            low = end_of(found[-1])
+        return found
 
     def with_number(self, field: int, low: float, high: float) -> Iterator[bytes]:
         """Yield the keys that have a number in a range, once for each such number."""

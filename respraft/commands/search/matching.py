@@ -13,7 +13,7 @@ depend on it, and their changes may be undone. Nor does a read without long comm
 whether it is refused.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge, nsmallest
 from itertools import chain, compress, filterfalse, islice
 from math import inf, pi
@@ -37,6 +37,7 @@ from respraft.keyspace.types.hashes import Hash
 from respraft.search import stems, vectors
 from respraft.search.arithmetic import EARTH_RADIUS_M, distance_m
 from respraft.search.entries import Cell, Entry, Summary, length_of, terms_of
+from respraft.search.fuzzy import Automaton
 from respraft.search.matrix import Matrix
 from respraft.search.nodes import (
     EVERYTHING,
@@ -86,6 +87,7 @@ class Matcher:
         self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
         self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
         self._ctx: Final = ctx
+        self._in_bulk: Final = ctx.compat.searches_in_bulk
         self._index: Final = index
         self._work: Final = work
         self.distances: Final[dict[bytes, dict[bytes, float]]] = {}
@@ -118,7 +120,7 @@ class Matcher:
             self._work.spend(self._index.head().documents)
             candidates = self._index.documents()
         keys = [key for key in dict.fromkeys(candidates) if key is not None and key not in self._overdue]
-        if _is_exact(node):
+        if _is_exact(node, with_fuzzy=self._in_bulk):
             self._work.weigh_keys(keys)
             return keys + self._filter(node, list(self._revised))
         return self._filter(node, keys + list(self._revised))
@@ -181,14 +183,39 @@ class Matcher:
                 for term in piece
             ]
             self._work.spend_on_length(sum(map(len, revised)) // BYTES_PER_ELEMENT)
-            is_text, fitting = self._index.schema.fields[node.field].kind == TEXT, set()
+            is_text = self._index.schema.fields[node.field].kind == TEXT
+            fitting: set[bytes] = set()
             self._work.spend(len(self._index.schema.stop_words or ()) // 16)
-            for term in chain(self._index.vocabulary(node.field, prefix), revised):
+            stored: Iterable[bytes] = ()
+            if self._in_bulk:
+                fitting.update(self._walk(node, prefix[: indexes.TERM_BYTES_MAX], is_text=is_text))
+            else:
+                stored = self._index.vocabulary(node.field, prefix)
+            for term in chain(stored, revised):
                 self._work.spend(SEEK_STEPS // 2)
                 if not (is_text and term.startswith(stems.MARK)) and self._fits(node, term):
                     fitting.add(term)
             self._expanded[node] = sorted(fitting - self._index.schema.stops() if is_text else fitting)
         return self._expanded[node]
+
+    def _walk(self, node: Fuzzy | WordPart, prefix: bytes, *, is_text: bool) -> Iterator[bytes]:
+        """Yield the stored terms that fit, without stems."""
+
+        def by_pattern(term: bytes) -> tuple[bool, bytes]:
+            self._work.spend(1)
+            return self._fits(node, term), term + b"\1"
+
+        judge: Callable[[bytes], tuple[bool, bytes]] = by_pattern
+        if isinstance(node, Fuzzy):
+            judge = Automaton(node.word, node.edits, self._work.spend).judge
+        for initial in [prefix] if prefix else self._index.initials(node.field):
+            if is_text and initial.startswith(stems.MARK):
+                continue
+            cursor, low = self._index.cursor(node.field, initial), initial
+            while (term := cursor.first_from(low)) is not None:
+                fits, low = judge(term)
+                if fits:
+                    yield term
 
     def _fits(self, node: Fuzzy | WordPart, term: bytes) -> bool:
         if isinstance(node, WordPart):
@@ -430,14 +457,16 @@ def _is_prefix(node: WordPart) -> bool:
     return node.part.rfind(0) == 0
 
 
-def _is_exact(node: Node) -> bool:
-    """Tell whether all candidates match."""
+def _is_exact(node: Node, *, with_fuzzy: bool = False) -> bool:
+    """Tell whether all candidates match. Those of a fuzzy word do, but feature level 5 checks them."""
+    if isinstance(node, Fuzzy):
+        return with_fuzzy
     if isinstance(node, Terms):
         return max(map(len, node.terms)) < indexes.TERM_BYTES_MAX
     if isinstance(node, WordPart):
         return _is_prefix(node) and len(node.part) <= indexes.TERM_BYTES_MAX and not node.skipped
     if isinstance(node, Or):
-        return all(map(_is_exact, node.operands)) and EVERYTHING not in node.operands
+        return all(_is_exact(each, with_fuzzy=with_fuzzy) and each != EVERYTHING for each in node.operands)
     return isinstance(node, Range) or node == EVERYTHING
 
 
