@@ -30,7 +30,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import cached_property, partial
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Any, Final
 
 import msgspec
@@ -110,6 +110,12 @@ PASSED_ROWS_MIN: Final = 2
 PASSED_ROWS_MAX: Final = 16
 """A `TermCursor` reads so many rows before it seeks. A seek takes as long as the larger number."""
 
+BLOCK_ROWS: Final = 512
+"""A query reads so many rows at once."""
+
+SCANNED_PER_WANTED: Final = 3
+"""To pass so many rows takes as long as to get one from the store."""
+
 # The values of the backlog.
 _HAS_STALE: Final = b"s"
 _NEEDS_WORKER: Final = b"w"
@@ -121,6 +127,7 @@ _DOCUMENT: Final = b"d"
 _FAILURE: Final = b"f"
 _STALE: Final = b"s"
 _LENGTH: Final = b"l"
+_NO_CELLS: Final = msgpack.encode([])
 
 _Postings = dict[bytes, bytes]
 """Rows of terms and numbers."""
@@ -499,6 +506,33 @@ class RankedIndex(Index):
         for row, count in self._rows.items(low, end_of(low)):
             yield row[len(low) :], int(count or 1)
 
+    def frequency_blocks(self, field: int, term: bytes) -> Iterator[dict[bytes, int]]:
+        """Yield the same in blocks."""
+        low = _of_field(field) + term[:TERM_BYTES_MAX] + b"\0"
+        rows, start = self._rows.items(low, end_of(low)), len(low)
+        while block := {row[start:]: int(count) if count else 1 for row, count in islice(rows, BLOCK_ROWS)}:
+            yield block
+
+    def cells_from(self, first: bytes) -> tuple[list[bytes], list[list[Cell]]]:
+        """Return the keys and the cells of a block of documents."""
+        found = dict(islice(self._rows.items(_DOCUMENT + first, end_of(_DOCUMENT)), BLOCK_ROWS))
+        return [row[1:] for row in found], self._decoded(list(found.values()))
+
+    def cells_of(self, keys: list[bytes]) -> list[list[Cell]]:
+        """Return the cells of a block of keys that lie close together. Other keys than documents have []."""
+        rows, wanted = self._rows, [_DOCUMENT + key for key in keys]
+        between = rows.items(min(wanted), max(wanted) + b"\0")
+        found = dict(islice(between, (SCANNED_PER_WANTED + 1) * len(keys)))
+        for row in filterfalse(found.__contains__, wanted):
+            found[row] = rows.get(row) or _NO_CELLS
+            rows.budget.hold(len(found[row]))
+        return self._decoded(list(map(found.__getitem__, wanted)))
+
+    def _decoded(self, stored: list[bytes]) -> list[list[Cell]]:
+        size = sum(map(len, stored))
+        self._data.budget.step(len(stored) * len(self.schema.fields) + size // ENTRY_BYTES_PER_STEP)
+        return list(map(_decode_cells, stored))
+
     def has_term(self, field: int, term: bytes, key: bytes) -> bool:
         """Tell whether a document has a term that is shorter than `TERM_BYTES_MAX`."""
         return self._rows.get(_of_field(field) + term + b"\0" + key) is not None
@@ -512,7 +546,7 @@ class RankedIndex(Index):
 
     def weight(self, key: bytes) -> int:
         each = 2 * (2 * POSTING_STEPS + self._key_steps(key)) + STEPS_PER_ELEMENT * STEM_ELEMENTS
-        cells = _decode_cells(self._rows.get(_DOCUMENT + key) or b"\x90")
+        cells = _decode_cells(self._rows.get(_DOCUMENT + key) or _NO_CELLS)
         sizes = [Summary(*cell[0]).size for at, cell in enumerate(cells) if cell and self._is_text(at)]
         return (
             2 * STEPS_PER_ELEMENT * len(self.schema.fields) + each * self._different(cells) + sum(sizes) // 8

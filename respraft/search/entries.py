@@ -7,6 +7,7 @@ the document has in the index, so they can be deleted when the document is gone.
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b, sha256
+from operator import add, itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from respraft.costs import (
@@ -168,6 +169,16 @@ def length_of(schema: Schema, cells: Sequence[Cell]) -> int:
     """Return the length of a document in a ranked index."""
     pairs = zip(schema.fields, cells, strict=False)
     return sum([Summary(*cell[0]).length for field, cell in pairs if cell is not None and field.kind == TEXT])
+
+
+def lengths_of(schema: Schema, documents: Sequence[Sequence[Cell]]) -> list[int]:
+    """Do the same for many documents."""
+    lengths, place = [0] * len(documents), Summary._fields.index("length")
+    for position, field in enumerate(schema.fields):
+        if field.kind == TEXT:
+            more = [0 if cell is None else cell[0][place] for cell in map(itemgetter(position), documents)]
+            lengths = list(map(add, lengths, more))
+    return lengths
 
 
 def too_many_terms() -> ReplyError:

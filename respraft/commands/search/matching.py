@@ -36,7 +36,7 @@ from respraft.keyspace.rows.record import HASH, index_key, index_name
 from respraft.keyspace.types.hashes import Hash
 from respraft.search import stems, vectors
 from respraft.search.arithmetic import EARTH_RADIUS_M, distance_m
-from respraft.search.entries import Cell, Entry, Summary, length_of, terms_of
+from respraft.search.entries import Cell, Entry, Summary, length_of, lengths_of, terms_of
 from respraft.search.fuzzy import Automaton
 from respraft.search.matrix import Matrix
 from respraft.search.nodes import (
@@ -69,12 +69,16 @@ SLICE_VECTORS: Final = 600
 """What a turn adds to the cache: about 3 ms. Another client waits for several turns."""
 
 POINT_ELEMENTS: Final = 6
+CELLS_ELEMENTS: Final = 2
 
 TURN_KEYS: Final = 16
 """Of each operand of an intersection."""
 
 _Candidates: TypeAlias = Iterator[bytes | None]
 """Keys, which may repeat. None stands for work that has yielded no key."""
+
+Block: TypeAlias = tuple[list[bytes], Sequence[Sequence[Cell]]]
+"""Keys, and the cells of each."""
 
 
 class Matcher:
@@ -94,7 +98,9 @@ class Matcher:
         """By their name in the query, and by key."""
         self._overdue: Final = self._find_overdue()
         self._revised: Final = {key: entry for key, entry in self._overdue.items() if entry is not None}
-        self._cells: Final = {key: entry.cells for key, entry in self._revised.items()}
+        self._cells: Final[dict[bytes, Sequence[Cell]]] = {
+            key: entry.cells for key, entry in self._revised.items()
+        }
 
     def count_all(self) -> int:
         """Return the number of documents."""
@@ -115,12 +121,15 @@ class Matcher:
             return self._filter(node, among)
         if isinstance(node, Near) and (near := self._not_excluded(node, None, None)) is not None:
             return self._filter(node, near)
-        candidates = self._candidates(node)
+        is_exact = _is_exact(node, with_fuzzy=self._in_bulk)
+        candidates = self._candidates(node, at_once=is_exact and self.scores and self._in_bulk)
         if candidates is None:
             self._work.spend(self._index.head().documents)
             candidates = self._index.documents()
         keys = [key for key in dict.fromkeys(candidates) if key is not None and key not in self._overdue]
-        if _is_exact(node, with_fuzzy=self._in_bulk):
+        if self._in_bulk:  # For `blocks`.
+            keys.sort()
+        if is_exact:
             self._work.weigh_keys(keys)
             return keys + self._filter(node, list(self._revised))
         return self._filter(node, keys + list(self._revised))
@@ -139,21 +148,68 @@ class Matcher:
         """Return a cell of a document."""
         return self._cells_of(key)[field]
 
+    def blocks(self, keys: list[bytes] | None, *, kept: bool = False) -> Iterator[Block]:
+        """Yield the cells of some documents, in their order. None: of all, in the order of their keys.
+
+        Many sorted keys take one pass over the index. Unless `kept`, the caller drops each block.
+        """
+        index, budget = self._index, self._ctx.budget
+        if keys is None:
+            yield from self._all_blocks()
+            return
+        is_dense = len(keys) * indexes.SCANNED_PER_WANTED >= index.head().documents
+        for start in range(0, len(keys), indexes.BLOCK_ROWS):
+            block = keys[start : start + indexes.BLOCK_ROWS]
+            is_new = is_dense and not all(map(self._cells.__contains__, block))
+            if is_new and isinstance(index, indexes.RankedIndex) and block == sorted(block):
+                self._work.spend(CELLS_ELEMENTS * len(block))
+                held, cells = budget.held, index.cells_of(block)
+                budget.set_held(budget.held if kept else held)
+                yield block, list(map(self._cells.get, block, cells))
+            else:
+                yield block, list(map(self._cells_of, block))
+
+    def _all_blocks(self) -> Iterator[Block]:
+        index, budget, first = self._index, self._ctx.budget, b""
+        if self._overdue or not isinstance(index, indexes.RankedIndex):
+            yield from self.blocks(sorted(self.matches(EVERYTHING)))
+            return
+        for _ in range(0, index.head().documents, indexes.BLOCK_ROWS):
+            held, (block, cells) = budget.held, index.cells_from(first)
+            budget.set_held(held)
+            self._work.weigh_keys(block)
+            self._work.spend(CELLS_ELEMENTS * len(block))
+            yield block, cells
+            first = block[-1] + b"\0"
+
+    def load(self, keys: list[bytes]) -> None:
+        """Prepare for a call of `cell` with each of some keys."""
+        if self._in_bulk and len(keys) > TURN_KEYS:
+            for block, cells in self.blocks(keys, kept=True):
+                self._cells.update(zip(block, cells, strict=True))
+
     def matching(self, node: Node, keys: list[bytes]) -> list[bytes]:
         """Return those of some documents that match."""
         return self._filter(node, keys)
 
-    def length(self, key: bytes) -> int:
-        """Return the length of a document of a ranked index."""
+    def lengths(self, keys: list[bytes]) -> list[int]:
+        """Return the lengths of some documents of a ranked index."""
+        if not self._in_bulk:
+            return list(map(self._length, keys))
+        schema = self._index.schema
+        self._work.spend(len(keys) * (1 + len(schema.fields) // 4))
+        return list(chain.from_iterable(lengths_of(schema, cells) for _, cells in self.blocks(keys)))
+
+    def _length(self, key: bytes) -> int:
         self._work.spend(1 + len(self._index.schema.fields) // 4)
         return length_of(self._index.schema, self._cells_of(key))
 
     def total_length(self) -> int:
-        """Return the sum of those of all documents."""
+        """Return the sum of the lengths of all documents."""
         index = self._index
         assert isinstance(index, indexes.RankedIndex), "only it has lengths"
         overdue = sum([length_of(index.schema, index.cells(key) or ()) for key in self._overdue])
-        return index.total_length() - overdue + sum(map(self.length, self._revised))
+        return index.total_length() - overdue + sum(map(self._length, self._revised))
 
     def frequencies(self, field: int, term: bytes) -> dict[bytes, int]:
         """Return how often each document of a ranked index has a term in a field."""
@@ -162,10 +218,16 @@ class Matcher:
             assert isinstance(self._index, indexes.RankedIndex), "only it has frequencies"
             self._work.spend(SEEK_STEPS // 2 + len(self._revised))
             found = self._frequencies[field, term] = {}
-            for key, count in self._index.frequencies(field, term):
-                self._work.spend(1)
-                if key not in self._overdue:
+            if self._in_bulk:
+                for block in self._index.frequency_blocks(field, term):
+                    self._work.spend(len(block))
+                    found |= block
+            else:
+                for key, count in self._index.frequencies(field, term):
+                    self._work.spend(1)
                     found[key] = count
+            for key in found.keys() & self._overdue.keys():
+                del found[key]
             for key, entry in self._revised.items():
                 if count := entry.counts.get(field, {}).get(term, 0):
                     found[key] = count
@@ -229,7 +291,7 @@ class Matcher:
     def _cells_of(self, key: bytes) -> Sequence[Cell]:
         cells = self._cells.get(key)
         if cells is None:
-            self._work.spend(2)
+            self._work.spend(CELLS_ELEMENTS)
             cells = self._cells[key] = self._index.cells(key) or []
         return cells
 
@@ -269,24 +331,30 @@ class Matcher:
 
     # Candidates.
 
-    def _candidates(self, node: Node) -> _Candidates | None:
-        """Return what reads nothing until it is asked. None: each document is a candidate."""
+    def _candidates(self, node: Node, *, at_once: bool = False) -> _Candidates | None:
+        """Return what reads nothing until it is asked. None: each document is a candidate.
+
+        `at_once`: it reads the `frequencies` of terms, which scores need later.
+        """
         self._work.spend(2)
         if isinstance(node, Terms):
             self._work.spend(len(node.terms) // 2)
+            if at_once:
+                return chain.from_iterable(self.frequencies(node.field, term) for term in sorted(node.terms))
             return self._one_by_one(self._index.with_term(node.field, term) for term in sorted(node.terms))
         if isinstance(node, WordPart) and _is_prefix(node):
             return self._one_by_one(iter([self._index.with_term(node.field, node.part[1:], is_prefix=True)]))
         if isinstance(node, Range):
             return self._one_by_one(iter([self._index.with_number(node.field, node.low, node.high)]))
         if isinstance(node, Fuzzy):
-            return self._candidates(Terms(node.field, frozenset(self.expanded(node))))
+            return self._candidates(Terms(node.field, frozenset(self.expanded(node))), at_once=at_once)
         if isinstance(node, Circle):  # The rows are ordered by latitude.
             degrees = node.radius_m / EARTH_RADIUS_M * 180 / pi + 1e-6
             return self._candidates(Range(node.field, node.centre[1] - degrees, node.centre[1] + degrees))
         if not isinstance(node, (And, Or)):
             return None
-        operands = [each for each in map(self._candidates, node.operands) if each is not None]
+        of_each = [self._candidates(operand, at_once=at_once) for operand in node.operands]
+        operands = [each for each in of_each if each is not None]
         if isinstance(node, Or):
             return chain.from_iterable(operands) if len(operands) == len(node.operands) else None
         return _fewest(operands) if operands else None
@@ -325,10 +393,12 @@ class Matcher:
             terms = frozenset(self.expanded(node))
             return self._filter(Terms(node.field, terms), keys) if terms else []
         if isinstance(node, Circle):
+            self.load(keys)
             return [key for key in keys if self._is_inside(node, self.cell(key, node.field))]
         assert isinstance(node, (Terms, WordPart, Range, Missing)), "the node is `plain`"
         if isinstance(node, (Terms, WordPart)) and isinstance(self._index, indexes.RankedIndex):
             return self._with_terms(self._index, node, keys)
+        self.load(keys)
         cells = {key: cell[0] for key in keys if (cell := self.cell(key, node.field)) is not None}
         if isinstance(node, Missing):
             return [key for key in keys if key not in cells]
@@ -354,6 +424,7 @@ class Matcher:
                         [key for key in keys if key not in having and self._has_word(index, field, term, key)]
                     )
             return [key for key in keys if key in having]
+        self.load(keys)
         test, bytes_per_element, found = _test_of(node), _bytes_per_element(node), []
         for key in keys:
             if (terms := self._terms(key, field)) is not None:

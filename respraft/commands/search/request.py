@@ -1,6 +1,7 @@
 """What FT.SEARCH, FT.AGGREGATE and FT.HYBRID share: an index, a query with its options, and matches."""
 
 from heapq import nsmallest
+from operator import neg
 from typing import Final
 
 from respraft.commands.search.indexes import check_working, find_index, work_of
@@ -144,4 +145,4 @@ class Request:
     def best(self, scores: dict[bytes, float], count: int) -> list[bytes]:
         """Return the keys with the highest scores."""
         self.work.spend(len(scores) * (2 + min(count, len(scores)).bit_length()) // 16)
-        return [key for _, key in nsmallest(count, [(-score, key) for key, score in scores.items()])]
+        return [key for _, key in nsmallest(count, zip(map(neg, scores.values()), scores, strict=True))]

@@ -61,7 +61,9 @@ class Scorer:
     def scores(self, node: Node, keys: list[bytes]) -> dict[bytes, float]:
         """Return the score of each key. They all match the node."""
         average = self._average or 1.0
-        self._damping = {key: K1 * (1 - B + B * self._matcher.length(key) / average) for key in keys}
+        lengths = self._matcher.lengths(keys)
+        by_length = {length: K1 * (1 - B + B * length / average) for length in set(lengths)}
+        self._damping = dict(zip(keys, map(by_length.__getitem__, lengths), strict=True))
         self._scores = dict.fromkeys(keys, 0.0)
         if node == EVERYTHING:
             self._add_term(dict.fromkeys(keys, 1), keys, self._schema.score)
@@ -108,15 +110,20 @@ class Scorer:
         self._work.spend(len(keys) // 8)
         for term in sorted(fields_of.keys() - self._stops):
             frequencies: dict[bytes, int] = {}
-            having: set[bytes] = set()
+            having: list[bytes] = []  # The order of a set would miss the processor's cache.
             for field, full in self._weights.items():
                 factor = max(1, full // STEM_DIVISOR) if term.startswith(stems.MARK) else full
                 in_field = self._matcher.frequencies(field, term)
                 self._work.spend(1 + len(in_field) // 4)
-                for key, count in in_field.items():
-                    frequencies[key] = frequencies.get(key, 0) + factor * count
+                if factor == 1 and not frequencies:
+                    frequencies = in_field.copy()
+                else:
+                    for key, count in in_field.items():
+                        frequencies[key] = frequencies.get(key, 0) + factor * count
                 if field in fields_of[term]:
-                    having |= wanted.intersection(in_field)
+                    having += filter(wanted.__contains__, in_field)
+            if len(fields_of[term]) > 1:
+                having = list(dict.fromkeys(having))
             if self.matched is not None:
                 self._work.spend(len(having) // 2)
                 for key in having:
@@ -124,15 +131,15 @@ class Scorer:
             if having:
                 self._add_term(frequencies, having, weight * self._idf(len(frequencies)))
             if is_expanded:
-                wanted -= having
+                wanted.difference_update(having)
 
     def _add_term(self, frequencies: dict[bytes, int], keys: Iterable[bytes], factor: float) -> None:
         keys = list(keys)
         self._work.spend(1 + len(keys) // 4)
+        scores, damping = self._scores, self._damping
         for key in keys:
-            self._scores[key] += (
-                factor * frequencies[key] * (K1 + 1) / (frequencies[key] + self._damping[key])
-            )
+            frequency = frequencies[key]
+            scores[key] += factor * frequency * (K1 + 1) / (frequency + damping[key])
 
     def _idf(self, having: int) -> float:
         self._work.spend(DECIMAL_ELEMENTS)
