@@ -29,10 +29,8 @@ from respraft.search.schema import (
     INDEX_EMPTY,
     NO_INDEX,
     NUMERIC,
-    SORTABLE,
     TAG,
     TEXT,
-    UNNORMALIZED,
     VECTOR,
     Field,
     Schema,
@@ -270,7 +268,7 @@ def _text_cell(field: Field, values: list[Any], spend: Spend) -> tuple[bytes, by
             if (words := joined_words(text)) or (has_empty and not text):
                 joined += words + b"\0"
     order = _text(values[0])[:SORTED_BYTES_MAX]
-    if SORTABLE in field.flags and UNNORMALIZED not in field.flags and not keeps_case:
+    if field.sorts_folded:
         order = folded(order)
     return bytes(joined), order
 

@@ -1,7 +1,8 @@
 """The reducers of GROUPBY. Each gets the rows of its group in a fixed order, so its sums have fixed bits."""
 
 import math
-from collections.abc import Callable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
 from functools import partial
 from hashlib import blake2b
 from heapq import nsmallest
@@ -13,6 +14,7 @@ from respraft.search.arithmetic import divide
 from respraft.search.values import (
     BYTES_PER_ELEMENT,
     VALUE_BYTES,
+    Columns,
     Row,
     Value,
     number_in,
@@ -30,20 +32,36 @@ _DISTINCT: Final = (b"COUNT_DISTINCT", b"COUNT_DISTINCTISH", b"TOLIST")
 _KINDS: Final = (b"COUNT", *_STATISTICS, *_DISTINCT, b"QUANTILE", b"FIRST_VALUE", b"RANDOM_SAMPLE")
 
 
-class Reducer:
-    """COUNT, and the base of the others."""
+class Reducer(ABC):
+    """For one group."""
 
     def __init__(self, name: bytes, work: Work) -> None:
         self._name = name
         self._work = work
         self._count = 0
 
-    def add(self, _row: Row, /) -> None:
+    @abstractmethod
+    def add(self, row: Row, /) -> None:
         """Take the next row."""
-        self._count += 1
 
+    def add_all(self, columns: Columns, places: list[int], /) -> None:
+        """Take the rows at some places of a block."""
+        for value in map(columns[self._name].__getitem__, places):
+            self.add({self._name: value})
+
+    @abstractmethod
     def result(self) -> Value:
         """Return the value for the rows so far."""
+
+
+class _Count(Reducer):
+    def add(self, _row: Row, /) -> None:
+        self._count += 1
+
+    def add_all(self, _columns: Columns, places: list[int], /) -> None:
+        self._count += len(places)
+
+    def result(self) -> Value:
         return float(self._count)
 
 
@@ -57,13 +75,26 @@ class _Statistic(Reducer):
         self._least, self._most = math.inf, -math.inf
 
     def add(self, row: Row, /) -> None:
-        if (number := number_in(self._work.operand(row.get(self._name)))) is not None:
+        self._add_values((row.get(self._name),))
+
+    def add_all(self, columns: Columns, places: list[int], /) -> None:
+        self._add_values(map(columns[self._name].__getitem__, places))
+
+    def _add_values(self, values: Iterable[Value]) -> None:
+        only_sums = self._kind in (b"SUM", b"AVG")
+        for value in values:
+            number = value if isinstance(value, float) else number_in(self._work.operand(value))
+            if number is None:
+                continue
             self._count += 1
-            self._sum += number
-            self._least, self._most = min(self._least, number), max(self._most, number)
-            step = number - self._mean  # Welford's method.
-            self._mean += step / self._count
-            self._squares += step * (number - self._mean)
+            if only_sums:
+                self._sum += number
+            elif self._kind == b"STDDEV":
+                step = number - self._mean  # Welford's method.
+                self._mean += step / self._count
+                self._squares += step * (number - self._mean)
+            elif not self._least <= number <= self._most:
+                self._least, self._most = min(self._least, number), max(self._most, number)
 
     def result(self) -> Value:
         return {
@@ -135,6 +166,11 @@ class _First(Reducer):
             self._work.hold(max(0, size - self._held), multiplied=True)
             self._held = max(self._held, size)
 
+    def add_all(self, columns: Columns, places: list[int], /) -> None:
+        by = self._name if self._by is None else self._by
+        for at in places:
+            self.add({self._name: columns[self._name][at], by: columns[by][at]})
+
     def result(self) -> Value:
         return self._value
 
@@ -177,7 +213,7 @@ def parse_reducer(
     name = b"" if kind == b"COUNT" or kind not in _KINDS else property_()
     make: Callable[[], Reducer]
     if kind == b"COUNT":
-        make = partial(Reducer, name, work)
+        make = partial(_Count, name, work)
     elif kind in _STATISTICS:
         make = partial(_Statistic, name, work, kind)
     elif kind in _DISTINCT:

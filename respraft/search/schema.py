@@ -71,6 +71,11 @@ class Field(msgspec.Struct, omit_defaults=True):
         return int(max(1.0, min(float(self.unused.get(b"WEIGHT", 1)), WEIGHT_MAX)))
 
     @property
+    def sorts_folded(self) -> bool:
+        """Whether the text that it is sorted by is in lower case."""
+        return SORTABLE in self.flags and UNNORMALIZED not in self.flags and CASE_SENSITIVE not in self.flags
+
+    @property
     def stems(self) -> bool:
         """Whether a ranked index has the stems of its words."""
         return self.kind == TEXT and NO_STEM not in self.flags

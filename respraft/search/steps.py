@@ -1,9 +1,10 @@
 """The steps of FT.AGGREGATE and FT.HYBRID: LOAD, GROUPBY, APPLY, FILTER, SORTBY and LIMIT.
 
-Rows flow through the steps one by one. Only groups, and the rows that a SORTBY may still return, stay in
-memory.
+Rows flow through the steps one by one, or into a first GROUPBY in blocks. Only groups, and the rows that a
+SORTBY may still return, stay in memory.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,6 +19,7 @@ from respraft.search.reducers import Reducer, parse_reducer
 from respraft.search.values import (
     BYTES_PER_ELEMENT,
     VALUE_BYTES,
+    Columns,
     Row,
     Value,
     is_true,
@@ -47,6 +49,60 @@ class _Arrangement:
     count: int | None = None
 
 
+class Groups:
+    """Those of one GROUPBY."""
+
+    def __init__(self, names: list[bytes], makers: dict[bytes, Callable[[], Reducer]], work: Work) -> None:
+        self._names: Final = names
+        self._makers: Final = makers
+        self._work: Final = work
+        self._groups: Final[dict[tuple[Any, ...], tuple[tuple[Value, ...], list[Reducer]]]] = {}
+
+    def add(self, row: Row) -> None:
+        """Take the next row. With a list, it is in the group of each element."""
+        given = list(map(row.get, self._names))
+        each = 1 + len(given) + len(self._makers) + size_of(given) // BYTES_PER_ELEMENT
+        choices: list[Sequence[Value]] = [
+            (value or [None]) if isinstance(value, list) else [value] for value in given
+        ]
+        count = prod(map(len, choices))
+        self._work.hold(count - 1, multiplied=True)  # In a worker, only bytes have a limit.
+        self._work.spend(each * count)
+        for values in product(*choices):
+            for reducer in self._reducers(values):
+                reducer.add(row)
+
+    def add_all(self, columns: Columns, count: int) -> None:
+        """Take a block of so many rows."""
+        self._work.spend(count * (len(self._names) + len(self._makers)))
+        rows = zip(*[columns[name] for name in self._names], strict=True) if self._names else [()] * count
+        places_of: defaultdict[tuple[Value, ...], list[int]] = defaultdict(list)
+        for place, values in enumerate(rows):
+            places_of[values].append(place)
+        for values, places in places_of.items():
+            self._work.spend(1 + sum(map(size_of, values)) // BYTES_PER_ELEMENT)
+            for reducer in self._reducers(values):
+                reducer.add_all(columns, places)
+
+    def rows(self) -> Iterator[Row]:
+        """Yield a row for each group, and forget it."""
+        groups = self._groups
+        self._work.spend(len(groups) * len(groups).bit_length() // 4)
+        for order in sorted(groups):
+            values, reducers = groups.pop(order)
+            results = [reducer.result() for reducer in reducers]
+            yield dict(zip([*self._names, *self._makers], [*values, *results], strict=True))
+
+    def _reducers(self, values: tuple[Value, ...]) -> list[Reducer]:
+        order, makers = tuple(map(order_of, values)), self._makers
+        group = self._groups.get(order)
+        if group is None:
+            self._work.spend(4 + 3 * len(makers))
+            self._work.hold(2 * size_of(list(values)) + 4 * VALUE_BYTES * len(makers), multiplied=True)
+            group = self._groups[order] = values, [make() for make in makers.values()]
+        return group[1]
+
+
 class Steps:
     """Methods raise ReplyError."""
 
@@ -61,11 +117,13 @@ class Steps:
         self.mentioned: Final[dict[bytes, None]] = {}
         """The properties that steps use or make, in the order that a reply has them."""
         self.is_grouped = False
+        self.first_groups: Groups | None = None
+        """After `compile`, if the first step is a GROUPBY. It can take its rows in blocks, before `run`."""
         self.total: int | None = None
         """After `run`: how many rows have reached the last SORTBY or LIMIT. None: there is none."""
         self._work: Final = work
         self._plans: Final[list[Callable[[], _Step]]] = []
-        self._steps: list[_Step] = []
+        self._steps: Final[list[_Step]] = []
         self._arrangement: _Arrangement | None = None
         self._known: set[bytes] = set()
         self._loadable: Collection[bytes] = ()
@@ -111,7 +169,8 @@ class Steps:
         """Check the steps. Each row has the `given` properties. Those that are `loadable` need no LOAD."""
         self._known, self._loadable, self._parameters = {*given, *self.loads}, loadable, parameters
         self._takes_any = self.loads_all
-        self._steps = [plan() for plan in self._plans]
+        for plan in self._plans:
+            self._steps.append(plan())
         self._work.weigh_names([*self.mentioned, *self._known])
 
     def run(self, rows: Iterable[Row]) -> list[Row]:
@@ -199,7 +258,10 @@ class Steps:
         self._known, self._is_past_group, self._takes_any = {*names, *makers}, True, False
         if len(self._known) < len(names) + len(reducers):
             raise ReplyError("ERR", "a property of GROUPBY or REDUCE is specified more than once")
-        return partial(self._group, names, makers)
+        groups = Groups(names, makers, self._work)
+        if not self._steps:
+            self.first_groups = groups
+        return partial(self._group, groups)
 
     def _plan_arrangement(self, arrangement: _Arrangement) -> _Step:
         for name in arrangement.descending:
@@ -217,37 +279,11 @@ class Steps:
                 held = size
             yield row
 
-    def _group(
-        self, names: list[bytes], makers: dict[bytes, Callable[[], Reducer]], rows: Iterable[Row]
-    ) -> Iterator[Row]:
-        """A row with a list is in the group of each element."""
-        groups: dict[tuple[Any, ...], tuple[tuple[Value, ...], list[Reducer]]] = {}
+    def _group(self, groups: Groups, rows: Iterable[Row]) -> Iterator[Row]:
         for row in rows:
-            choices: list[Sequence[Value]] = [
-                (value or [None]) if isinstance(value := row.get(name), list) else [value] for name in names
-            ]
-            each = (
-                1 + len(names) + len(makers) + size_of([row.get(name) for name in names]) // BYTES_PER_ELEMENT
-            )
-            # In a worker, only bytes have a limit.
-            self._work.hold(prod(map(len, choices)) - 1, multiplied=True)
-            self._work.spend(each * prod(map(len, choices)))
-            for values in product(*choices):
-                order = tuple(map(order_of, values))
-                if order not in groups:
-                    self._work.spend(4 + 3 * len(makers))
-                    self._work.hold(
-                        2 * size_of(list(values)) + 4 * VALUE_BYTES * len(makers), multiplied=True
-                    )
-                    groups[order] = values, [make() for make in makers.values()]
-                for reducer in groups[order][1]:
-                    reducer.add(row)
+            groups.add(row)
         self.total = None
-        self._work.spend(len(groups) * len(groups).bit_length() // 4)
-        for order in sorted(groups):
-            values, reducers = groups.pop(order)
-            results = [reducer.result() for reducer in reducers]
-            yield dict(zip([*names, *makers], [*values, *results], strict=True))
+        yield from groups.rows()
 
     def _arrange(self, arrangement: _Arrangement, rows: Iterable[Row]) -> Iterator[Row]:
         end = arrangement.offset + (SORTED_ROWS if arrangement.count is None else arrangement.count)

@@ -8,6 +8,8 @@ from respraft.search.arguments import as_number, shown
 
 Value: TypeAlias = "float | bytes | list[Value] | None"
 Row: TypeAlias = dict[bytes, Value]
+Columns: TypeAlias = dict[bytes, list[Value]]
+"""A block of rows, by property. None also stands for a missing value. No value is a list or NaN."""
 
 BYTES_PER_ELEMENT: Final = 256
 """Of a string that is copied or compared."""

@@ -1,6 +1,7 @@
 """FT.AGGREGATE: the matches of a query, as rows that go through steps (`search/steps.py`)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from operator import itemgetter
 from typing import Any, Final, TypeAlias, cast
 
 from respraft.commands.search.contents import ARRAYS_DIALECT, KEY, Contents
@@ -10,15 +11,21 @@ from respraft.commands.search.search import as_resp3
 from respraft.engine.catalog.definition import READONLY, RETURNS_DATA, Args
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
+from respraft.keyspace.indexes import BLOCK_ROWS
 from respraft.resp.replies import ByProtocol, Reply
 from respraft.search.arguments import Arguments
-from respraft.search.entries import SORTED_BYTES_MAX
+from respraft.search.entries import SORTED_BYTES_MAX, Cell
 from respraft.search.expressions import MATCHED
+from respraft.search.nodes import EVERYTHING
+from respraft.search.query import Query
 from respraft.search.schema import NUMERIC, SORTABLE, TAG, TEXT
-from respraft.search.steps import Steps
-from respraft.search.values import Row, reply_of
+from respraft.search.steps import Groups, Steps
+from respraft.search.values import Columns, Row, reply_of
 
 SCORE: Final = b"__score"
+
+PREFETCHED_MAX: Final = 100_000
+"""Documents that a worker fetches in the order of the store."""
 
 _ROW_KEY: Final = b"\0key"
 """A hidden property, by which the rest of a row is loaded."""
@@ -74,16 +81,18 @@ def aggregate(ctx: Context, args: Args) -> Reply:
     given = [*query.distances, *[SCORE] * has_scores]
     steps.compile(given, loadable(request) | {MATCHED}, request.parameters)
     request.begin(scores=has_scores or MATCHED in steps.used)
-    keys = request.matches(query)
-    if query.nearest is None:
-        request.work.spend(len(keys) * len(keys).bit_length() // 16)
-        keys.sort()
-    computed: _Computed = {name: request.matcher.distances.get(name, {}) for name in query.distances}
-    if has_scores:
-        computed[SCORE] = request.scores(query, keys)
-    if MATCHED in steps.used:
-        computed[MATCHED] = request.matched_terms(query, keys)
-    total, rows = run(request, steps, keys, computed, given)
+    is_plain = not given and MATCHED not in steps.used
+    if steps.first_groups is not None and is_plain and ctx.compat.searches_in_bulk:
+        _Source(request, steps, {}, steps.loads).fill(steps.first_groups, query)
+        total, rows = _replies(steps, steps.run(()))
+    else:
+        keys = _matches(request, query)
+        computed: _Computed = {name: request.matcher.distances.get(name, {}) for name in query.distances}
+        if has_scores:
+            computed[SCORE] = request.scores(query, keys)
+        if MATCHED in steps.used:
+            computed[MATCHED] = request.matched_terms(query, keys)
+        total, rows = run(request, steps, keys, computed, given)
     reply = ByProtocol([total, *rows], as_resp3(total, [{b"extra_attributes": row} for row in rows]))
     return [reply, 0] if has_cursor else reply
 
@@ -98,7 +107,7 @@ def run(
 ) -> tuple[int, list[dict[bytes, Any]]]:
     """Return the total and the rows of a reply. Each row begins with the `shown` properties."""
     named = {name: name for name in shown} | steps.loads
-    rows = steps.run(_rows(request, steps, keys, computed, named))
+    rows = steps.run(_Source(request, steps, computed, named).rows(keys))
     if not steps.is_grouped:
         order = [*named, *steps.mentioned]
         named |= {b"$": b"$"} if steps.loads_all and request.schema.is_json else {}
@@ -109,33 +118,122 @@ def run(
             row.pop(MATCHED, None)
             whole = steps.kept(contents.of(cast(bytes, row.pop(_ROW_KEY)))) | row
             rows[at] = {name: whole[name] for name in order if name in whole} | whole
+    return _replies(steps, rows)
+
+
+def _matches(request: Request, query: Query) -> list[bytes]:
+    keys = request.matches(query)
+    if query.nearest is None:
+        request.work.spend(len(keys) * len(keys).bit_length() // 16)
+        keys.sort()
+    return keys
+
+
+def _replies(steps: Steps, rows: list[Row]) -> tuple[int, list[dict[bytes, Any]]]:
     replies = [{name: reply_of(value) for name, value in row.items()} for row in rows]
     return len(rows) if steps.total is None else steps.total, replies
 
 
-def _rows(
-    request: Request, steps: Steps, keys: list[bytes], computed: _Computed, named: dict[bytes, bytes]
-) -> Iterator[Row]:
-    """Yield what the steps use. Without LOAD, numbers and SORTABLE fields come from the index."""
-    fields = request.schema.fields
-    request.work.spend(len(fields) // 2)
+class _Source:
+    """Reads the properties that the steps use: from the index if it has them, or else from the documents."""
+
+    def __init__(
+        self, request: Request, steps: Steps, computed: _Computed, named: dict[bytes, bytes]
+    ) -> None:
+        fields = request.schema.fields
+        request.work.spend(len(fields) // 2)
+        names = [*named, *steps.implied, *sorted(steps.used)]
+        used = {name: named.get(name, name) for name in names if name in steps.used}
+        self._request: Final = request
+        self._indexed: Final = _sortable(request, steps) | _verbatim(request, used, computed)
+        self._wanted: Final = {name: source for name, source in used.items() if name not in self._indexed}
+        self._contents: Final = Contents(request, self._wanted, computed, is_whole=False, as_numbers=True)
+        request.work.spend(len(self._indexed) * len(fields) // 8)
+        self._of_long: Final = {
+            name: Contents(request, {name: fields[position].name}, {}, is_whole=False)
+            for name, position in self._indexed.items()
+        }
+
+    def rows(self, keys: list[bytes]) -> Iterator[Row]:
+        """Yield the rows of some documents."""
+        if not self._request.ctx.compat.searches_in_bulk:
+            yield from map(self._row, keys)
+            return
+        for block, columns in self._blocks(keys):
+            self._request.work.spend(len(block) * (not self._wanted))
+            for place, key in enumerate(block):
+                row = self._contents.of(key) if self._wanted else {}
+                for name, column in columns.items():
+                    if column[place] is not None:
+                        row[name] = column[place]
+                row[_ROW_KEY] = key
+                yield row
+
+    def fill(self, groups: Groups, query: Query) -> None:
+        """Give the matches of a query to a GROUPBY."""
+        needs_keys = self._wanted or not self._indexed or query.filter != EVERYTHING or query.nearest
+        for block, columns in self._blocks(_matches(self._request, query) if needs_keys else None):
+            if self._wanted:
+                columns.update({name: [None] * len(block) for name in self._wanted})
+                columns.update(self._contents.columns(block))
+            groups.add_all(columns, len(block))
+
+    def _row(self, key: bytes) -> Row:
+        row = self._contents.of(key)
+        for name, position in self._indexed.items():
+            if (cell := self._request.matcher.cell(key, position)) is not None:
+                row |= self._of_long[name].of(key) if _is_cut(cell[1]) else {name: cell[1]}
+        return row | {_ROW_KEY: key}
+
+    def _blocks(self, keys: list[bytes] | None) -> Iterator[tuple[list[bytes], Columns]]:
+        """Yield blocks of keys, with what the index has of them. None: of all documents."""
+        request = self._request
+        if keys is not None and self._contents.opens and request.ctx.budget.in_worker:  # Nothing is cached.
+            request.ctx.data.prefetch(keys[:PREFETCHED_MAX])
+        if keys is not None and not self._indexed:
+            for start in range(0, len(keys), BLOCK_ROWS):
+                yield keys[start : start + BLOCK_ROWS], {}
+            return
+        for block, cells in request.matcher.blocks(keys):
+            request.work.spend(len(block) * len(self._indexed) // 4)
+            yield block, {name: self._column(name, block, cells) for name in self._indexed}
+
+    def _column(self, name: bytes, keys: list[bytes], cells: Sequence[Sequence[Cell]]) -> list[Any]:
+        position = self._indexed[name]
+        values = [None if cell is None else cell[1] for cell in map(itemgetter(position), cells)]
+        is_text = self._request.schema.fields[position].kind != NUMERIC
+        if is_text and max(map(len, filter(None, values)), default=0) >= SORTED_BYTES_MAX:
+            pairs = zip(keys, values, strict=True)
+            return [self._of_long[name].of(key).get(name) if _is_cut(each) else each for key, each in pairs]
+        return values
+
+
+def _sortable(request: Request, steps: Steps) -> dict[bytes, int]:
+    """Return the positions of the numbers and SORTABLE fields that are used without LOAD."""
     is_as_stored = steps.loads_all or (request.schema.is_json and request.dialect >= ARRAYS_DIALECT)
     implied = set(() if is_as_stored else steps.implied)
-    indexed = {
+    return {
         field.name: position
-        for position, field in enumerate(fields)
+        for position, field in enumerate(request.schema.fields)
         if field.name in implied
         and (field.kind == NUMERIC or (field.kind in (TAG, TEXT) and SORTABLE in field.flags))
     }
-    names = [*named, *steps.implied, *sorted(steps.used)]
-    wanted = {name: named.get(name, name) for name in names if name in steps.used and name not in indexed}
-    contents = Contents(request, wanted, computed, is_whole=False, as_numbers=True)
-    request.work.spend(len(indexed) * len(fields) // 8)
-    of_long = {name: Contents(request, {name: name}, {}, is_whole=False) for name in indexed}
-    for key in keys:
-        row = contents.of(key)
-        for name, position in indexed.items():
-            if (cell := request.matcher.cell(key, position)) is not None:
-                is_cut = isinstance(cell[1], bytes) and len(cell[1]) >= SORTED_BYTES_MAX
-                row |= of_long[name].of(key) if is_cut else {name: cell[1]}
-        yield row | {_ROW_KEY: key}
+
+
+def _verbatim(request: Request, used: dict[bytes, bytes], computed: _Computed) -> dict[bytes, int]:
+    """Return the positions of the fields of a hash whose cells have the value as it is stored."""
+    schema = request.schema
+    if schema.is_json or not (schema.is_ranked and request.ctx.compat.searches_in_bulk):
+        return {}
+    positions = {
+        field.name: position
+        for position, field in enumerate(schema.fields)
+        if field.name not in computed
+        and field.name != KEY
+        and (field.kind == NUMERIC or (field.kind in (TAG, TEXT) and not field.sorts_folded))
+    }
+    return {name: positions[source] for name, source in used.items() if source in positions}
+
+
+def _is_cut(value: object) -> bool:
+    return isinstance(value, bytes) and len(value) >= SORTED_BYTES_MAX

@@ -2,15 +2,17 @@
 
 from typing import Any, Final
 
+from msgspec import Raw, json
+
 from respraft.commands.json.document import Document, text_of
 from respraft.commands.search.request import Request
 from respraft.engine.charges import spend_on_elements
 from respraft.json.path import Path, parse_path
-from respraft.json.text import is_number
+from respraft.json.text import is_number, load, work_of
 from respraft.keyspace.types.hashes import Hash
 from respraft.search.arguments import as_number
 from respraft.search.schema import NUMERIC
-from respraft.search.values import FirstNumber, FirstText
+from respraft.search.values import Columns, FirstNumber, FirstText
 
 KEY: Final = b"__key"
 
@@ -18,6 +20,9 @@ ARRAYS_DIALECT: Final = 3
 """From this one on, a JSON field is returned as the array of all its matches."""
 
 _WHOLE_MAX: Final = 1 << 53
+_BACKSLASH: Final = ord("\\")
+
+_decode_members: Final = json.Decoder(dict[str, Raw]).decode
 
 _NULL: Final = object()
 """A JSON null, where None is a missing field."""
@@ -66,13 +71,13 @@ class Contents:
                 self._wanted[name] = parse_path(source, ctx.budget.spend)
         self._work.weigh_names([*wanted, *[sources.get(given, given) for given in wanted.values()]])
         is_read = any(isinstance(each, (bytes, Path)) for each in self._wanted.values())
-        self._opens: Final = is_read or is_whole or not request.is_whole
+        self.opens: Final = is_read or is_whole or not request.is_whole
 
     def of(self, key: bytes) -> dict[bytes, Any]:
         """Return what a document has of the wanted fields."""
         ctx = self._ctx
         self._work.spend(2 + 2 * len(self._wanted))
-        found: Any = None if not self._opens else Document(ctx, key) if self._is_json else ctx.open(Hash, key)
+        found: Any = None if not self.opens else Document(ctx, key) if self._is_json else ctx.open(Hash, key)
         content: dict[bytes, Any] = {}
         for name, source in self._wanted.items():
             if source is None:
@@ -93,6 +98,34 @@ class Contents:
         return {
             name: None if value is _NULL else value for name, value in content.items() if value is not None
         }
+
+    def columns(self, keys: list[bytes]) -> Columns:
+        """Return the wanted fields of a block of documents."""
+        paths = {name: _names_in(source) for name, source in self._wanted.items()}
+        if self._as_arrays or not all(paths.values()):
+            rows = list(map(self.of, keys))
+            return {name: [row.get(name) for row in rows] for name in paths}
+        self._work.spend(len(keys) * (2 + sum(map(len, paths.values()))))
+        columns: Columns = {name: [] for name in paths}
+        for key in keys:
+            members = self._members(Document(self._ctx, key).text())
+            for name, path in paths.items():
+                columns[name].append(self._member(members, path))
+        return columns
+
+    def _members(self, text: bytes) -> dict[str, Raw]:
+        """Return the texts of the members of an object, which is faster than to decode them."""
+        self._ctx.budget.spend(work_of(text))
+        return _decode_members(text) if text.startswith(b"{") else {}
+
+    def _member(self, members: dict[str, Raw], path: list[str]) -> bytes | float | None:
+        text = bytes(members.get(path[0], b"null"))
+        if len(path) > 1:
+            return None if text == b"null" else self._member(self._members(text), path[1:])
+        if text.startswith(b'"') and _BACKSLASH not in text:
+            self._ctx.budget.touch(len(text) - 2)
+            return text[1:-1]
+        return self._first([load(text, self._ctx.budget.spend, self._ctx.compat)])
 
     def _json(self, document: Document, path: Path) -> object:
         if not path.segments:
@@ -118,3 +151,11 @@ class Contents:
         if type(value) is float and value.is_integer() and abs(value) <= _WHOLE_MAX:
             value = int(value)
         return None if value is None else text_of(self._ctx, value)
+
+
+def _names_in(source: object) -> list[str]:
+    """Return the names of a path such as `$.a.b`, and none for any other source."""
+    if not (isinstance(source, Path) and source.is_static):
+        return []
+    names = [name for (name,), _ in source.segments if isinstance(name, str)]
+    return names if len(names) == len(source.segments) else []
