@@ -2,10 +2,14 @@
 
 Its weights are those of short names, keys and values. All that depends on their length is charged here, with
 `Compat.charges_search_lengths`.
+
+What a first try has done is lost when it moves to a worker. So with `Compat.searches_in_bulk` it ends as soon
+as its limit can be foreseen. That depends only on charges, so all nodes agree, and it refuses no command.
 """
 
-from collections.abc import Callable, Collection, Iterable
-from typing import Final, Protocol
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final, Protocol, TypeVar
 
 from respraft.costs import (
     COMPARISONS_PER_ELEMENT,
@@ -19,8 +23,31 @@ from respraft.search.values import BYTES_PER_ELEMENT, Value, size_of
 _SHORT_PART_BYTES: Final = 16
 """The usual weights cover the search for a part up to this length."""
 
+SAMPLED_SHARE: Final = 8
+SAMPLED_PARTS: Final = 4
+"""A loop is judged by its pace when it has used this share of the limit, for at least so many parts."""
+
+PARTS: Final = 64
+"""Of a loop over small items."""
+
+LISTED_SHARE: Final = 4
+"""Only the end of some rows tells their number. After this share of the limit, a query expects the most."""
+
+_Item = TypeVar("_Item")
+
 
 class Budget(Protocol):
+    is_first_try: bool
+    work_max: int
+
+    @property
+    def work_used(self) -> int: ...
+
+    @property
+    def work_of_steps(self) -> int: ...
+
+    def give_up(self) -> Exception: ...
+
     def spend(self, count: int, /) -> None: ...
 
     def hold(self, size: int, /, *, multiplied: bool = False) -> None: ...
@@ -29,14 +56,43 @@ class Budget(Protocol):
 class Work:
     """For one command."""
 
-    def __init__(self, budget: Budget, *, charges_lengths: bool) -> None:
+    def __init__(self, budget: Budget, *, charges_lengths: bool, foresees: bool) -> None:
         self.spend: Callable[[int], None] = budget.spend
         """Charges operations, each of which may compare, copy or hash a name or a key. It is replaced when
         long ones turn up."""
         self.hold: Final = budget.hold
         self._budget: Final = budget
         self._charges_lengths: Final = charges_lengths
+        self._foresees: Final = foresees and budget.is_first_try
         self._factor = 1
+
+    @property
+    def used(self) -> int:
+        """Elements so far."""
+        return max(self._budget.work_used, self._budget.work_of_steps)
+
+    def expect(self, elements: int) -> None:
+        """End a first try if so much further work is beyond its limit."""
+        if self._foresees and self.used + elements > self._budget.work_max:
+            raise self._budget.give_up()
+
+    def expect_between(self, least: int, most: int, *, since: int) -> None:
+        """Do the same while rows are listed. `since` is what was `used` before them."""
+        self.expect(most if (self.used - since) * LISTED_SHARE > self._budget.work_max else least)
+
+    def paced(self, items: Sequence[_Item]) -> Iterable[_Item]:
+        """Return items that each cost about the same. A loop over them expects the work of the rest."""
+        is_judged = self._foresees and len(items) > SAMPLED_PARTS
+        return chain.from_iterable(self._parts(items)) if is_judged else items
+
+    def _parts(self, items: Sequence[_Item]) -> Iterator[Sequence[_Item]]:
+        size, marks = 1 + len(items) // PARTS, []
+        for done, start in enumerate(range(0, len(items), size)):
+            marks.append(self.used)
+            if done >= SAMPLED_PARTS and (marks[-1] - marks[0]) * SAMPLED_SHARE > self._budget.work_max:
+                later = done // 2  # The first parts also fill groups and caches.
+                self.expect((marks[-1] - marks[-1 - later]) * (len(items) - start) // (later * size))
+            yield items[start : start + size]
 
     def weigh_names(self, names: Iterable[bytes]) -> None:
         """Note names that are looked up for each row or document."""

@@ -6,7 +6,7 @@ from typing import Any, Final, TypeAlias, cast
 
 from respraft.commands.search.contents import ARRAYS_DIALECT, KEY, Contents
 from respraft.commands.search.indexes import INDEX, counted_argument, search_command, token_argument
-from respraft.commands.search.request import DIALECT, LIMIT, PARAMS, Request
+from respraft.commands.search.request import DIALECT, LIMIT, PARAMS, SORTED_ELEMENTS, Request
 from respraft.commands.search.search import as_resp3
 from respraft.engine.catalog.definition import READONLY, RETURNS_DATA, Args
 from respraft.engine.catalog.documentation import argument
@@ -86,7 +86,7 @@ def aggregate(ctx: Context, args: Args) -> Reply:
         _Source(request, steps, {}, steps.loads).fill(steps.first_groups, query)
         total, rows = _replies(steps, steps.run(()))
     else:
-        keys = _matches(request, query)
+        keys = _matches(request, steps, query)
         computed: _Computed = {name: request.matcher.distances.get(name, {}) for name in query.distances}
         if has_scores:
             computed[SCORE] = request.scores(query, keys)
@@ -113,7 +113,7 @@ def run(
         named |= {b"$": b"$"} if steps.loads_all and request.schema.is_json else {}
         late = {name: source for name, source in named.items() if name not in steps.used}
         contents = Contents(request, late, computed, is_whole=steps.loads_all, as_numbers=True)
-        for at, row in enumerate(rows):
+        for at, row in enumerate(request.work.paced(rows)):
             request.work.spend(len(order) // 4)
             row.pop(MATCHED, None)
             whole = steps.kept(contents.of(cast(bytes, row.pop(_ROW_KEY)))) | row
@@ -121,8 +121,8 @@ def run(
     return _replies(steps, rows)
 
 
-def _matches(request: Request, query: Query) -> list[bytes]:
-    keys = request.matches(query)
+def _matches(request: Request, steps: Steps, query: Query) -> list[bytes]:
+    keys = request.matches(query, each=SORTED_ELEMENTS if steps.used else 1)
     if query.nearest is None:
         request.work.spend(len(keys) * len(keys).bit_length() // 16)
         keys.sort()
@@ -145,6 +145,7 @@ class _Source:
         names = [*named, *steps.implied, *sorted(steps.used)]
         used = {name: named.get(name, name) for name in names if name in steps.used}
         self._request: Final = request
+        self._steps: Final = steps
         self._indexed: Final = _sortable(request, steps) | _verbatim(request, used, computed)
         self._wanted: Final = {name: source for name, source in used.items() if name not in self._indexed}
         self._contents: Final = Contents(request, self._wanted, computed, is_whole=False, as_numbers=True)
@@ -172,7 +173,8 @@ class _Source:
     def fill(self, groups: Groups, query: Query) -> None:
         """Give the matches of a query to a GROUPBY."""
         needs_keys = self._wanted or not self._indexed or query.filter != EVERYTHING or query.nearest
-        for block, columns in self._blocks(_matches(self._request, query) if needs_keys else None):
+        keys = _matches(self._request, self._steps, query) if needs_keys else None
+        for block, columns in self._blocks(keys):
             if self._wanted:
                 columns.update({name: [None] * len(block) for name in self._wanted})
                 columns.update(self._contents.columns(block))
@@ -191,7 +193,7 @@ class _Source:
         if keys is not None and self._contents.opens and request.ctx.budget.in_worker:  # Nothing is cached.
             request.ctx.data.prefetch(keys[:PREFETCHED_MAX])
         if keys is not None and not self._indexed:
-            for start in range(0, len(keys), BLOCK_ROWS):
+            for start in request.work.paced(range(0, len(keys), BLOCK_ROWS)):
                 yield keys[start : start + BLOCK_ROWS], {}
             return
         for block, cells in request.matcher.blocks(keys):

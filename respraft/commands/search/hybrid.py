@@ -6,7 +6,7 @@ from typing import Final
 from respraft.commands.search.aggregate import SCORE, STEPS, loadable, run
 from respraft.commands.search.contents import KEY
 from respraft.commands.search.indexes import INDEX, counted_argument, search_command
-from respraft.commands.search.request import Request
+from respraft.commands.search.request import SCORED_ELEMENTS, Request
 from respraft.engine.catalog.definition import READONLY, RETURNS_DATA, Args
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
@@ -87,7 +87,7 @@ def hybrid(ctx: Context, args: Args) -> Reply:
     steps.compile(given, loadable(request) | {combined_name}, request.parameters)
     request.begin(scores=True)
     window = int(options.numbers[b"WINDOW"])
-    of_text = request.scores(by_text, request.matches(by_text), of_tags=False)
+    of_text = request.scores(by_text, request.matches(by_text, each=SCORED_ELEMENTS), of_tags=False)
     parts = [
         {key: score[key] for key in request.best(score, window)}
         for score in (of_text, _similarities(request, by_vector, options))

@@ -276,7 +276,9 @@ def aliaslist(ctx: Context, args: Args) -> Reply:
 
 def work_of(ctx: Context) -> Work:
     """Return what charges an FT.* command."""
-    return Work(ctx.budget, charges_lengths=ctx.compat.charges_search_lengths)
+    return Work(
+        ctx.budget, charges_lengths=ctx.compat.charges_search_lengths, foresees=ctx.compat.searches_in_bulk
+    )
 
 
 def find_index(ctx: Context, args: Args, name: bytes, missing: ReplyError | None = None) -> Index:

@@ -13,7 +13,7 @@ depend on it, and their changes may be undone. Nor does a read without long comm
 whether it is refused.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from heapq import merge, nsmallest
 from itertools import chain, compress, filterfalse, islice
 from math import inf, pi
@@ -94,6 +94,7 @@ class Matcher:
         self._in_bulk: Final = ctx.compat.searches_in_bulk
         self._index: Final = index
         self._work: Final = work
+        self._documents: Final = index.head().documents if self._in_bulk else 0
         self.distances: Final[dict[bytes, dict[bytes, float]]] = {}
         """By their name in the query, and by key."""
         self._overdue: Final = self._find_overdue()
@@ -113,8 +114,11 @@ class Matcher:
         current = (key for key in self._index.documents() if key not in self._overdue)
         return list(islice(merge(current, sorted(self._revised)), count))
 
-    def matches(self, node: Node, among: list[bytes] | None = None) -> list[bytes]:
-        """Return the keys that match, each once. `among`: no other keys are looked at."""
+    def matches(self, node: Node, among: list[bytes] | None = None, each: int = 0) -> list[bytes]:
+        """Return the keys that match, each once.
+
+        `among`: no other keys are looked at. `each`: the least work that follows for a match.
+        """
         if among is not None:
             self._work.spend(2 * len(among))
             among = [key for key in dict.fromkeys(among) if key in self._revised or self._is_current(key)]
@@ -123,10 +127,13 @@ class Matcher:
             return self._filter(node, near)
         is_exact = _is_exact(node, with_fuzzy=self._in_bulk)
         candidates = self._candidates(node, at_once=is_exact and self.scores and self._in_bulk)
+        least, most = (each, each) if is_exact else (CELLS_ELEMENTS, CELLS_ELEMENTS + each)
         if candidates is None:
             self._work.spend(self._index.head().documents)
+            self._work.expect(least * self._documents)
             candidates = self._index.documents()
-        keys = [key for key in dict.fromkeys(candidates) if key is not None and key not in self._overdue]
+        listed = self._listed(candidates, least, most)
+        keys = [key for key in listed if key is not None and key not in self._overdue]
         if self._in_bulk:  # For `blocks`.
             keys.sort()
         if is_exact:
@@ -157,8 +164,8 @@ class Matcher:
         if keys is None:
             yield from self._all_blocks()
             return
-        is_dense = len(keys) * indexes.SCANNED_PER_WANTED >= index.head().documents
-        for start in range(0, len(keys), indexes.BLOCK_ROWS):
+        is_dense = len(keys) * indexes.SCANNED_PER_WANTED >= self._documents
+        for start in self._work.paced(range(0, len(keys), indexes.BLOCK_ROWS)):
             block = keys[start : start + indexes.BLOCK_ROWS]
             is_new = is_dense and not all(map(self._cells.__contains__, block))
             if is_new and isinstance(index, indexes.RankedIndex) and block == sorted(block):
@@ -171,10 +178,11 @@ class Matcher:
 
     def _all_blocks(self) -> Iterator[Block]:
         index, budget, first = self._index, self._ctx.budget, b""
+        self._work.expect((1 + CELLS_ELEMENTS) * self._documents)
         if self._overdue or not isinstance(index, indexes.RankedIndex):
             yield from self.blocks(sorted(self.matches(EVERYTHING)))
             return
-        for _ in range(0, index.head().documents, indexes.BLOCK_ROWS):
+        for _ in self._work.paced(range(0, self._documents, indexes.BLOCK_ROWS)):
             held, (block, cells) = budget.held, index.cells_from(first)
             budget.set_held(held)
             self._work.weigh_keys(block)
@@ -213,26 +221,34 @@ class Matcher:
 
     def frequencies(self, field: int, term: bytes) -> dict[bytes, int]:
         """Return how often each document of a ranked index has a term in a field."""
-        found = self._frequencies.get((field, term))
-        if found is None:
-            assert isinstance(self._index, indexes.RankedIndex), "only it has frequencies"
-            self._work.spend(SEEK_STEPS // 2 + len(self._revised))
-            found = self._frequencies[field, term] = {}
-            if self._in_bulk:
-                for block in self._index.frequency_blocks(field, term):
-                    self._work.spend(len(block))
-                    found |= block
-            else:
-                for key, count in self._index.frequencies(field, term):
-                    self._work.spend(1)
-                    found[key] = count
-            for key in found.keys() & self._overdue.keys():
-                del found[key]
-            for key, entry in self._revised.items():
-                if count := entry.counts.get(field, {}).get(term, 0):
-                    found[key] = count
-            self._work.weigh_keys(found)
-        return found
+        if (field, term) not in self._frequencies:
+            since, unread = self._work.used, self._documents
+            for keys in self._read_term(field, term):
+                unread -= len(keys)
+                self._work.expect_between(0, unread, since=since)
+        return self._frequencies[field, term]
+
+    def _read_term(self, field: int, term: bytes) -> Iterator[Collection[bytes]]:
+        """Find the `frequencies` of a term. Yield the keys of each block of its rows meanwhile."""
+        assert isinstance(self._index, indexes.RankedIndex), "only it has frequencies"
+        self._work.spend(SEEK_STEPS // 2 + len(self._revised))
+        found: dict[bytes, int] = {}
+        if self._in_bulk:
+            for block in self._index.frequency_blocks(field, term):
+                self._work.spend(len(block))
+                found |= block
+                yield block
+        else:
+            for key, count in self._index.frequencies(field, term):
+                self._work.spend(1)
+                found[key] = count
+        for key in found.keys() & self._overdue.keys():
+            del found[key]
+        for key, entry in self._revised.items():
+            if count := entry.counts.get(field, {}).get(term, 0):
+                found[key] = count
+        self._work.weigh_keys(found)
+        self._frequencies[field, term] = found
 
     def expanded(self, node: Fuzzy | WordPart) -> list[bytes]:
         """Return the terms of the index that a fuzzy word or a pattern stands for."""
@@ -270,7 +286,7 @@ class Matcher:
         judge: Callable[[bytes], tuple[bool, bytes]] = by_pattern
         if isinstance(node, Fuzzy):
             judge = Automaton(node.word, node.edits, self._work.spend).judge
-        for initial in [prefix] if prefix else self._index.initials(node.field):
+        for initial in [prefix] if prefix else self._work.paced(self._index.initials(node.field)):
             if is_text and initial.startswith(stems.MARK):
                 continue
             cursor, low = self._index.cursor(node.field, initial), initial
@@ -340,7 +356,9 @@ class Matcher:
         if isinstance(node, Terms):
             self._work.spend(len(node.terms) // 2)
             if at_once:
-                return chain.from_iterable(self.frequencies(node.field, term) for term in sorted(node.terms))
+                return chain.from_iterable(
+                    keys for term in sorted(node.terms) for keys in self._read_term(node.field, term)
+                )
             return self._one_by_one(self._index.with_term(node.field, term) for term in sorted(node.terms))
         if isinstance(node, WordPart) and _is_prefix(node):
             return self._one_by_one(iter([self._index.with_term(node.field, node.part[1:], is_prefix=True)]))
@@ -358,6 +376,16 @@ class Matcher:
         if isinstance(node, Or):
             return chain.from_iterable(operands) if len(operands) == len(node.operands) else None
         return _fewest(operands) if operands else None
+
+    def _listed(self, candidates: _Candidates, least: int, most: int) -> dict[bytes | None, None]:
+        """Return each candidate once. Between `least` and `most` elements of work follow for each."""
+        listed: dict[bytes | None, None] = {}
+        since = self._work.used
+        while block := dict.fromkeys(islice(candidates, indexes.BLOCK_ROWS)):
+            listed |= block
+            for_all = (1 + most) * self._documents - len(listed)
+            self._work.expect_between(least * len(listed), for_all, since=since)
+        return listed
 
     def _one_by_one(self, ranges: Iterator[Iterator[bytes]]) -> _Candidates:
         for keys in ranges:
@@ -394,7 +422,9 @@ class Matcher:
             return self._filter(Terms(node.field, terms), keys) if terms else []
         if isinstance(node, Circle):
             self.load(keys)
-            return [key for key in keys if self._is_inside(node, self.cell(key, node.field))]
+            return [
+                key for key in self._work.paced(keys) if self._is_inside(node, self.cell(key, node.field))
+            ]
         assert isinstance(node, (Terms, WordPart, Range, Missing)), "the node is `plain`"
         if isinstance(node, (Terms, WordPart)) and isinstance(self._index, indexes.RankedIndex):
             return self._with_terms(self._index, node, keys)
@@ -426,7 +456,7 @@ class Matcher:
             return [key for key in keys if key in having]
         self.load(keys)
         test, bytes_per_element, found = _test_of(node), _bytes_per_element(node), []
-        for key in keys:
+        for key in self._work.paced(keys):
             if (terms := self._terms(key, field)) is not None:
                 self._work.spend(1 + len(terms) // bytes_per_element)
                 if isinstance(node, WordPart):

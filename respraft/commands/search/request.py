@@ -20,6 +20,10 @@ from respraft.search.query import Query, QueryParser
 DIALECT_MAX: Final = 4
 SCORER: Final = b"BM25STD"
 
+SCORED_ELEMENTS: Final = 4
+SORTED_ELEMENTS: Final = 3
+"""About the least work for a match that is scored, and for one that is sorted or grouped by a field."""
+
 _PAIRS: Final = argument("pair", "block", multiple=True, parts=[argument("name"), argument("value")])
 LIMIT: Final = argument(
     "limit",
@@ -117,10 +121,10 @@ class Request:
         self.matcher = Matcher(ctx, self.index, self._args, self.work)
         self.matcher.scores = scores
 
-    def matches(self, query: Query, among: list[bytes] | None = None) -> list[bytes]:
-        """Return the keys that match. Those of KNN are in order."""
+    def matches(self, query: Query, among: list[bytes] | None = None, each: int = 0) -> list[bytes]:
+        """Return the keys that match, as `Matcher.matches` does. Those of KNN are in order."""
         if query.nearest is None:
-            return self.matcher.matches(query.filter, among)
+            return self.matcher.matches(query.filter, among, each)
         takes_all = query.filter == EVERYTHING and among is None
         return self.matcher.nearest(
             query.nearest, None if takes_all else self.matcher.matches(query.filter, among)

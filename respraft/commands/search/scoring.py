@@ -108,7 +108,7 @@ class Scorer:
                     fields_of.setdefault(term, []).append(leaf.field)
         wanted = set(keys)
         self._work.spend(len(keys) // 8)
-        for term in sorted(fields_of.keys() - self._stops):
+        for term in self._work.paced(sorted(fields_of.keys() - self._stops)):
             frequencies: dict[bytes, int] = {}
             having: list[bytes] = []  # The order of a set would miss the processor's cache.
             for field, full in self._weights.items():

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from respraft.commands.search.contents import Contents
 from respraft.commands.search.indexes import INDEX, counted_argument, search_command, token_argument
-from respraft.commands.search.request import DIALECT, LIMIT, PARAMS, Request
+from respraft.commands.search.request import DIALECT, LIMIT, PARAMS, SCORED_ELEMENTS, SORTED_ELEMENTS, Request
 from respraft.engine.catalog.definition import READONLY, RETURNS_DATA, Args
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
@@ -78,9 +78,12 @@ def search(ctx: Context, args: Args) -> Reply:
     takes_all = query.filter == EVERYTHING and options.keys is None and not is_by_score
     scores: dict[bytes, float] = {}
     if takes_all and query.nearest is None and (options.sorted_by is None or not options.count):
-        total, keys = request.matcher.count_all(), request.matcher.first_keys(end)
+        total = request.matcher.count_all()
+        request.work.expect(4 * (min(total, end) - options.offset))
+        keys = request.matcher.first_keys(end)
     else:
-        keys = request.matches(query, options.keys)
+        each = SCORED_ELEMENTS if is_by_score else SORTED_ELEMENTS if options.sorted_by else 1
+        keys = request.matches(query, options.keys, each if options.count else 0)
         total = len(keys)
         if is_by_score and (total > 1 or options.has_scores):
             scores = request.scores(query, keys)
@@ -210,7 +213,8 @@ def _contents(request: Request, query: Query, options: _Options, keys: list[byte
     distances = {name: request.matcher.distances.get(name, {}) for name in query.distances}
     is_whole = options.returned is None
     as_numbers = request.schema.is_ranked and (request.schema.is_json or not is_whole)
-    rows = map(Contents(request, wanted, distances, is_whole=is_whole, as_numbers=as_numbers).of, keys)
+    contents = Contents(request, wanted, distances, is_whole=is_whole, as_numbers=as_numbers)
+    rows = map(contents.of, request.work.paced(keys))
     if not as_numbers:
         return list(rows)
     request.work.spend(len(keys) * len(wanted) // 2)
