@@ -13,6 +13,7 @@ depend on it, and their changes may be undone. Nor does a read without long comm
 whether it is refused.
 """
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from heapq import merge, nsmallest
 from itertools import chain, compress, filterfalse, islice
@@ -70,9 +71,16 @@ SLICE_VECTORS: Final = 600
 
 POINT_ELEMENTS: Final = 6
 CELLS_ELEMENTS: Final = 2
+GLEANED_BYTES_PER_ELEMENT: Final = 64
 
 TURN_KEYS: Final = 16
 """Of each operand of an intersection."""
+
+LOOKED_UP_TERMS_MAX: Final = 8
+"""More terms are sought in the documents. Only a fuzzy word has so many, and it has no stems."""
+
+GLEANED_BYTES_MAX: Final = 128 << 10
+"""If the matches of a pattern have no more text than this, its words are taken from there."""
 
 _Candidates: TypeAlias = Iterator[bytes | None]
 """Keys, which may repeat. None stands for work that has yielded no key."""
@@ -90,11 +98,12 @@ class Matcher:
         self._args: Final = args
         self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
         self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
+        self._sought: Final[set[Node]] = set()  # In the terms of documents.
         self._ctx: Final = ctx
-        self._in_bulk: Final = ctx.compat.searches_in_bulk
+        self.in_bulk: Final = ctx.compat.searches_in_bulk
         self._index: Final = index
         self._work: Final = work
-        self._documents: Final = index.head().documents if self._in_bulk else 0
+        self._documents: Final = index.head().documents if self.in_bulk else 0
         self.distances: Final[dict[bytes, dict[bytes, float]]] = {}
         """By their name in the query, and by key."""
         self._overdue: Final = self._find_overdue()
@@ -125,8 +134,8 @@ class Matcher:
             return self._filter(node, among)
         if isinstance(node, Near) and (near := self._not_excluded(node, None, None)) is not None:
             return self._filter(node, near)
-        is_exact = _is_exact(node, with_fuzzy=self._in_bulk)
-        candidates = self._candidates(node, at_once=is_exact and self.scores and self._in_bulk)
+        is_exact = _is_exact(node, with_fuzzy=self.in_bulk)
+        candidates = self._candidates(node, at_once=is_exact and self.scores and self.in_bulk)
         least, most = (each, each) if is_exact else (CELLS_ELEMENTS, CELLS_ELEMENTS + each)
         if candidates is None:
             self._work.spend(self._index.head().documents)
@@ -134,7 +143,7 @@ class Matcher:
             candidates = self._index.documents()
         listed = self._listed(candidates, least, most)
         keys = [key for key in listed if key is not None and key not in self._overdue]
-        if self._in_bulk:  # For `blocks`.
+        if self.in_bulk:  # For `blocks`.
             keys.sort()
         if is_exact:
             self._work.weigh_keys(keys)
@@ -192,7 +201,7 @@ class Matcher:
 
     def load(self, keys: list[bytes]) -> None:
         """Prepare for a call of `cell` with each of some keys."""
-        if self._in_bulk and len(keys) > TURN_KEYS:
+        if self.in_bulk and len(keys) > TURN_KEYS:
             for block, cells in self.blocks(keys, kept=True):
                 self._cells.update(zip(block, cells, strict=True))
 
@@ -202,7 +211,7 @@ class Matcher:
 
     def lengths(self, keys: list[bytes]) -> list[int]:
         """Return the lengths of some documents of a ranked index."""
-        if not self._in_bulk:
+        if not self.in_bulk:
             return list(map(self._length, keys))
         schema = self._index.schema
         self._work.spend(len(keys) * (1 + len(schema.fields) // 4))
@@ -233,7 +242,7 @@ class Matcher:
         assert isinstance(self._index, indexes.RankedIndex), "only it has frequencies"
         self._work.spend(SEEK_STEPS // 2 + len(self._revised))
         found: dict[bytes, int] = {}
-        if self._in_bulk:
+        if self.in_bulk:
             for block in self._index.frequency_blocks(field, term):
                 self._work.spend(len(block))
                 found |= block
@@ -265,7 +274,7 @@ class Matcher:
             fitting: set[bytes] = set()
             self._work.spend(len(self._index.schema.stop_words or ()) // 16)
             stored: Iterable[bytes] = ()
-            if self._in_bulk:
+            if self.in_bulk:
                 fitting.update(self._walk(node, prefix[: indexes.TERM_BYTES_MAX], is_text=is_text))
             else:
                 stored = self._index.vocabulary(node.field, prefix)
@@ -275,6 +284,25 @@ class Matcher:
                     fitting.add(term)
             self._expanded[node] = sorted(fitting - self._index.schema.stops() if is_text else fitting)
         return self._expanded[node]
+
+    def expanded_in(self, node: Fuzzy | WordPart, keys: list[bytes]) -> list[bytes]:
+        """Return `expanded`, perhaps without the terms that none of some documents has."""
+        if not (self.in_bulk and isinstance(node, WordPart) and node in self._sought):
+            return self.expanded(node)
+        terms: set[bytes] = set()
+        left = GLEANED_BYTES_MAX
+        for key in keys:
+            joined = self._terms(key, node.field) or b""
+            if (left := left - len(joined)) < 0:
+                return self.expanded(node)
+            self._work.spend(1 + len(joined) // GLEANED_BYTES_PER_ELEMENT)
+            terms.update(*terms_of(joined))
+        if max(map(len, terms), default=0) >= indexes.TERM_BYTES_MAX:  # The rows have only its beginning.
+            return self.expanded(node)
+        self._work.spend(len(terms) // 4 + len(self._index.schema.stop_words or ()) // 16)
+        if self._index.schema.fields[node.field].kind == TEXT:
+            terms -= self._index.schema.stops()
+        return [term for term in sorted(terms) if self._fits(node, term)]
 
     def _walk(self, node: Fuzzy | WordPart, prefix: bytes, *, is_text: bool) -> Iterator[bytes]:
         """Yield the stored terms that fit, without stems."""
@@ -409,7 +437,10 @@ class Matcher:
         if isinstance(node, Or):
             return list({key: None for operand in node.operands for key in self._filter(operand, keys)})
         if isinstance(node, Not):
+            scores = self.scores
+            self.scores &= not self.in_bulk  # What is negated has no score.
             excluded = set(self._filter(node.operand, keys))
+            self.scores = scores
             return [key for key in keys if key not in excluded]
         if isinstance(node, Near):
             few = self._not_excluded(node, keys, None)
@@ -443,11 +474,12 @@ class Matcher:
     ) -> list[bytes]:
         """Words and stems are looked up in their rows. All else is sought in the terms of the field."""
         field = node.field
-        if isinstance(node, Terms) and index.schema.fields[field].kind == TEXT and _is_exact(node):
-            self._work.spend(len(keys) * len(node.terms) // (4 if self.scores else 1))
+        if isinstance(node, Terms) and self._looks_up(node):
+            reads_all = self.scores and not (self.in_bulk and len(keys) <= TURN_KEYS)
+            self._work.spend(len(keys) * len(node.terms) // (4 if reads_all else 1))
             having: set[bytes] = set()
             for term in sorted(node.terms):
-                if self.scores:
+                if reads_all or (self.in_bulk and self._is_read(field, term, len(keys))):
                     having |= self.frequencies(field, term).keys() & keys
                 else:
                     having.update(
@@ -455,6 +487,7 @@ class Matcher:
                     )
             return [key for key in keys if key in having]
         self.load(keys)
+        self._sought.add(node)
         test, bytes_per_element, found = _test_of(node), _bytes_per_element(node), []
         for key in self._work.paced(keys):
             if (terms := self._terms(key, field)) is not None:
@@ -464,6 +497,17 @@ class Matcher:
                 if test(terms):
                     found.append(key)
         return found
+
+    def _looks_up(self, node: Terms) -> bool:
+        are_many = self.in_bulk and len(node.terms) > LOOKED_UP_TERMS_MAX
+        return self._index.schema.fields[node.field].kind == TEXT and _is_exact(node) and not are_many
+
+    def _is_read(self, field: int, term: bytes, lookups: int) -> bool:
+        """Tell whether the `frequencies` of a term are known. Read them if that beats so many lookups."""
+        blocks = lookups * 2 // indexes.BLOCK_ROWS
+        if (field, term) not in self._frequencies and blocks > 1:
+            deque(islice(self._read_term(field, term), blocks), maxlen=0)
+        return (field, term) in self._frequencies
 
     def _has_word(self, index: indexes.RankedIndex, field: int, term: bytes, key: bytes) -> bool:
         self._work.spend(1)

@@ -55,6 +55,7 @@ class Scorer:
         self._average: Final = matcher.total_length() / max(1, self._documents)
         self.matched: dict[bytes, list[bytes]] | None = None
         """If it is set, it gets the words of each key that have scored."""
+        self._idfs: Final[dict[int, float]] = {}
         self._damping: dict[bytes, float] = {}
         self._scores: dict[bytes, float] = {}
 
@@ -89,7 +90,9 @@ class Scorer:
         elif isinstance(node, (Terms, WordPart)) and self._scores_tags:
             self._work.spend(len(keys) // 8)
             wanted = set(keys)
-            for tag in sorted(node.terms) if isinstance(node, Terms) else self._matcher.expanded(node):
+            for tag in (
+                sorted(node.terms) if isinstance(node, Terms) else self._matcher.expanded_in(node, keys)
+            ):
                 having = self._matcher.frequencies(node.field, tag)
                 self._work.spend(len(having) // 8)
                 self._add_term(
@@ -104,7 +107,7 @@ class Scorer:
         for leaf in scoring(text.operand):
             if isinstance(leaf, Terms) or (isinstance(leaf, (WordPart, Fuzzy)) and not text.is_phrase):
                 is_expanded = not isinstance(leaf, Terms)
-                for term in leaf.terms if isinstance(leaf, Terms) else self._matcher.expanded(leaf):
+                for term in leaf.terms if isinstance(leaf, Terms) else self._matcher.expanded_in(leaf, keys):
                     fields_of.setdefault(term, []).append(leaf.field)
         wanted = set(keys)
         self._work.spend(len(keys) // 8)
@@ -142,5 +145,7 @@ class Scorer:
             scores[key] += factor * frequency * (K1 + 1) / (frequency + damping[key])
 
     def _idf(self, having: int) -> float:
-        self._work.spend(DECIMAL_ELEMENTS)
-        return log(1 + (self._documents - having + 0.5) / (having + 0.5))
+        if having not in self._idfs or not self._matcher.in_bulk:
+            self._work.spend(DECIMAL_ELEMENTS)
+            self._idfs[having] = log(1 + (self._documents - having + 0.5) / (having + 0.5))
+        return self._idfs[having]
