@@ -1,10 +1,15 @@
 """A search costs what its matches cost, and replies as at feature level 5, which reads row by row."""
 
+import json
 import random
 from string import ascii_lowercase
 
 import pytest
 
+from respraft.engine import budget
+from respraft.keyspace import indexes
+from respraft.replica.state_machine import InWorker
+from respraft.resp.replies import RESP2, encode
 from respraft.search.words import is_within
 from tests.unit.commands.keyspace import Keyspace
 
@@ -68,3 +73,146 @@ def test_a_fuzzy_word_reads_few_more_rows_among_ten_times_the_words(letters):
         assert ask(keyspace, f"SEARCH;%{letters[1:]}%;NOCONTENT").resp2 == [1, b"wanted"]
         read.append(steps(keyspace))
     assert read[1] < 3 * read[0] < 20_000
+
+
+WORDS = ["the", "then", "run", "runs", "running", "ring", "Été", "x" * 199 + "ng"]
+WORDS += [f"r{letter}n" for letter in ascii_lowercase[:12]]
+PARTS = [
+    "run",
+    "ring",
+    "été",
+    "r*",
+    "th*",
+    "*ng",
+    "*n*",
+    "%run%",
+    "%%then%%",
+    '"run ring"',
+    "@u:runs",
+    "rare",
+]
+PARTS += ["@c:{red}", "@s:{r*}", "@c:{*d}", "@n:[0 3]", "@n:[-9 99]"]
+REDUCERS = ["COUNT 0", "QUANTILE 2 @n 0.5", "FIRST_VALUE 4 @c BY @n DESC", "RANDOM_SAMPLE 2 @s 2", "SUM 1 @c"]
+REDUCERS += [f"{kind} 1 @n" for kind in ("SUM", "AVG", "MIN", "MAX", "STDDEV", "TOLIST", "COUNT_DISTINCT")]
+
+
+def varied(rng, kind, level, count):
+    """Return an index with missing, long and odd values. Some keys and fields expire after 5 ms."""
+    fields = {"t": "TEXT", "u": "TEXT WEIGHT 7", "c": "TAG", "s": "TAG SORTABLE", "n": "NUMERIC"}
+    schema = " ".join([f"$.o.{name} AS " * (kind == "JSON") + f"{name} {fields[name]}" for name in fields])
+    keyspace = created(f"ON {kind} SCHEMA {schema}", level)
+    tags = ["red", "Red", " red,Rose", "", "2.5", 'é"\\\n', "L" * 1024 + "a", "L" * 1024 + "b"]
+    tags += [["red"], [], None, True] * (kind == "JSON")
+    for number in range(count):
+        values = {name: " ".join(rng.choices(WORDS, k=rng.randint(1, 5))) for name in "tu"}
+        values["t"] += " rare" * (number % 40 == 0)
+        values |= {
+            "c": rng.choice(tags),
+            "s": rng.choice(tags),
+            "n": rng.choice([0, -0.0, 0.1, 3, 7.7, 1e15]),
+        }
+        values, key = dict(rng.sample(list(values.items()), 4)), b"%d" % number
+        if kind == "JSON":
+            keyspace.apply([b"JSON.SET", key, b"$", json.dumps({"o": values if number else [1]}).encode()])
+        else:
+            keyspace.apply([b"HSET", key, *[str(each).encode() for pair in values.items() for each in pair]])
+        if number % 30 == 0:
+            keyspace(rng.choice([f"PEXPIRE {number} 5", f"HPEXPIRE {number} 5 FIELDS 2 c u"]))
+    return keyspace
+
+
+def random_line(rng):
+    one, other = rng.sample(PARTS, 2)
+    query = rng.choice(["*", "*", one, f"rare {one}", *[one + by + other for by in (" ", "|", " -", " ~")]])
+    dialect = f"DIALECT {rng.choice('2223')}"
+    if rng.random() < 0.5:
+        options = rng.choice(["WITHSCORES LIMIT 0 40", "WITHSCORES", "", "SORTBY s", "LIMIT 0 0"])
+        return f"SEARCH;{query};{options} {dialect}"
+    first = rng.choice(
+        ["", "", "", "LOAD 2 @s @n", "LOAD 3 @c AS s", "LOAD *", "ADDSCORES", "FILTER exists(@c)"]
+    )
+    by = rng.choice(["0", "1 @c", "1 @s", "1 @n", "2 @c @s", "1 @__key", "1 @$.o.n"])
+    group = f"GROUPBY {by} " + " ".join([f"REDUCE {each}" for each in rng.sample(REDUCERS, 2)])
+    last = rng.choice([group] * 4 + ["SORTBY 2 @c @n", "APPLY matched_terms() AS m LIMIT 0 40"])
+    return f"AGGREGATE;{query};{first} {last} {dialect}"
+
+
+@pytest.mark.parametrize(("kind", "level"), [("HASH", 6), ("JSON", 6), ("HASH", 4)])
+def test_replies_are_those_of_feature_level_5(kind, level, monkeypatch):
+    monkeypatch.setattr(indexes, "BLOCK_ROWS", 8)
+    rng = random.Random(level)
+    keyspace = varied(rng, kind, level, 90)
+    for number in range(80):
+        keyspace.now_ms += 5 * (number == 50)
+        line, replies = random_line(rng), []
+        for now in (5, 6):
+            keyspace.machine.use_level(now)
+            replies.append(encode(ask(keyspace, line), RESP2))
+        assert replies[0] == replies[1], line
+
+
+def test_charges_at_feature_level_5_are_those_of_its_release():
+    rng, charges = random.Random(0), []
+    for kind in ("HASH", "JSON"):
+        keyspace = varied(rng, kind, 5, 50)
+        keyspace.machine.use_level(5)
+        for _ in range(50):
+            ask(keyspace, random_line(rng))
+            charges.append((keyspace.machine._executor.budget.work_used, steps(keyspace)))
+    assert list(map(sum, zip(*charges, strict=True))) == [93_584, 60_336]
+
+
+LIMIT = 4000
+
+
+@pytest.fixture(scope="module")
+def shop():
+    rng, keyspace = random.Random(0), created("SCHEMA t TEXT NOSTEM c TAG n NUMERIC")
+    for number in range(2000):
+        words = ["".join(rng.choices(ascii_lowercase[:13], k=6)) for _ in range(2)]
+        text = " ".join(["usual", "word", *words, *["rare", "able"] * (number % 400 == 0)])
+        keyspace.apply([b"HSET", b"%d" % number, b"t", text.encode(), b"c", b"x", b"n", b"%d" % number])
+    return keyspace
+
+
+@pytest.fixture
+def low_limit(monkeypatch):
+    monkeypatch.setattr(budget, "FIRST_TRY_READ_WORK_MAX", LIMIT)
+    monkeypatch.setattr(indexes, "BLOCK_ROWS", 32)
+
+
+@pytest.mark.usefixtures("low_limit")
+@pytest.mark.parametrize(
+    ("line", "steps_max"),
+    [
+        ("AGGREGATE;*;GROUPBY 1 @c REDUCE COUNT 0", 10),
+        ("AGGREGATE;*;APPLY @n+1 AS m", 10),
+        ("SEARCH;*;SORTBY n", 10),
+        ("SEARCH;*;LIMIT 0 2000", 10),
+        ("SEARCH;*ble;", 10),
+        ("SEARCH;usual;", 1000),
+        ("SEARCH;usual word;", 1200),
+        ("SEARCH;@c:{x};SORTBY n", 1200),
+        ("AGGREGATE;@n:[0 500];APPLY @n+1 AS m GROUPBY 1 @m", 1500),
+    ],
+)
+def test_a_large_query_reads_little_before_it_moves_to_a_worker(shop, line, steps_max):
+    reply = ask(shop, line)
+    assert isinstance(reply, InWorker)
+    reply.run.close()
+    assert steps(shop) < steps_max
+
+
+@pytest.mark.usefixtures("low_limit")
+@pytest.mark.parametrize(
+    "line",
+    [
+        *[f"SEARCH;{query};" for query in ("*", "rare", "rare a*", "rare *ble", "rare -word|able")],
+        "SEARCH;rare usual;SORTBY n",
+        "SEARCH;usual @n:[7 7];",
+        "AGGREGATE;rare;GROUPBY 1 @c REDUCE AVG 1 @n",
+    ],
+)
+def test_a_query_with_few_matches_reads_few_rows_and_needs_no_worker(shop, line):
+    assert ask(shop, line).resp2
+    assert steps(shop) < 300

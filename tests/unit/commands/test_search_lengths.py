@@ -28,7 +28,7 @@ def prepared(case, size, level):
         ("name in the schema", 29_000),
         ("name of a distance", 450_000),
         ("name of a score", 450_000),
-        ("keys that are scored", 12_000),
+        ("keys that are scored", 29_000),
         ("keys that are filtered", 29_000),
         ("parameter for no field", 2400),
         ("parameter as a number", 390),
