@@ -29,7 +29,7 @@ deletion of a range into such a file. So a change with ranges has three durable 
 
 import contextlib
 import shutil
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
@@ -338,11 +338,14 @@ class RocksStateStore(StateStore):
 
     def ingest(
         self, path: Path, cleared: Sequence[tuple[bytes, bytes]], samples: Sequence[Sample] = ()
-    ) -> None:
+    ) -> Callable[[], None]:
         """Delete ranges, then add the rows of a file from `CopyStateStore.save`: atomically and durably.
 
         The file is gone afterwards. Readers may see a part of the change during the call. `samples` are those
         of the file's rows.
+
+        Returns:
+            A function that notes the dead rows. It may pass all of them, so no command should wait for it.
         """
         ranges = self.reclaimer.weigh_ranges(cleared)
         if not self._allows_blobs:
@@ -352,7 +355,12 @@ class RocksStateStore(StateStore):
         with self.reclaimer.flushing:
             self._clear_and_ingest(path, cleared)
             self._walker = Walker(self._database)
-            self.reclaimer.note(samples, ranges)
+
+        def note_dead_rows() -> None:
+            with self.reclaimer.flushing:
+                self.reclaimer.note(samples, ranges)
+
+        return note_dead_rows
 
     def _clear_and_ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
         self.flush()  # RocksDB would flush as well, but rocksdict holds the GIL meanwhile.

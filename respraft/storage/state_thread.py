@@ -134,7 +134,8 @@ class ThreadedStateStore(StateStore):
         store = self._store
         assert isinstance(store, RocksStateStore), "only RocksDB has table files"
         self.changes += 1
-        self._submit(lambda: store.ingest(path, cleared, samples)).result()
+        note_dead_rows = self._submit(lambda: store.ingest(path, cleared, samples)).result()
+        self._submit(note_dead_rows)
 
     def size(self) -> StoreSize:
         return self._store.size()

@@ -141,7 +141,7 @@ def test_a_checkpoint_keeps_its_values_and_a_worker_can_change_them(
     with closing(CopyStateStore(tmp_path / "checkpoint", block_cache_bytes=MIB)) as copy:
         copy.write(changed)
         assert copy.save(tmp_path / "changes.sst")
-        store.ingest(tmp_path / "changes.sst", (), copy.samples())
+        store.ingest(tmp_path / "changes.sst", (), copy.samples())()
     assert reclaim(store) and values_in(tmp_path / "state") == 12
     assert dict(store.iterate(b"", END)) == before | changed
     with open_store(tmp_path / "checkpoint") as checkpoint:

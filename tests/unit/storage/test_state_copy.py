@@ -1,17 +1,20 @@
 """A worker's copy behaves like any state store, and a node takes its changes completely or not at all."""
 
 import shutil
+import threading
 from contextlib import closing
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import INGESTED_FILE, RocksStateStore
 from respraft.storage.state_copy import CopyStateStore
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
+from respraft.storage.state_thread import ThreadedStateStore
 
 KEYS = [first + second for first in (b"a", b"b", b"c") for second in (b"", b"\0", b"x")]
 ROWS = {key: b"stored" for key in KEYS if key != b"b\0"}
@@ -72,6 +75,22 @@ def test_an_ingested_change_survives_a_crash(changed, tmp_path):
         shutil.copytree(tmp_path / "state", tmp_path / "crashed")
     with opened(tmp_path / "crashed") as store:
         assert rows_of(store) == {b"bx": b"new"}
+
+
+def test_a_node_does_not_wait_while_the_dead_rows_of_a_change_are_examined(changed, tmp_path):
+    has_returned = threading.Event()
+
+    class SlowSample:
+        def __getattr__(self, name):
+            assert name != "key" or has_returned.wait(5), "the caller waits for this probe"
+            return getattr(Sample(b"cx", b"cx", b"cx", 1000, deleted=True, count=1), name)
+
+    with closing(ThreadedStateStore(opened(tmp_path / "state").thing)) as store:
+        store.ingest(tmp_path / "changes", changed, [SlowSample()])
+        assert rows_of(store) == {b"bx": b"new"}
+        has_returned.set()
+        store.flush()
+        assert store.dead_bytes() >= 1000
 
 
 def test_a_start_finishes_a_change_of_which_only_the_ranges_are_deleted(changed, tmp_path):

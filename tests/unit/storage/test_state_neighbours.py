@@ -87,7 +87,7 @@ def test_large_rows_of_a_worker_leave_the_blocks_of_their_neighbours(store, tmp_
     with copy_of(store, tmp_path) as copy:
         copy.write({b"l": LARGE, b"n": LARGE} | OWN)
         assert copy.save(tmp_path / "changes")
-        store.ingest(tmp_path / "changes", (), copy.samples())
+        store.ingest(tmp_path / "changes", (), copy.samples())()
     assert store.dead_bytes() == 0 and reclaim(store)
     assert_cheap(store, OWN)
     assert store.get(b"l") == store.get(b"n") == LARGE and not reclaim(store)
