@@ -32,6 +32,7 @@ small elements.
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from io import BytesIO
 from itertools import chain
 from typing import Any, Final, TypeAlias
 from zlib import crc32
@@ -45,6 +46,9 @@ RESP2: Final = 2
 RESP3: Final = 3
 _FOR_CHECKSUM: Final = 0
 """In place of a protocol: like RESP3, but without what may differ between nodes."""
+
+_JOINED_PARTS_MAX: Final = 50_000
+"""A join needs 80 bytes for each part. For more parts, the page faults take longer than the encoding."""
 
 _JOINED_BYTES_MAX: Final = 1 << 20
 """Longer replies are not copied for their checksum."""
@@ -263,7 +267,11 @@ def encode_all(replies: Sequence[Reply], protocol: int) -> bytes:
     """Return the bytes of several replies, in their order."""
     parts: list[bytes] = []
     append_all(parts, replies, protocol)
-    return b"".join(parts)
+    if len(parts) <= _JOINED_PARTS_MAX:
+        return b"".join(parts)
+    joined = BytesIO()
+    joined.writelines(parts)
+    return joined.getvalue()
 
 
 def checksum(replies: list[Reply], value: int) -> int:

@@ -1,5 +1,6 @@
 """The bytes of each kind of reply in RESP2 and RESP3."""
 
+import tracemalloc
 from collections.abc import Callable
 from typing import Any
 
@@ -145,3 +146,15 @@ def test_a_client_library_reads_the_same_values(reply: Reply) -> None:
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
 def test_a_held_command_gets_tryagain(protocol):
     assert encode(errors.Held(is_behind=False), protocol).startswith(b"-TRYAGAIN ")
+
+
+def test_a_reply_of_many_small_parts_needs_little_memory() -> None:
+    reply = [1] * 100_000
+    tracemalloc.start()
+    try:
+        data = encode(reply, RESP2)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert data == b"*100000\r\n" + b":1\r\n" * len(reply)
+    assert peak < 20 * len(reply)
