@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import applications, backlog, failover, groups, proxy, results, zones
+from benchmarks import applications, backlog, failover, groups, proxy, queues, results, zones
 from benchmarks.machine import Machine
 from benchmarks.picture import as_svg, figure_of
 from benchmarks.results import Document
@@ -136,6 +136,8 @@ BLOCKS: Final[dict[str, tuple[str, Callable[[Document], str]]]] = {
     "groups": ("groups", lambda document: groups.table(document["groups"])),
     "distance": ("zones", lambda document: zones.headline(document["zones"])),
     "zones": ("zones", lambda document: zones.table(document["zones"])),
+    "jobs": ("queues", lambda document: queues.headline(document["queues"])),
+    "queues": ("queues", lambda document: queues.table(document["queues"])),
     "written": ("written", _written),
 }
 """By the name of its mark: the section that a block needs, and what makes its text."""
@@ -157,7 +159,7 @@ def filled(page: str, document: Document) -> str:
 def _without_earlier(document: Document) -> Document:
     lists = {
         section: [one for one in document.get(section, []) if one["peer"] != EARLIER]
-        for section in ("measurements", "long", "zones")
+        for section in ("measurements", "long", "zones", "queues")
     }
     written = {peer: each for peer, each in document.get("written", {}).items() if peer != EARLIER}
     return document | lists | {"written": written}

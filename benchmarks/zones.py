@@ -8,7 +8,6 @@ import argparse
 import random
 import select
 import socket
-import subprocess
 import sys
 import tempfile
 import time
@@ -22,14 +21,14 @@ from typing import Any, Final, cast
 
 from matplotlib.figure import Figure
 
-from benchmarks import load, results
+from benchmarks import results
 from benchmarks.etcd import EtcdConnection
 from benchmarks.machine import end_servers_on_sigterm
 from benchmarks.paced import PacedConnection
 from benchmarks.peers import EtcdCluster, Peer, RespraftCluster, installation, not_installed
 from benchmarks.relay import Relays
 from benchmarks.table import markdown
-from benchmarks.workload import BULLMQ, VALUE_BYTES, Workload
+from benchmarks.workload import VALUE_BYTES
 from respraft.cli.inspection.bench import Figures, LoadFailed, figures
 
 POOL: Final = 100
@@ -68,7 +67,6 @@ ROWS: Final = [
     *POOLS,
     Row("SET", True, 1, 0),
     *[Row(command, True, 1) for command in ("SET", "GET")],
-    Row(BULLMQ, True, 50, 0),
     *[replace(row, rate=rate) for row in POOLS if row.follower for rate in LOADS if rate != row.rate],
     *[replace(row, nodes=5) for row in POOLS],
     *[replace(row, round_trip_ms=60) for row in POOLS],
@@ -95,8 +93,6 @@ class _Tally:
 def measure(peer: Peer, row: Row, seconds: float) -> Figures:
     """Send the load of a row."""
     endpoint = peer.endpoint(follower=row.follower)
-    if row.command == BULLMQ:
-        return load.bullmq(endpoint, Workload(BULLMQ, row.connections, 1), 1 << 30, seconds).figures
     kind = EtcdConnection if peer.protocol == "etcd" else PacedConnection
     options = argparse.Namespace(host=endpoint.host, port=endpoint.port, command=row.command)
     vars(options).update(keys=1, value_bytes=VALUE_BYTES, clients=1, pipeline=1, rate=0)
@@ -155,11 +151,9 @@ def run(rows: Sequence[Row], seconds: float, against: Path | None = None) -> lis
         with _running(round_trip_ms, nodes, against) as peers:
             for row in together:
                 for peer in peers:
-                    if row.command == BULLMQ and (peer.protocol != "redis" or not_installed("node", "npm")):
-                        continue
                     try:
                         seen = measure(peer, row, seconds)
-                    except (LoadFailed, subprocess.CalledProcessError) as error:
+                    except LoadFailed as error:
                         raise LoadFailed(f"{row} on {peer.name}: {error}") from error
                     print(f"{row} {peer.name}: {seen.p50_ms:.1f} ms, p99 {seen.p99_ms:.1f}", file=sys.stderr)
                     cells.append({"row": asdict(row), "peer": peer.name, **asdict(seen)})
@@ -177,17 +171,11 @@ def table(cells: Sequence[dict[str, Any]]) -> str:
     """Return all rows, except those that only the picture has."""
     peers = list(dict.fromkeys(cell["peer"] for cell in cells))
     lines = [["test", "nodes", "round trip ms", "rps", *[f"{peer} ms (p99)" for peer in peers]]]
-    jobs = ""
     for row, seen in _by_row(cells).items():
-        if row.command == BULLMQ:
-            rates = ", ".join(f"{cell['rps']:,.0f} on {peer}" for peer, cell in seen.items())
-            jobs = (
-                f"\n\nBullMQ jobs a second, with {row.connections} clients of a follower at 10 ms: {rates}."
-            )
-        elif row.round_trip_ms != 10 or row.rate in (0, 300):
+        if row.round_trip_ms != 10 or row.rate in (0, 300):
             times = ["{p50_ms:.1f} ({p99_ms:.0f})".format(**seen[peer]) for peer in peers]
             lines.append([row.title, str(row.nodes), f"{row.round_trip_ms:g}", str(row.rate or "-"), *times])
-    return markdown(lines) + jobs
+    return markdown(lines)
 
 
 def headline(cells: Sequence[dict[str, Any]]) -> str:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import applications, backlog, results, zones
+from benchmarks import applications, backlog, queues, results, zones
 from benchmarks.backlog import Timing
 from benchmarks.machine import Machine
 from benchmarks.publish import BLOCKS, HEADLINES, filled
@@ -35,6 +35,12 @@ RESULT = {
     "proxy": {"CPU us: SET": {"HAProxy": [10.0, 20.0], "proxy": [15.0, 22.0]}},
     "groups": {"1": [[10.0, 20.0], [4.0, 4.0]], "2": [[15.0, 40.0], [4.0, 4.0]]},
     "written": {"respraft": 6.5, "earlier": 14.0},
+    "queues": [
+        {"row": row.title, "peer": peer, "figure": figure if row in queues.RATES else 1.25}
+        for row in (*queues.RATES, *queues.LATENCIES)
+        for peer, figure in (("redis", 4321.0), ("respraft", 876.0), ("earlier", 1.0), ("proxy", 765.0))
+        if not row.worker or peer == "respraft"
+    ],
     "zones": [
         {"row": asdict(row), "peer": peer, "rps": 250.0, "p50_ms": time_ms, "p99_ms": 2 * time_ms}
         for row in zones.ROWS
@@ -63,6 +69,9 @@ def words(table: str) -> str:
         ("failover", "kill -9 3 40 (30 to 50)"),
         ("proxy", "**CPU us** SET - 15 18.5 1.30 (1.10 to 1.50)"),
         ("groups", "2 28 1.75 (1.50 to 2.00)"),
+        ("jobs", "BullMQ 880 4,300 880 4,300"),
+        ("queues", "Celery, 10 ms apart 4,321 876 765"),
+        ("queues", "BLPOP on the leader - 1.25 -"),
         ("written", "respraft 6.5"),
         ("distance", "SET on a follower 12.0 24.0"),
         ("zones", "GET on the leader, pool 5 10 300 12.0 (24) 24.0 (48)"),
