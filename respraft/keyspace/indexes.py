@@ -76,6 +76,7 @@ from respraft.search.arguments import shown
 from respraft.search.entries import (
     POSTINGS_MAX,
     Cell,
+    Decode,
     Entry,
     Summary,
     counted,
@@ -110,7 +111,7 @@ PASSED_ROWS_MIN: Final = 2
 PASSED_ROWS_MAX: Final = 16
 """A `TermCursor` reads so many rows before it seeks. A seek takes as long as the larger number."""
 
-BLOCK_ROWS: Final = 512
+BLOCK_ROWS: Final = 256
 """A query reads so many rows at once."""
 
 SCANNED_PER_WANTED: Final = 3
@@ -127,7 +128,6 @@ _DOCUMENT: Final = b"d"
 _FAILURE: Final = b"f"
 _STALE: Final = b"s"
 _LENGTH: Final = b"l"
-_NO_CELLS: Final = msgpack.encode([])
 
 _Postings = dict[bytes, bytes]
 """Rows of terms and numbers."""
@@ -513,25 +513,25 @@ class RankedIndex(Index):
         while block := {row[start:]: int(count) if count else 1 for row, count in islice(rows, BLOCK_ROWS)}:
             yield block
 
-    def cells_from(self, first: bytes) -> tuple[list[bytes], list[list[Cell]]]:
+    def cells_from(self, first: bytes, decode: Decode) -> tuple[list[bytes], list[Sequence[Cell]]]:
         """Return the keys and the cells of a block of documents."""
         found = dict(islice(self._rows.items(_DOCUMENT + first, end_of(_DOCUMENT)), BLOCK_ROWS))
-        return [row[1:] for row in found], self._decoded(list(found.values()))
+        return [row[1:] for row in found], self._decoded(list(found.values()), decode)
 
-    def cells_of(self, keys: list[bytes]) -> list[list[Cell]]:
-        """Return the cells of a block of keys that lie close together. Other keys than documents have []."""
+    def cells_of(self, keys: list[bytes], decode: Decode | None) -> list[Sequence[Cell]]:
+        """Return the cells of a block of keys that lie close together. Without a row, all are None."""
         rows, wanted = self._rows, [_DOCUMENT + key for key in keys]
         between = rows.items(min(wanted), max(wanted) + b"\0")
         found = dict(islice(between, (SCANNED_PER_WANTED + 1) * len(keys)))
         for row in filterfalse(found.__contains__, wanted):
-            found[row] = rows.get(row) or _NO_CELLS
+            found[row] = rows.get(row) or msgpack.encode([None] * len(self.schema.fields))
             rows.budget.hold(len(found[row]))
-        return self._decoded(list(map(found.__getitem__, wanted)))
+        return self._decoded(list(map(found.__getitem__, wanted)), decode or _decode_cells)
 
-    def _decoded(self, stored: list[bytes]) -> list[list[Cell]]:
+    def _decoded(self, stored: list[bytes], decode: Decode) -> list[Sequence[Cell]]:
         size = sum(map(len, stored))
         self._data.budget.step(len(stored) * len(self.schema.fields) + size // ENTRY_BYTES_PER_STEP)
-        return list(map(_decode_cells, stored))
+        return list(map(decode, stored))
 
     def has_term(self, field: int, term: bytes, key: bytes) -> bool:
         """Tell whether a document has a term that is shorter than `TERM_BYTES_MAX`."""
@@ -546,7 +546,7 @@ class RankedIndex(Index):
 
     def weight(self, key: bytes) -> int:
         each = 2 * (2 * POSTING_STEPS + self._key_steps(key)) + STEPS_PER_ELEMENT * STEM_ELEMENTS
-        cells = _decode_cells(self._rows.get(_DOCUMENT + key) or _NO_CELLS)
+        cells = _decode_cells(self._rows.get(_DOCUMENT + key) or b"\x90")
         sizes = [Summary(*cell[0]).size for at, cell in enumerate(cells) if cell and self._is_text(at)]
         return (
             2 * STEPS_PER_ELEMENT * len(self.schema.fields) + each * self._different(cells) + sum(sizes) // 8

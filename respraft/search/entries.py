@@ -6,9 +6,13 @@ the document has in the index, so they can be deleted when the document is gone.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
 from hashlib import blake2b, sha256
 from operator import add, itemgetter
+from types import GenericAlias
 from typing import Any, Final, NamedTuple, TypeAlias
+
+from msgspec import Raw, msgpack
 
 from respraft.costs import (
     DIGESTED_BYTES_PER_ELEMENT,
@@ -61,6 +65,8 @@ NUMERIC     a list of doubles
 GEO         the latitudes; and the longitudes
 VECTOR      a digest
 """
+
+Decode: TypeAlias = Callable[[bytes], Sequence[Cell]]
 
 
 class Summary(NamedTuple):
@@ -133,6 +139,16 @@ def entry_of_json(
         spend(len(values))
         found.append([value for value in values if value is not None])
     return _entry(schema, found, spend, before)
+
+
+@lru_cache(maxsize=64)
+def decoder_of(fields: int, orders: tuple[int, ...] = (), whole: tuple[int, ...] = ()) -> Decode:
+    """Return what decodes the `whole` cells at some positions, and at others what they are sorted by.
+
+    All else stays raw, which takes half the time.
+    """
+    kinds: dict[int, Any] = dict.fromkeys(orders, tuple[Raw, Any] | None) | dict.fromkeys(whole, Cell)
+    return msgpack.Decoder(GenericAlias(tuple, tuple([kinds.get(at, Raw) for at in range(fields)]))).decode
 
 
 def terms_of(joined: bytes) -> Iterator[list[bytes]]:

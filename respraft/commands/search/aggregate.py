@@ -196,7 +196,7 @@ class _Source:
             for start in request.work.paced(range(0, len(keys), BLOCK_ROWS)):
                 yield keys[start : start + BLOCK_ROWS], {}
             return
-        for block, cells in request.matcher.blocks(keys):
+        for block, cells in request.matcher.orders(keys, self._indexed.values()):
             request.work.spend(len(block) * len(self._indexed) // 4)
             yield block, {name: self._column(name, block, cells) for name in self._indexed}
 

@@ -18,6 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from heapq import merge, nsmallest
 from itertools import chain, compress, filterfalse, islice
 from math import inf, pi
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from respraft.costs import (
@@ -37,7 +38,7 @@ from respraft.keyspace.rows.record import HASH, index_key, index_name
 from respraft.keyspace.types.hashes import Hash
 from respraft.search import stems, vectors
 from respraft.search.arithmetic import EARTH_RADIUS_M, distance_m
-from respraft.search.entries import Cell, Entry, Summary, length_of, lengths_of, terms_of
+from respraft.search.entries import Cell, Decode, Entry, Summary, decoder_of, length_of, lengths_of, terms_of
 from respraft.search.fuzzy import Automaton
 from respraft.search.matrix import Matrix
 from respraft.search.nodes import (
@@ -143,7 +144,7 @@ class Matcher:
             candidates = self._index.documents()
         listed = self._listed(candidates, least, most)
         keys = [key for key in listed if key is not None and key not in self._overdue]
-        if self.in_bulk:  # For `blocks`.
+        if self.in_bulk:  # For `_blocks`.
             keys.sort()
         if is_exact:
             self._work.weigh_keys(keys)
@@ -164,45 +165,66 @@ class Matcher:
         """Return a cell of a document."""
         return self._cells_of(key)[field]
 
-    def blocks(self, keys: list[bytes] | None, *, kept: bool = False) -> Iterator[Block]:
-        """Yield the cells of some documents, in their order. None: of all, in the order of their keys.
+    def orders(self, keys: list[bytes] | None, positions: Collection[int]) -> Iterator[Block]:
+        """Yield blocks of documents, of whose cells only the sort values at some positions may be used.
 
-        Many sorted keys take one pass over the index. Unless `kept`, the caller drops each block.
+        None: all documents, in the order of their keys. The caller charges the memory of what it keeps.
         """
+        decode = self._decoder(orders=tuple(sorted(set(positions))))
+        return self._all_blocks(decode) if keys is None else self._blocks(keys, decode)
+
+    def order(self, keys: list[bytes], position: int) -> dict[bytes, Any]:
+        """Return the sort value of each document that has a field."""
+        if not self.in_bulk or not self._is_dense(keys):
+            return {key: cell[1] for key in keys if (cell := self.cell(key, position)) is not None}
+        found: dict[bytes, Any] = {}
+        for block, cells in self.orders(keys, [position]):
+            pairs = zip(block, map(itemgetter(position), cells), strict=True)
+            values = {key: cell[1] for key, cell in pairs if cell is not None}
+            self._work.hold(sum([len(value) for value in values.values() if isinstance(value, bytes)]))
+            found |= values
+        return found
+
+    def _decoder(self, orders: tuple[int, ...] = (), whole: tuple[int, ...] = ()) -> Decode:
+        fields = len(self._index.schema.fields)
+        self._work.spend(fields + 4 * len(orders + whole))
+        return decoder_of(fields, orders, whole)
+
+    def _is_dense(self, keys: list[bytes]) -> bool:
+        return self._index.schema.is_ranked and len(keys) * indexes.SCANNED_PER_WANTED >= self._documents
+
+    def _blocks(self, keys: list[bytes], decode: Decode | None) -> Iterator[Block]:
+        """Many sorted keys take one pass over the index. None: the caller keeps the whole cells."""
         index, budget = self._index, self._ctx.budget
-        if keys is None:
-            yield from self._all_blocks()
-            return
-        is_dense = len(keys) * indexes.SCANNED_PER_WANTED >= self._documents
         for start in self._work.paced(range(0, len(keys), indexes.BLOCK_ROWS)):
             block = keys[start : start + indexes.BLOCK_ROWS]
-            is_new = is_dense and not all(map(self._cells.__contains__, block))
+            is_new = self._is_dense(keys) and not all(map(self._cells.__contains__, block))
             if is_new and isinstance(index, indexes.RankedIndex) and block == sorted(block):
                 self._work.spend(CELLS_ELEMENTS * len(block))
-                held, cells = budget.held, index.cells_of(block)
-                budget.set_held(budget.held if kept else held)
+                held, cells = budget.held, index.cells_of(block, decode)
+                budget.set_held(budget.held if decode is None else held)
                 yield block, list(map(self._cells.get, block, cells))
             else:
                 yield block, list(map(self._cells_of, block))
 
-    def _all_blocks(self) -> Iterator[Block]:
+    def _all_blocks(self, decode: Decode) -> Iterator[Block]:
         index, budget, first = self._index, self._ctx.budget, b""
         self._work.expect((1 + CELLS_ELEMENTS) * self._documents)
         if self._overdue or not isinstance(index, indexes.RankedIndex):
-            yield from self.blocks(sorted(self.matches(EVERYTHING)))
+            yield from self._blocks(sorted(self.matches(EVERYTHING)), decode)
             return
         for _ in self._work.paced(range(0, self._documents, indexes.BLOCK_ROWS)):
-            held, (block, cells) = budget.held, index.cells_from(first)
+            held, (block, cells) = budget.held, index.cells_from(first, decode)
             budget.set_held(held)
             self._work.weigh_keys(block)
             self._work.spend(CELLS_ELEMENTS * len(block))
             yield block, cells
             first = block[-1] + b"\0"
 
-    def load(self, keys: list[bytes]) -> None:
+    def _load(self, keys: list[bytes]) -> None:
         """Prepare for a call of `cell` with each of some keys."""
         if self.in_bulk and len(keys) > TURN_KEYS:
-            for block, cells in self.blocks(keys, kept=True):
+            for block, cells in self._blocks(keys, None):
                 self._cells.update(zip(block, cells, strict=True))
 
     def matching(self, node: Node, keys: list[bytes]) -> list[bytes]:
@@ -215,7 +237,10 @@ class Matcher:
             return list(map(self._length, keys))
         schema = self._index.schema
         self._work.spend(len(keys) * (1 + len(schema.fields) // 4))
-        return list(chain.from_iterable(lengths_of(schema, cells) for _, cells in self.blocks(keys)))
+        decode = self._decoder(
+            whole=tuple([at for at, field in enumerate(schema.fields) if field.kind == TEXT])
+        )
+        return list(chain.from_iterable(lengths_of(schema, cells) for _, cells in self._blocks(keys, decode)))
 
     def _length(self, key: bytes) -> int:
         self._work.spend(1 + len(self._index.schema.fields) // 4)
@@ -452,14 +477,14 @@ class Matcher:
             terms = frozenset(self.expanded(node))
             return self._filter(Terms(node.field, terms), keys) if terms else []
         if isinstance(node, Circle):
-            self.load(keys)
+            self._load(keys)
             return [
                 key for key in self._work.paced(keys) if self._is_inside(node, self.cell(key, node.field))
             ]
         assert isinstance(node, (Terms, WordPart, Range, Missing)), "the node is `plain`"
         if isinstance(node, (Terms, WordPart)) and isinstance(self._index, indexes.RankedIndex):
             return self._with_terms(self._index, node, keys)
-        self.load(keys)
+        self._load(keys)
         cells = {key: cell[0] for key in keys if (cell := self.cell(key, node.field)) is not None}
         if isinstance(node, Missing):
             return [key for key in keys if key not in cells]
@@ -486,7 +511,7 @@ class Matcher:
                         [key for key in keys if key not in having and self._has_word(index, field, term, key)]
                     )
             return [key for key in keys if key in having]
-        self.load(keys)
+        self._load(keys)
         self._sought.add(node)
         test, bytes_per_element, found = _test_of(node), _bytes_per_element(node), []
         for key in self._work.paced(keys):

@@ -197,8 +197,7 @@ def _order(request: Request, name: bytes, keys: list[bytes]) -> dict[bytes, Any]
     if position is None:
         distances = request.matcher.distances.get(name, {})
         return {key: distances[key] for key in keys if key in distances}
-    request.matcher.load(keys)
-    return {key: cell[1] for key in keys if (cell := request.matcher.cell(key, position)) is not None}
+    return request.matcher.order(keys, position)
 
 
 def _sort_key(value: bytes | float | None) -> bytes | None:
