@@ -111,7 +111,7 @@ PASSED_ROWS_MIN: Final = 2
 PASSED_ROWS_MAX: Final = 16
 """A `TermCursor` reads so many rows before it seeks. A seek takes as long as the larger number."""
 
-BLOCK_ROWS: Final = 256
+BLOCK_ROWS: Final = 512
 """A query reads so many rows at once."""
 
 SCANNED_PER_WANTED: Final = 3

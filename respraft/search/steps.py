@@ -62,6 +62,11 @@ class Groups:
         """Take the next row. With a list, it is in the group of each element."""
         given = list(map(row.get, self._names))
         each = 1 + len(given) + len(self._makers) + size_of(given) // BYTES_PER_ELEMENT
+        if list not in map(type, given):
+            self._work.spend(each)
+            for reducer in self._reducers(tuple(given)):
+                reducer.add(row)
+            return
         choices: list[Sequence[Value]] = [
             (value or [None]) if isinstance(value, list) else [value] for value in given
         ]
