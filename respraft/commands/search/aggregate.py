@@ -24,6 +24,9 @@ from respraft.search.values import Columns, Row, reply_of
 
 SCORE: Final = b"__score"
 
+VERBATIM_FIELDS_MAX: Final = 32
+"""In a wider schema, the cells of a hash cost more than the hash itself."""
+
 PREFETCHED_MAX: Final = 100_000
 """Documents that a worker fetches in the order of the store."""
 
@@ -225,7 +228,8 @@ def _sortable(request: Request, steps: Steps) -> dict[bytes, int]:
 def _verbatim(request: Request, used: dict[bytes, bytes], computed: _Computed) -> dict[bytes, int]:
     """Return the positions of the fields of a hash whose cells have the value as it is stored."""
     schema = request.schema
-    if schema.is_json or not (schema.is_ranked and request.ctx.compat.searches_in_bulk):
+    are_small = schema.is_ranked and len(schema.fields) <= VERBATIM_FIELDS_MAX
+    if schema.is_json or not (are_small and request.ctx.compat.searches_in_bulk):
         return {}
     positions = {
         field.name: position
