@@ -120,7 +120,10 @@ OF_INDEXES: Final[Table] = {
         (40, 200, 200, 1000),
     ),
     "keyspace.upkeep.FIRST_TRY_STEPS EXPIRY_PAUSE_MS": ((120_000, 600_000), (12, 500), (40, 50)),
-    "keyspace.indexes.WORKER_STEPS": (500_000, 30),
+    "keyspace.indexes.WORKER_STEPS BLOCK_ROWS SCANNED_PER_WANTED PASSED_ROWS_MIN PASSED_ROWS_MAX": (
+        (500_000, 512, 3, 2, 16),
+        (30, 2, 1, 0, 1),
+    ),
 }
 """The same, for unsharded runs."""
 
