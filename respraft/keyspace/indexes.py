@@ -173,7 +173,7 @@ class TermCursor:
                 self._patience = PASSED_ROWS_MAX
                 return row[3 : row.index(0, 3)]
         self._patience = max(PASSED_ROWS_MIN, self._patience // 2)
-        self._rows.budget.step(SEEK_STEPS)
+        self._rows.budget.step(2 * SEEK_STEPS)  # Also for what the caller does with the term.
         self._ahead = self._rows.keys(low, self._high, held=False)
         row = next(self._ahead, b"")
         return row[3 : row.index(0, 3)] if row else None

@@ -43,21 +43,21 @@ class Automaton:
             except KeyError:
                 following = state.moves[move] = self._after(state, move)
             if following is None:
-                self._spend(2 + place // 16)
+                self._spend(2 + place // 8)
                 return False, _next_possible(term, text[:place], state.exits)
             state = following
-        self._spend(2 + len(text) // 16)
+        self._spend(2 + len(text) // 8)
         return state.distances[-1] <= self._edits, term + b"\1"
 
     def _after(self, state: _State, letter: str) -> _State | None:
         above, row = state.distances, [state.distances[0] + 1]
-        self._spend(1 + len(above) // 4)
+        self._spend(1 + len(above) // 2)
         for column, wanted in enumerate(self._word):
             row.append(min(above[column] + (letter != wanted), above[column + 1] + 1, row[column] + 1))
         return self._state(row) if min(row) <= self._edits else None
 
     def _state(self, row: list[int]) -> _State:
-        self._spend(1 + len(row) // 8)
+        self._spend(1 + len(row) // 4)
         distances = tuple([min(each, self._edits + 1) for each in row])
         if distances not in self._states:
             pairs = zip(self._word, distances, strict=False)

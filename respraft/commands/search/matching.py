@@ -342,6 +342,7 @@ class Matcher:
         for initial in [prefix] if prefix else self._work.paced(self._index.initials(node.field)):
             if is_text and initial.startswith(stems.MARK):
                 continue
+            self._work.spend(SEEK_STEPS // 2)
             cursor, low = self._index.cursor(node.field, initial), initial
             while (term := cursor.first_from(low)) is not None:
                 fits, low = judge(term)

@@ -72,7 +72,7 @@ def test_a_fuzzy_word_reads_few_more_rows_among_ten_times_the_words(letters):
         keyspace.apply([b"HSET", b"%d" % count, b"t", words.encode()])
         assert ask(keyspace, f"SEARCH;%{letters[1:]}%;NOCONTENT").resp2 == [1, b"wanted"]
         read.append(steps(keyspace))
-    assert read[1] < 3 * read[0] < 20_000
+    assert read[1] < 3 * read[0] < 25_000
 
 
 WORDS = ["the", "then", "run", "runs", "running", "ring", "Été", "x" * 199 + "ng"]
