@@ -99,6 +99,7 @@ class Matcher:
         self._args: Final = args
         self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
         self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
+        self._following = 0  # The most work that is expected for the candidates.
         self._sought: Final[set[Node]] = set()  # In the terms of documents.
         self._ctx: Final = ctx
         self.in_bulk: Final = ctx.compat.searches_in_bulk
@@ -144,6 +145,7 @@ class Matcher:
             candidates = self._index.documents()
         listed = self._listed(candidates, least, most)
         keys = [key for key in listed if key is not None and key not in self._overdue]
+        self._following = most * len(keys)
         if self.in_bulk:  # For `_blocks`.
             keys.sort()
         if is_exact:
@@ -259,7 +261,7 @@ class Matcher:
             since, unread = self._work.used, self._documents
             for keys in self._read_term(field, term):
                 unread -= len(keys)
-                self._work.expect_between(0, unread, since=since)
+                self._work.expect_between(0, unread + self._following, since=since)
         return self._frequencies[field, term]
 
     def _read_term(self, field: int, term: bytes) -> Iterator[Collection[bytes]]:
