@@ -76,9 +76,9 @@ class Work:
         if self._foresees and self.used + elements > self._budget.work_max:
             raise self._budget.give_up()
 
-    def expect_between(self, least: int, most: int, *, since: int) -> None:
-        """Do the same while rows are listed. `since` is what was `used` before them."""
-        self.expect(most if (self.used - since) * LISTED_SHARE > self._budget.work_max else least)
+    def expect_between(self, least: int, most: int, *, rows: int) -> None:
+        """Do the same after so many rows of a range of unknown length."""
+        self.expect(most if rows * LISTED_SHARE > self._budget.work_max else least)
 
     def paced(self, items: Sequence[_Item]) -> Iterable[_Item]:
         """Return items that each cost about the same. A loop over them expects the work of the rest."""

@@ -77,11 +77,15 @@ GLEANED_BYTES_PER_ELEMENT: Final = 64
 TURN_KEYS: Final = 16
 """Of each operand of an intersection."""
 
+DEFERRED_TURNS: Final = 8
+"""The first fuzzy word of a query waits so long, and the others twice as long."""
+
 LOOKED_UP_TERMS_MAX: Final = 8
 """More terms are sought in the documents. Only a fuzzy word has so many, and it has no stems."""
 
 GLEANED_BYTES_MAX: Final = 128 << 10
-"""If the matches of a pattern have no more text than this, its words are taken from there."""
+"""If the candidates have no more text than this, the words of a pattern or a fuzzy word are sought there.
+With fewer than three edits it is less, because a walk is cheap then."""
 
 _Candidates: TypeAlias = Iterator[bytes | None]
 """Keys, which may repeat. None stands for work that has yielded no key."""
@@ -99,6 +103,7 @@ class Matcher:
         self._args: Final = args
         self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
         self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
+        self._first_fuzzy = b""
         self._following = 0  # The most work that is expected for the candidates.
         self._sought: Final[set[Node]] = set()  # In the terms of documents.
         self._ctx: Final = ctx
@@ -258,10 +263,10 @@ class Matcher:
     def frequencies(self, field: int, term: bytes) -> dict[bytes, int]:
         """Return how often each document of a ranked index has a term in a field."""
         if (field, term) not in self._frequencies:
-            since, unread = self._work.used, self._documents
+            rows = 0
             for keys in self._read_term(field, term):
-                unread -= len(keys)
-                self._work.expect_between(0, unread + self._following, since=since)
+                rows += len(keys)
+                self._work.expect_between(0, self._documents - rows + self._following, rows=rows)
         return self._frequencies[field, term]
 
     def _read_term(self, field: int, term: bytes) -> Iterator[Collection[bytes]]:
@@ -314,10 +319,10 @@ class Matcher:
 
     def expanded_in(self, node: Fuzzy | WordPart, keys: list[bytes]) -> list[bytes]:
         """Return `expanded`, perhaps without the terms that none of some documents has."""
-        if not (self.in_bulk and isinstance(node, WordPart) and node in self._sought):
+        if node in self._expanded or not (self.in_bulk and node in self._sought):
             return self.expanded(node)
         terms: set[bytes] = set()
-        left = GLEANED_BYTES_MAX
+        left = GLEANED_BYTES_MAX // (1 if isinstance(node, WordPart) else 4 ** (3 - node.edits))
         for key in keys:
             joined = self._terms(key, node.field) or b""
             if (left := left - len(joined)) < 0:
@@ -329,7 +334,10 @@ class Matcher:
         self._work.spend(len(terms) // 4 + len(self._index.schema.stop_words or ()) // 16)
         if self._index.schema.fields[node.field].kind == TEXT:
             terms -= self._index.schema.stops()
-        return [term for term in sorted(terms) if self._fits(node, term)]
+        if isinstance(node, WordPart):
+            return [term for term in sorted(terms) if self._fits(node, term)]
+        judge = Automaton(node.word, node.edits, self._work.spend).judge
+        return [term for term in sorted(terms) if judge(term)[0]]
 
     def _walk(self, node: Fuzzy | WordPart, prefix: bytes, *, is_text: bool) -> Iterator[bytes]:
         """Yield the stored terms that fit, without stems."""
@@ -420,8 +428,11 @@ class Matcher:
             return self._one_by_one(iter([self._index.with_term(node.field, node.part[1:], is_prefix=True)]))
         if isinstance(node, Range):
             return self._one_by_one(iter([self._index.with_number(node.field, node.low, node.high)]))
+        if isinstance(node, Fuzzy) and self.in_bulk:
+            self._first_fuzzy = self._first_fuzzy or node.word
+            return chain.from_iterable(self._deferred(node, at_once=at_once))
         if isinstance(node, Fuzzy):
-            return self._candidates(Terms(node.field, frozenset(self.expanded(node))), at_once=at_once)
+            return self._candidates(Terms(node.field, frozenset(self.expanded(node))))
         if isinstance(node, Circle):  # The rows are ordered by latitude.
             degrees = node.radius_m / EARTH_RADIUS_M * 180 / pi + 1e-6
             return self._candidates(Range(node.field, node.centre[1] - degrees, node.centre[1] + degrees))
@@ -433,14 +444,23 @@ class Matcher:
             return chain.from_iterable(operands) if len(operands) == len(node.operands) else None
         return _fewest(operands) if operands else None
 
+    def _deferred(self, node: Fuzzy, *, at_once: bool) -> Iterator[Iterable[bytes | None]]:
+        """Let the other operands of an intersection go first. If one ends, the vocabulary is not needed."""
+        turns = DEFERRED_TURNS * (1 if node.word == self._first_fuzzy else 2)
+        self._work.spend(2 * turns)
+        yield [None] * (turns * TURN_KEYS)
+        yield self._candidates(Terms(node.field, frozenset(self.expanded(node))), at_once=at_once) or ()
+
     def _listed(self, candidates: _Candidates, least: int, most: int) -> dict[bytes | None, None]:
         """Return each candidate once. Between `least` and `most` elements of work follow for each."""
         listed: dict[bytes | None, None] = {}
-        since = self._work.used
+        since, taken = self._work.used, 0
         while block := dict.fromkeys(islice(candidates, indexes.BLOCK_ROWS)):
             listed |= block
+            taken += indexes.BLOCK_ROWS
+            rows = min(taken, self._work.used - since)  # One has repeated keys, and the other walks.
             for_all = (1 + most) * self._documents - len(listed)
-            self._work.expect_between(least * len(listed), for_all, since=since)
+            self._work.expect_between(least * len(listed), for_all, rows=rows)
         return listed
 
     def _one_by_one(self, ranges: Iterator[Iterator[bytes]]) -> _Candidates:
@@ -477,7 +497,8 @@ class Matcher:
             self.distances.setdefault(node.name, {}).update(found)
             return list(found)
         if isinstance(node, Fuzzy):
-            terms = frozenset(self.expanded(node))
+            self._sought.add(node)
+            terms = frozenset(self.expanded_in(node, keys))
             return self._filter(Terms(node.field, terms), keys) if terms else []
         if isinstance(node, Circle):
             self._load(keys)

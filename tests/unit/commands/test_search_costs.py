@@ -72,7 +72,7 @@ def test_a_fuzzy_word_reads_few_more_rows_among_ten_times_the_words(letters):
         keyspace.apply([b"HSET", b"%d" % count, b"t", words.encode()])
         assert ask(keyspace, f"SEARCH;%{letters[1:]}%;NOCONTENT").resp2 == [1, b"wanted"]
         read.append(steps(keyspace))
-    assert read[1] < 3 * read[0] < 25_000
+    assert read[1] < 4 * read[0] < 20_000
 
 
 WORDS = ["the", "then", "run", "runs", "running", "ring", "Été", "x" * 199 + "ng"]
@@ -208,6 +208,7 @@ def test_a_large_query_reads_little_before_it_moves_to_a_worker(shop, line, step
     "line",
     [
         *[f"SEARCH;{query};" for query in ("*", "rare", "rare a*", "rare *ble", "rare -word|able")],
+        "SEARCH;rare %%%ablexyz%%%;",
         "SEARCH;rare usual;SORTBY n",
         "SEARCH;usual @n:[7 7];",
         "AGGREGATE;rare;GROUPBY 1 @c REDUCE AVG 1 @n",
