@@ -1,33 +1,67 @@
 """JSON and search on one node, with 10,000 and 100,000 documents: `python -m benchmarks.search`.
 
-Set OMP_NUM_THREADS=1, so that NumPy and faiss have one core, as a node has.
+Set OMP_NUM_THREADS=1, so that NumPy and faiss have one core, as a node has. `--box` measures the queries of a
+search box instead, beside SQLite.
 """
 
 import argparse
 import json
+import random
+import shlex
+import sqlite3
 import statistics
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from importlib import import_module
+from itertools import cycle, islice
 from pathlib import Path
+from string import ascii_lowercase
 from typing import Any, Final
 
 import numpy as np
 
-from benchmarks.groups import UNSHARDED, Subject
-from benchmarks.machine import end_servers_on_sigterm
+from benchmarks.groups import PIPELINE, SETTINGS, UNSHARDED, Subject
+from benchmarks.machine import end_servers_on_sigterm, family_cpu_seconds, wait_until_quiet
+from benchmarks.peers import installation
+from benchmarks.table import markdown
 from respraft import version
 from respraft.net.client import packed
+from tests.integration.cluster import PATIENT, Cluster, merged
 
 ROUNDS: Final = 7
 DIMENSIONS: Final = 768
 QUERIES: Final = 10
 FIELDS: Final = {f"field{number}": "v" * 36 if number % 4 else number * 1.5 for number in range(24)}
 """About 1 KB."""
+
+SIZES: Final = (5_000, 50_000)
+BOX_ROUNDS_MIN: Final = 3
+BOX_ROW_S: Final = 3.0
+WORKER_END_S: Final = 0.02
+PRODUCT: Final = {"text": "TEXT", "brand": "TAG", "kind": "TAG SORTABLE", "price": "NUMERIC"}
+_GROUPED: Final = (
+    "FT.AGGREGATE i * GROUPBY 1 @{} REDUCE COUNT 0 REDUCE AVG 1 @price",
+    "SELECT {0}, count(*), avg(price) FROM p GROUP BY {0}",
+)
+_RANKED: Final = ("FT.SEARCH i '{}'", "SELECT * FROM f WHERE f MATCH '{}' ORDER BY rank LIMIT 10")
+BOX: Final = [
+    (title, command.format(word), "" if "%" in word else sql.format(word))
+    for title, (command, sql), word in (
+        ("fuzzy word, one edit", _RANKED, "%keybord%"),
+        ("fuzzy word, two edits", _RANKED, "%%keybord%%"),
+        ("rare word and a prefix", _RANKED, "keyboard k*"),
+        ("BM25 of a common word", _RANKED, "common"),
+        ("GROUPBY", _GROUPED, "brand"),
+        ("GROUPBY, SORTABLE", _GROUPED, "kind"),
+        ("JSON: GROUPBY", _GROUPED, "brand"),
+        ("JSON: GROUPBY, SORTABLE", _GROUPED, "kind"),
+    )
+]
+"""The queries of a search box: a title, the command, and the same for SQLite."""
 
 
 def send(subject: Subject, commands: Iterable[list[Any]]) -> float:
@@ -159,13 +193,130 @@ def counter(client: Any) -> None:
     )
 
 
+def products(count: int) -> list[dict[str, Any]]:
+    """Return documents with ten of 20,000 words. 80 % also have *common*, and five have *keyboard*."""
+    rng = random.Random(0)
+    words = cycle(["".join(rng.choices(ascii_lowercase, k=rng.randint(4, 10))) for _ in range(20_000)])
+    made = []
+    for number in range(count):
+        text = [*islice(words, 10), *["common"] * rng.choice([0, 1, 1, 1, 2]), *["keyboard"] * (number < 5)]
+        tags = {name: f"{name}{rng.randrange(20)}" for name in ("brand", "kind")}
+        made.append({"text": " ".join(text), **tags, "price": rng.randrange(1000)})
+    return made
+
+
+def in_sqlite(made: list[dict[str, Any]]) -> sqlite3.Connection:
+    database = sqlite3.connect(":memory:")
+    database.executescript(
+        "CREATE TABLE p (text, brand, kind, price); CREATE VIRTUAL TABLE f USING fts5(text)"
+    )
+    database.executemany("INSERT INTO p VALUES (:text, :brand, :kind, :price)", made)
+    database.executescript("INSERT INTO f SELECT text FROM p")
+    return database
+
+
+def in_node(
+    stack: ExitStack, installed: Path | None, kind: str, made: list[dict[str, Any]]
+) -> tuple[Any, int]:
+    """Return a client and the process id of a new node that has stored some products."""
+    directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    environment = {"PYTHONPATH": str(installed), "PYTHONSAFEPATH": "1"} if installed else {}
+    cluster = Cluster(directory, nodes=1, settings=merged(PATIENT, SETTINGS), environments={1: environment})
+    stack.enter_context(cluster).start()
+    client = stack.enter_context(cluster.client(1, socket_timeout=60, protocol=2))
+    fields = [f"$.{name} AS " * (kind == "JSON") + f"{name} {rest}" for name, rest in PRODUCT.items()]
+    client.execute_command(*f"FT.CREATE i ON {kind} SCHEMA {' '.join(fields)}".split())
+    pipeline = client.pipeline(transaction=False)
+    for number, product in enumerate(made, 1):
+        if kind == "JSON":
+            pipeline.execute_command("JSON.SET", f"product:{number}", "$", json.dumps(product))
+        else:
+            pipeline.hset(f"product:{number}", mapping=product)
+        if number % PIPELINE == 0 or number == len(made):
+            pipeline.execute()
+    client.execute_command("RAFT.SNAPSHOT", "NOW")
+    return client, cluster.pid(1)
+
+
+def time_query(client: Any, pid: int, command: str) -> list[float]:
+    """Return the seconds of a query, its processor time with a worker, and that of the event loop."""
+
+    def loop_s() -> float:
+        return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
+
+    whole_before_s, before_s = family_cpu_seconds([pid]), loop_s()
+    took_s, on_loop_s = seconds(partial(client.execute_command, *shlex.split(command))), loop_s() - before_s
+    time.sleep(WORKER_END_S)
+    return [took_s, family_cpu_seconds([pid]) - whole_before_s, on_loop_s]
+
+
+def search_box(kind: str, only: str, against: Path | None) -> Iterator[list[str]]:
+    """Yield the rows of `BOX` for one kind of documents. Sizes and versions take turns."""
+    rows = [row for row in BOX if only in row[0] and ("JSON" in row[0]) == (kind == "JSON")]
+    with ExitStack() as stack:
+        made = [products(count) for count in (SIZES if rows else ())]
+        versions = [None, against] if against else [None]
+        nodes = [in_node(stack, installed, kind, each) for installed in versions for each in made]
+        databases = [stack.enter_context(closing(in_sqlite(each))) for each in made]
+        wait_until_quiet([pid for _, pid in nodes])
+        for title, command, sql in rows:
+            replies = [client.execute_command(*shlex.split(command)) for client, _ in nodes]
+            assert replies[:2] == replies[-2:], f"the versions reply differently to {command}"
+            rounds: list[list[list[float]]] = []
+            end_s = time.monotonic() + BOX_ROW_S
+            while len(rounds) < BOX_ROUNDS_MIN or time.monotonic() < end_s:
+                rounds.append([time_query(*node, command) for node in nodes])
+            medians_ms = 1000 * np.median(rounds, axis=0)
+            peer = [f"{_sqlite_ms(database, sql):.1f}" for database in databases if sql]
+            yield [title, *_cells(*medians_ms[:2]), "; ".join(peer)]
+            if against:
+                yield ["  earlier", *_cells(*medians_ms[2:]), ""]
+
+
+def _sqlite_ms(database: sqlite3.Connection, sql: str) -> float:
+    return 1000 * statistics.median(
+        [seconds(lambda: database.execute(sql).fetchall()) for _ in range(ROUNDS)]
+    )
+
+
+def _cells(small_ms: Any, large_ms: Any) -> list[str]:
+    pairs = zip(small_ms, large_ms, strict=True)
+    return [f"{small:.1f}; {large:.1f} ({large / small:.1f})" for small, large in pairs]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--documents", type=int, default=100_000, help="of the larger index")
     parser.add_argument("--vectors", type=int, nargs="*", default=[10_000, 100_000], help="of each index")
-    large, vectors = (options := parser.parse_args()).documents, options.vectors
+    parser.add_argument(
+        "--box",
+        nargs="?",
+        const="",
+        metavar="TEXT",
+        help="measure a search box instead: the rows with this text",
+    )
+    parser.add_argument(
+        "--against", type=installation, help="with --box: also the respraft that is installed there"
+    )
+    options = parser.parse_args()
     end_servers_on_sigterm()
     print(f"respraft {version.VERSION} ({version.kind()})")
+    if options.box is None:
+        json_and_vectors(options.documents, options.vectors)
+        return
+    print(
+        f"Each cell has the median for {SIZES[0]:,} and for {SIZES[1]:,} documents, and their ratio.",
+        flush=True,
+    )
+    rows = [row for kind in ("HASH", "JSON") for row in search_box(kind, options.box, options.against)]
+    print(
+        markdown(
+            [["query", "ms", "processor ms", "event loop ms", f"SQLite {sqlite3.sqlite_version} ms"], *rows]
+        )
+    )
+
+
+def json_and_vectors(large: int, vectors: list[int]) -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         subject = Subject(stack, Path(directory), UNSHARDED, pinned=False)
         client = stack.enter_context(subject.cluster[1].client(1, socket_timeout=60, protocol=2))
