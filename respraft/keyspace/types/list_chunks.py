@@ -77,6 +77,17 @@ def find(chunk: bytes, element: bytes) -> list[int]:
     return found
 
 
+def without(chunk: bytes, indexes: list[int]) -> bytes:
+    """Return a chunk without the elements at some indexes."""
+    kept = b""
+    passed = 0
+    for index in sorted(indexes):
+        start = offset(chunk, index - passed) + LENGTH_BYTES
+        kept += chunk[: start - LENGTH_BYTES]
+        chunk, passed = chunk[start + _length_before(chunk, start) :], index + 1
+    return kept + chunk
+
+
 def listpack_bytes(elements: list[bytes]) -> int:
     """Return the bytes that elements take in a listpack of Redis, without its head and end."""
     total = 0

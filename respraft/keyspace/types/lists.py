@@ -23,7 +23,6 @@ listpack. It decides when the encoding changes. A long list has none, so that it
 import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
 from typing import ClassVar, Final, TypeAlias
 
 from respraft.costs import CHANGE_WORK, ELEMENTS_PER_WORK, PAGE_WORK
@@ -218,13 +217,7 @@ class List(Value):
     ) -> int:
         """Remove the first (`reverse`: last) `count` occurrences of `element`; return how many."""
         if not self.collection:
-            found = list(islice(self.find(element, reverse=reverse), count))
-            elements = list_chunks.unpack(self._content, 1)
-            for index in sorted(found, reverse=True):
-                del elements[index]
-            self._fill(elements)
-            self._after_removal()
-            return len(found)
+            return self._remove_packed(element, count, reverse=reverse) if count else 0
         affected: list[tuple[Place, bytes, list[int]]] = []
         left = count
         for place, name, _, _, found in self._search(element, self._size, spend, reverse=reverse):
@@ -246,6 +239,16 @@ class List(Value):
         self._describe()
         self._shrink()
         return count - left
+
+    def _remove_packed(self, element: bytes, count: int, *, reverse: bool) -> int:
+        chunk = self._content[1:]
+        self._database.budget.touch(len(chunk))
+        found = list_chunks.find(chunk, element)
+        found = found[-count:] if reverse else found[:count]
+        self._size -= len(found)
+        self._content = BYTE[self._size] + list_chunks.without(chunk, found)
+        self._after_removal()
+        return len(found)
 
     def trim(self, start: int, stop: int) -> None:
         """Keep only the elements from index `start` on, up to `stop`.
