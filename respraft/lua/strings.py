@@ -212,6 +212,4 @@ def count_digits(text: bytes) -> int:
 
 def has_long_number(texts: list[bytes]) -> bool:
     """Tell whether arithmetic with one of the strings is slow."""
-    return max(map(len, texts), default=0) > FREE_DIGITS and any(
-        count_digits(text) > FREE_DIGITS for text in texts if len(text) > FREE_DIGITS
-    )
+    return any(len(text) > FREE_DIGITS and count_digits(text) > FREE_DIGITS for text in texts)
