@@ -10,8 +10,9 @@ from typing import Final, Protocol
 from respraft.engine.catalog.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT
-from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.rows.record import NO_EXPIRE_TIME
+from respraft.keyspace.types.intset import is_int64
 from respraft.keyspace.unix_time import UnixTime
 from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error
 
@@ -47,7 +48,7 @@ class TimeUnit:
         """Return the expire time that a number in this unit means. Raise ReplyError beyond 64 bits."""
         given_ms = given * self.scale
         expire_at = given_ms + moment.now_ms if self.relative else moment.unix_time.to_log(given_ms)
-        if given_ms < INT64_MIN or expire_at > INT64_MAX:
+        if not is_int64(given_ms if given < 0 else expire_at):
             raise invalid_expire_time(command)
         return expire_at
 

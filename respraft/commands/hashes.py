@@ -27,7 +27,6 @@ from respraft.engine.effects import HASH_EVENT
 from respraft.engine.long.sliced_reads import read_all
 from respraft.engine.parsing.numbers import (
     INT64_MAX,
-    INT64_MIN,
     add_long_doubles,
     format_long_double,
     parse_int64,
@@ -36,6 +35,7 @@ from respraft.engine.parsing.numbers import (
 )
 from respraft.engine.sampling import draw
 from respraft.keyspace.types.hashes import Hash
+from respraft.keyspace.types.intset import is_int64
 from respraft.resp.errors import ReplyError, syntax_error, would_overflow, wrong_arity
 from respraft.resp.large_replies import Array
 from respraft.resp.replies import OK, FlatMap, Pairs, Reply, SimpleString
@@ -138,7 +138,7 @@ def hincrby(ctx: Context, args: Args) -> int:
         total = increment + (0 if value is None else parse_int64(value))
     except ReplyError:
         raise ReplyError("ERR", "hash value is not an integer") from None
-    if not INT64_MIN <= total <= INT64_MAX:
+    if not is_int64(total):
         raise would_overflow()
     changed.put(args[2], b"%d" % total, keep_ttl=True)
     ctx.save(args[1], changed, HASH_EVENT, "hincrby")

@@ -8,7 +8,7 @@ command's own function runs.
 from respraft.commands.expiry import TIME_UNITS, TimeUnit, expiry_of_option
 from respraft.engine.context import Context
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, NEW_EVENT, STRING_EVENT
-from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.database import PREFETCH_KEYS
 from respraft.keyspace.rows.record import (
     HAS_TTL,
@@ -21,6 +21,7 @@ from respraft.keyspace.rows.record import (
     type_of,
     value_start,
 )
+from respraft.keyspace.types.intset import is_int64
 from respraft.resp.errors import ReplyError, would_overflow, wrong_type
 from respraft.resp.replies import OK, Reply
 
@@ -110,7 +111,7 @@ def increment(context: Context, key: bytes, amount: int) -> int:
         raise wrong_type()
     digits = stored[value_start(stored) :] if not reference_of(stored) else b"x"
     total = parse_int64(digits) + amount
-    if not INT64_MIN <= total <= INT64_MAX:
+    if not is_int64(total):
         raise would_overflow()
     record = encode_record(STRING, expiry_of(stored), context.revision, b"%d" % total)
     context.data.put(key, record, stored)

@@ -34,4 +34,4 @@ class UnixTime:
 
 def shifted(time_ms: int, by_ms: int) -> int:
     """Add to a time. It stays positive and within 63 bits. Other numbers stay: they may mean "no time"."""
-    return min(max(time_ms + by_ms, 1), _LATEST) if 0 < time_ms < _LATEST else time_ms
+    return min(max(time_ms + by_ms, 1), _LATEST) if by_ms and 0 < time_ms < _LATEST else time_ms

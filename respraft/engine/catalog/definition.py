@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from respraft.engine.blocking import Waits
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.context import Context
+from respraft.keyspace.types.intset import integer_of
 from respraft.resp.errors import ReplyError, too_many_arguments, wrong_arity
 from respraft.resp.replies import Reply
 
@@ -171,8 +172,9 @@ def counted(position: int, step: int = 1) -> MoreKeys:
 
     def find(args: Args) -> list[bytes]:
         number = args[position]
-        count = int(number) if number.isdigit() and len(number) < COUNT_DIGITS else 0
-        return args[position + 1 : position + 1 + count * step : step]
+        count = (integer_of(number) or int(number)) if number.isdigit() and len(number) < COUNT_DIGITS else 0
+        words = args[position + 1 : position + 1 + count * step]
+        return words if step == 1 else words[::step]
 
     return find
 

@@ -15,7 +15,7 @@ from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from typing import Final
 
-from respraft.keyspace.types.intset import is_integer
+from respraft.keyspace.types.intset import integer_of
 from respraft.resp.errors import ReplyError, not_a_float, not_an_integer
 
 INT64_MIN: Final = -(1 << 63)
@@ -49,9 +49,10 @@ def parse_int64(text: bytes) -> int:
     Raises:
         ReplyError: It is no integer, has more than 64 bits, or has another spelling than Redis's.
     """
-    if not is_integer(text):
+    number = integer_of(text)
+    if number is None:
         raise not_an_integer()
-    return int(text)
+    return number
 
 
 def parse_int64_within(text: bytes, low: int, high: int) -> int:

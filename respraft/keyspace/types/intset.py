@@ -5,7 +5,10 @@ intset.
 """
 
 import struct
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 INTEGER_BYTES: Final = 8
 
@@ -14,22 +17,36 @@ ABSENT: Final = -1
 
 _LOWEST: Final = -(1 << 63)
 _DIGITS_MAX: Final = 19
-_ZERO: Final = ord("0")
+_ZERO: Final = 0x30
+_NINE: Final = 0x39
+_MINUS: Final = 0x2D
 
 
-def is_integer(text: bytes) -> bool:
-    """Tell whether a text is an integer of 64 bits as Redis writes it: no plus, leading zero or space."""
-    if len(text) > _DIGITS_MAX + 1:
-        return False
-    digits = text[1:] if text.startswith(b"-") else text
-    if not digits.isdigit() or (digits[0] == _ZERO and len(text) > 1):
-        return False
-    return len(digits) < _DIGITS_MAX or _LOWEST <= int(text) < -_LOWEST
+def integer_of(text: bytes) -> int | None:
+    """Return the integer of 64 bits that a text spells as Redis does: no plus, leading zero or space."""
+    start = 1 if len(text) and text[0] == _MINUS else 0
+    if not 0 < len(text) - start <= _DIGITS_MAX or (text[start] == _ZERO and len(text) > 1):
+        return None
+    if len(text) - start == _DIGITS_MAX:
+        return int(text) if text[start:].isdigit() and is_int64(int(text)) else None
+    number: i64 = 0
+    for at in range(start, len(text)):  # Once compiled, this is five times as fast as `int`.
+        digit: i64 = text[at]
+        if not _ZERO <= digit <= _NINE:
+            return None
+        number = 10 * number + digit - _ZERO
+    return -number if start else number
+
+
+def is_int64(number: int) -> bool:
+    """Tell whether a number fits into 64 bits with a sign. Comparing with the limits is slower."""
+    return number.bit_length() < 64 or number == _LOWEST
 
 
 def encode(member: bytes) -> bytes:
-    """Return the bytes of an integer; b"" if the member is none (`is_integer`)."""
-    return (int(member) - _LOWEST).to_bytes(INTEGER_BYTES, "big") if is_integer(member) else b""
+    """Return the bytes of an integer; b"" if the member is none (`integer_of`)."""
+    number = integer_of(member)
+    return b"" if number is None else (number - _LOWEST).to_bytes(INTEGER_BYTES, "big")
 
 
 def decode(integers: bytes) -> list[bytes]:

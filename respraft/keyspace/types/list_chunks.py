@@ -4,9 +4,13 @@ A chunk does not say how many elements it has; its owner knows that. These funct
 because Python objects for all elements cost far more than one push or pop.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from respraft.keyspace.rows.byte_strings import uint32_at
 from respraft.keyspace.types import intset
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 LENGTH_BYTES: Final = 4
 """What an element takes besides its own bytes."""
@@ -14,7 +18,6 @@ LENGTH_BYTES: Final = 4
 _SHORT_MAX: Final = 0xFFFF
 """Lengths up to this are in the last two bytes of four."""
 
-_INTEGER_LENGTH_MAX: Final = 20
 _NINE: Final = ord("9")
 
 
@@ -39,37 +42,37 @@ def unpack(chunk: bytes, start: int = 0) -> list[bytes]:
         if has_short:  # The fast path for most chunks.
             following = start + (chunk[start - 2] << 8 | chunk[start - 1])
         else:
-            following = start + _length_before(chunk, start)
+            following = start + uint32_at(chunk, start - LENGTH_BYTES)
         elements.append(chunk[start:following])
         start = following
     return elements
 
 
-def offset(chunk: bytes, index: int) -> int:
+def offset(chunk: bytes, index: "i64") -> int:
     """Return where an element begins, its length included; past the last element: where the chunk ends."""
-    at = 0
+    at: i64 = 0
     if len(chunk) <= _SHORT_MAX:
-        for _ in range(index):
-            at += LENGTH_BYTES + (chunk[at + 2] << 8 | chunk[at + 3])
+        for _passed in range(index):  # Compiled code would make an object for each `_`.
+            high: i64 = chunk[at + 2]
+            at += LENGTH_BYTES + (high << 8 | chunk[at + 3])
         return at
     for _ in range(index):
-        at += LENGTH_BYTES
-        at += _length_before(chunk, at)
+        at += LENGTH_BYTES + uint32_at(chunk, at)
     return at
 
 
 def find(chunk: bytes, element: bytes) -> list[int]:
     """Return the indexes of all elements that equal `element`."""
     sought = _length(len(element)) + element
-    candidate = chunk.find(sought)
+    candidate: i64 = chunk.find(sought)
     found = []
-    at = index = 0
+    at: i64 = 0
+    index = 0
     while candidate >= 0:
         # The same bytes may also lie inside another element. Walk to the candidate to see whether one begins
         # there.
         while at < candidate:
-            at += LENGTH_BYTES
-            at += _length_before(chunk, at)
+            at += LENGTH_BYTES + uint32_at(chunk, at)
             index += 1
         if at == candidate:
             found.append(index)
@@ -82,9 +85,9 @@ def without(chunk: bytes, indexes: list[int]) -> bytes:
     kept = b""
     passed = 0
     for index in sorted(indexes):
-        start = offset(chunk, index - passed) + LENGTH_BYTES
-        kept += chunk[: start - LENGTH_BYTES]
-        chunk, passed = chunk[start + _length_before(chunk, start) :], index + 1
+        start = offset(chunk, index - passed)
+        kept += chunk[:start]
+        chunk, passed = chunk[start + LENGTH_BYTES + uint32_at(chunk, start) :], index + 1
     return kept + chunk
 
 
@@ -93,8 +96,9 @@ def listpack_bytes(elements: list[bytes]) -> int:
     total = 0
     for element in elements:
         length = len(element)
-        if 0 < length <= _INTEGER_LENGTH_MAX and element[0] <= _NINE and intset.is_integer(element):
-            total += _integer_bytes(int(element))
+        number = intset.integer_of(element) if length and element[0] <= _NINE else None
+        if number is not None:
+            total += _integer_bytes(number)
         elif length < 64:
             total += length + 2
         else:
@@ -112,8 +116,3 @@ def _integer_bytes(number: int) -> int:
 
 def _length(length: int) -> bytes:
     return length.to_bytes(LENGTH_BYTES, "big")
-
-
-def _length_before(chunk: bytes, at: int) -> int:
-    # Arithmetic with bytes is faster than `int.from_bytes` once compiled.
-    return chunk[at - 4] << 24 | chunk[at - 3] << 16 | chunk[at - 2] << 8 | chunk[at - 1]

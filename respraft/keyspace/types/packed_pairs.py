@@ -6,9 +6,12 @@ All functions work on these bytes. Building a dictionary costs far more than fin
 order in which they were added. The members of a set are names without values.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from respraft.keyspace.rows.byte_strings import BYTE
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 EMPTY: Final = b"\0"
 """No pairs."""
@@ -38,13 +41,15 @@ def find(packed: bytes, name: bytes) -> int:
     """Return the offset of a name's pair, or ABSENT."""
     if len(name) > _LENGTH_MAX:
         return ABSENT
-    at = 1
+    at: i64 = 1
     if packed[0] <= _WALKED_PAIRS_MAX:
         while at < len(packed):
-            end = at + 2 + (packed[at] << 8 | packed[at + 1])
+            high: i64 = packed[at]
+            end = at + 2 + (high << 8 | packed[at + 1])
             if end - at - 2 == len(name) and packed[at + 2 : end] == name:
                 return at
-            at = end + 2 + (packed[end] << 8 | packed[end + 1])
+            high = packed[end]
+            at = end + 2 + (high << 8 | packed[end + 1])
         return ABSENT
     sought = encode_length(name) + name
     candidate = packed.find(sought, 1)

@@ -340,8 +340,9 @@ def _fields_size(fields: list[bytes]) -> int:
     """Return what strings take in a listpack, which stores the digits of an integer as a number."""
     total = 0
     for string in fields:
-        if string and string[0] <= _NINE and intset.is_integer(string):
-            total += _integer_size(int(string))
+        number = intset.integer_of(string) if len(string) and string[0] <= _NINE else None
+        if number is not None:
+            total += _integer_size(number)
         else:
             size = len(string)
             size += 1 if size < 64 else 2 if size < 4096 else 5
