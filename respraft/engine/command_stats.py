@@ -54,13 +54,15 @@ _log: Final = logging.getLogger("respraft.commands")
 class Usage:
     """How one command was used."""
 
-    __slots__ = ("calls", "failed", "histogram", "rejected", "took_us", "untimed")
+    __slots__ = ("calls", "failed", "histogram", "rejected", "tentative", "took_us", "untimed")
 
     def __init__(self) -> None:
         self.calls = 0
         """Calls whose time was measured."""
         self.untimed = 0
         """Other calls, such as those of scripts, less the tries after which a client stayed blocked."""
+        self.tentative = 0
+        """Calls of scripts that become `untimed` when the client's command ends."""
         self.failed = 0
         """Calls of both kinds that replied with an error."""
         self.rejected = 0
@@ -127,7 +129,7 @@ class Meter:
         """Since the start, by kind and outcome (`long/commands.py`)."""
         self.has_tentative = False
         """The client's command must end with `settle` or `retract`."""
-        self._tentative_calls: dict[bytes, int] = {}
+        self._tentative_calls: list[Usage] = []
         self._tentative_failures: dict[bytes, int] = {}
         self._tentative_inside = 0  # So many of the last items of `inside`.
         self._held: list[Callable[[], None]] = []
@@ -217,8 +219,10 @@ class Meter:
 
     def count_script_call(self, definition: Definition, reply: object) -> None:
         """Count a call of a script, tentatively."""
-        calls, name = self._tentative_calls, definition.name
-        calls[name] = calls.get(name, 0) + 1
+        usage = self.of(definition.name)
+        if not usage.tentative:
+            self._tentative_calls.append(usage)
+        usage.tentative += 1
         self.has_tentative = True
         if is_error(reply):
             self.count_nested_failure(definition, reply)
@@ -245,8 +249,9 @@ class Meter:
 
     def settle(self) -> None:
         """End a client's command. What was tentative counts."""
-        for name, calls in self._tentative_calls.items():
-            self.of(name).untimed += calls
+        for usage in self._tentative_calls:
+            usage.untimed += usage.tentative
+            usage.tentative = 0
         self._tentative_calls.clear()
         if self._tentative_failures:
             for name, failures in self._tentative_failures.items():
@@ -259,7 +264,9 @@ class Meter:
     def retract(self) -> None:
         """End a client's command that will run again. Forget what was tentative."""
         del self.inside[len(self.inside) - self._tentative_inside :]
-        self._tentative_calls, self._tentative_failures, self._tentative_inside = {}, {}, 0
+        for usage in self._tentative_calls:
+            usage.tentative = 0
+        self._tentative_calls, self._tentative_failures, self._tentative_inside = [], {}, 0
         self._held, self._held_bytes, self.has_tentative = [], 0, False
 
     def _release(self) -> None:
@@ -273,7 +280,11 @@ class Meter:
 
     def usage(self) -> dict[str, Usage]:
         """Return how the commands were used, by name in lower case."""
-        return {name.decode("latin-1").lower(): self._usage[name] for name in sorted(self._usage)}
+        return {
+            name.decode("latin-1").lower(): usage
+            for name, usage in sorted(self._usage.items())
+            if usage.calls or usage.untimed or usage.failed or usage.rejected
+        }
 
     def _tell(self, commands: Sequence[Args], took_us: float, each_us: float) -> None:
         if each_us >= self.slow_us:

@@ -57,6 +57,7 @@ from respraft.keyspace.types.hashes import Hash
 from respraft.keyspace.types.lists import List
 from respraft.keyspace.types.sets import Set
 from respraft.keyspace.types.sorted_sets import SortedSet
+from respraft.keyspace.types.streams import Stream
 from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
 
@@ -86,6 +87,10 @@ def _opened(kind: type[_Value], data: Database, number: int, value: bytes) -> _V
         opened = List(data, number, value)
     elif kind is SortedSet:
         opened = SortedSet(data, number, value)
+    elif kind is Stream:
+        opened = Stream(data, number, value)
+    elif kind is Set:
+        opened = Set(data, number, value)
     else:
         opened = kind(data, number, value)
     return cast(_Value, opened)

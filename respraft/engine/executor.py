@@ -67,6 +67,7 @@ from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
 from respraft.keyspace.keyspace import Expired, Keyspace
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.keyspace.rows.budget import OverBudget
+from respraft.keyspace.rows.byte_strings import total_length
 from respraft.keyspace.rows.ordered_map import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.stamp import Span
@@ -178,7 +179,7 @@ class Executor:
         self.budget: Final = self.context.budget
         self.resolver: Final = CommandResolver(lookup, keyspace.users, self._transaction)
         self._find: Final = self.resolver.for_keys
-        self.scripting: Final = Scripting(self.context, self.resolver, self._call_for_script, meter)
+        self.scripting: Final = Scripting(self.context, self.resolver, self, meter)
 
     def use_compat(self, compat: Compat) -> None:
         """Run the next commands with these switches."""
@@ -306,10 +307,7 @@ class Executor:
                 self.on_forget()
             budget.begin_nested(definition.work_of(args), returns_data=definition.returns_data)
             if caller is _SCRIPT and budget.counts_rows:  # Its arguments are copies that no client has sent.
-                size = 0
-                for arg in args:
-                    size += len(arg)
-                budget.touch(size)
+                budget.touch(total_length(args))
         if len(args) > _FEW_ARGUMENTS:
             self._check_arguments(definition, args)
 
@@ -772,7 +770,8 @@ class Executor:
             text = f"the transaction is too large: at most {COMMANDS_MAX} commands and {ARGUMENTS_MAX} words"
             raise budget.too_much(ReplyError("ERR", text))
 
-    def _call_for_script(self, definition: Definition, args: Args) -> Reply:
+    def call_for_script(self, definition: Definition, args: Args) -> Reply:
+        """Run the command of `redis.call`."""
         return self.call(definition, args, _SCRIPT)
 
     def call_wrapped(self, args: Args) -> Reply:

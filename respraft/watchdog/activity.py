@@ -11,11 +11,11 @@ from respraft.watchdog.underway import Underway
 
 _NAME_BYTES: Final = 32
 _RECORD: Final = struct.Struct(f"<QQQB{_NAME_BYTES}s{_NAME_BYTES}s")
-_NAME: Final = struct.Struct(f"{_NAME_BYTES}s")
-_BOTH_NAMES: Final = struct.Struct(f"{2 * _NAME_BYTES}s")
-_COMMAND_AT: Final = _RECORD.size - 2 * _NAME_BYTES
-_PROGRESS_AT: Final = _COMMAND_AT - 1
-_CALLED_AT: Final = _RECORD.size - _NAME_BYTES
+_write_name: Final = struct.Struct(f"{_NAME_BYTES}s").pack_into
+_write_command: Final = struct.Struct(f"{_NAME_BYTES}s{_NAME_BYTES}x").pack_into
+_PROGRESS_AT: Final = 3 * 8
+_COMMAND_AT: Final = _PROGRESS_AT + 1
+_CALLED_AT: Final = _COMMAND_AT + _NAME_BYTES
 
 RECORD_BYTES: Final = _RECORD.size
 
@@ -101,14 +101,14 @@ class Activity:
         self._advance()
         if name is not self._command or self._called:
             self._command, self._called = name, b""
-            _BOTH_NAMES.pack_into(self.record, _COMMAND_AT, name[:_NAME_BYTES])
+            _write_command(self.record, _COMMAND_AT, name)
 
     def call(self, name: bytes) -> None:
         """Begin a command inside a transaction or script."""
         self._advance()
         if name is not self._called:
             self._called = name
-            _NAME.pack_into(self.record, _CALLED_AT, name)
+            _write_name(self.record, _CALLED_AT, name)
 
     def end(self) -> None:
         """End the step."""

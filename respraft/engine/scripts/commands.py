@@ -67,7 +67,7 @@ def _waitaof(_ctx: Context, args: Args) -> Reply:
     return [0, 0]
 
 
-AT_ALL_LEVELS: Final = {
+_AT_ALL_LEVELS: Final = {
     b"SELECT": Definition(name=b"SELECT", arity=2, kind=Kind.LOCAL, flags=UNMETERED, function=_select),
     b"TIME": Definition(name=b"TIME", arity=1, kind=Kind.LOCAL, flags=UNMETERED | DRAWS, function=_time),
 }
@@ -80,8 +80,10 @@ _OF_REDIS_7_4: Final = {
 }
 
 
-def newer_command(name: bytes, compat: Compat) -> Definition | None:
-    """Return a command that scripts have only from some feature level on. `name` is in upper case."""
+def own_command(name: bytes, compat: Compat) -> Definition | None:
+    """Return a command of this module, if the feature level has it. `name` is in upper case."""
+    if name in _AT_ALL_LEVELS:
+        return _AT_ALL_LEVELS[name]
     if name == b"INFO":
         return _INFO if compat.scripts_call_info else None
     return _OF_REDIS_7_4.get(name) if compat.redis_7_4 else None

@@ -8,7 +8,7 @@ NeedsLogEntry and runs again from the log.
 import logging
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 from zlib import crc32
 
 import msgspec
@@ -40,7 +40,7 @@ from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.effects import DENIALS, KEY_READS
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.resolver import CommandResolver
-from respraft.engine.scripts.commands import AT_ALL_LEVELS, newer_command
+from respraft.engine.scripts.commands import own_command
 from respraft.engine.scripts.observations import Observations
 from respraft.engine.slot_check import CROSSSLOT
 from respraft.keyspace.rows.ordered_map import FORGOTTEN
@@ -61,6 +61,9 @@ from respraft.lua.state import NO_SEED
 from respraft.lua.strings import TOO_MANY_UNITS
 from respraft.resp.errors import ReplyError, not_allowed_inside, quoted
 from respraft.resp.replies import Reply
+
+if TYPE_CHECKING:
+    from respraft.engine.executor import Executor
 
 READS_MIN: Final = 8
 """A script that has not written so often in a row runs speculatively the next time."""
@@ -152,10 +155,8 @@ class _Start:
 class Scripting:
     """One for each keyspace. Scripts use it one after the other."""
 
-    def __init__(
-        self, ctx: Context, resolver: CommandResolver, call: Callable[[Definition, Args], Reply], meter: Meter
-    ) -> None:
-        """Make no interpreter before the first script. `call` runs the commands of scripts."""
+    def __init__(self, ctx: Context, resolver: CommandResolver, executor: "Executor", meter: Meter) -> None:
+        """Make no interpreter before the first script. `executor` runs the commands of scripts."""
         self.show: Callable[[int, Args], None] | None = None
         """Gets database and arguments of each command of a script, while a client runs MONITOR."""
         self.limits = DEFAULT_LIMITS
@@ -164,7 +165,7 @@ class Scripting:
         """Of the writes that the scripts of the present log entry have called, for the fingerprint."""
         self._ctx: Final = ctx
         self._resolver: Final = resolver
-        self._call: Final = call
+        self._executor: Final = executor
         self._meter: Final = meter
         self._interpreter: Interpreter | None = None
         self._unlimited: Interpreter | None = None
@@ -477,17 +478,17 @@ class Scripting:
 
     def call(self, args: Args) -> Reply:
         """Run a command of the script."""
-        ctx, name = self._ctx, args[0].upper()
+        ctx, name = self._ctx, args[0]
         ctx.budget.count_script_call()
         if len(name) > NAME_BYTES_PER_UNIT and ctx.compat.charges_script_overhead:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
-        definition = AT_ALL_LEVELS.get(name) or self._resolver.find(args) or newer_command(name, ctx.compat)
+        definition = self._resolver.find(args) or own_command(name.upper(), ctx.compat)
         if definition is None:
             return _refuse(args, ctx.compat)
-        if self._is_speculative and (definition.flags & DRAWS or (name == b"XREAD" and b"+" in args)):
+        if self._is_speculative and (definition.flags & DRAWS or (name.upper() == b"XREAD" and b"+" in args)):
             raise NeedsLogEntry  # Only reads know the id `+`.
         try:
-            reply = self._call(definition, args)
+            reply = self._executor.call_for_script(definition, args)
         except ReplyError as error:
             if ctx.budget.may_be_long:
                 raise _Exhausted(error) from None
