@@ -250,7 +250,7 @@ class Interpreter:
             raise (too_much_work() if isinstance(error, _GivenUp) else too_much_memory()) from None
         if isinstance(result, bytes):
             return result
-        if len(result) > SIMPLE:
+        if _reason(result) is not None:
             if _reason(result) == b"seed":
                 raise NeedsSeed
             if _reason(result) == b"size":

@@ -476,7 +476,7 @@ class State:
             return b"work", b"stop"
         self._set_limit(0)
         try:
-            table = self._runtime.table_from(value, recursive=True)
+            table = self._runtime.table_from(value, recursive=_is_nested(value))
         finally:
             self._set_limit(self._limit, True)
         # Lupa may need memory to let go of the table.
@@ -574,6 +574,10 @@ class State:
 
 _NO_MEMORY: Final = b"memory", b"stop"
 _HOST_FAILED: Final = b"host", b"stop"
+
+
+def _is_nested(value: Any) -> bool:
+    return not isinstance(value, list) or any(type(each) is list or type(each) is dict for each in value)
 
 
 def _set_switches(core: Any, compat: Compat) -> None:

@@ -1,6 +1,6 @@
 """Convert replies of commands to Lua values, and results of scripts to replies, as Redis does."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from respraft.compat import CURRENT, Compat
@@ -39,8 +39,10 @@ def to_lua(reply: Reply, protocol: int) -> Any:
     kind = type(reply)
     if kind is bytes or kind is int:
         return reply
-    if isinstance(reply, (list, tuple)):
+    if isinstance(reply, list):
         return [element if type(element) is bytes else to_lua(element, protocol) for element in reply]
+    if isinstance(reply, tuple):
+        return to_lua(list(reply), protocol)
     if reply is None or isinstance(reply, NullArray):
         return None if protocol == RESP3 else False
     if isinstance(reply, ReplyError):
@@ -123,13 +125,13 @@ def to_integer(value: float) -> int:
     return int(value) if abs(value) < 1 << 63 else _INT64_MIN
 
 
-def to_reply(tokens: Sequence[Any], compat: Compat = CURRENT) -> Reply:
+def to_reply(tokens: tuple[Any, ...], compat: Compat = CURRENT) -> Reply:
     """Build the reply from the list of `lua/sandbox/run.lua`.
 
     RAFT.ONCE stores replies, so all nodes must build the same objects.
     """
     simple = _OF_REDIS_7_4 if compat.redis_7_4 else _SIMPLE if compat.redis_edge_replies else _WITH_DECIMALS
-    reply: Reply = _next_reply(iter(tokens), simple)
+    reply: Reply = _Tokens(tokens, simple).next_reply()
     return reply
 
 
@@ -138,23 +140,35 @@ def up_to_zero(text: bytes) -> bytes:
     return text.partition(b"\0")[0]
 
 
-def _next_reply(tokens: Iterator[Any], simple: Mapping[bytes, Callable[[Any], Any]]) -> Any:
-    token = next(tokens)
-    if type(token) is bytes:
-        return token
-    if token is not True:
-        return token if type(token) is int else to_integer(token)
-    kind, value = next(tokens), next(tokens)
-    if kind == b"array":
-        return [_next_reply(tokens, simple) for _ in range(value)]
-    if kind == b"set":
-        return SetReply([_next_reply(tokens, simple) for _ in range(value)])
-    if kind == b"map":
-        items = [_next_reply(tokens, simple) for _ in range(2 * value)]
-        if all(type(name) in _PLAIN_NAMES for name in items[::2]):
-            return dict(zip(items[::2], items[1::2], strict=True))
-        return FlatMap(items)
-    return simple[kind](value)
+class _Tokens:
+    def __init__(self, tokens: tuple[Any, ...], simple: Mapping[bytes, Callable[[Any], Any]]) -> None:
+        self._tokens, self._simple = tokens, simple
+        self._at = 0
+
+    def next_reply(self) -> Any:
+        token = self._next()
+        if type(token) is bytes or type(token) is int:
+            return token
+        if token is not True:
+            return to_integer(token)
+        kind: bytes = self._next()
+        if kind == b"array":
+            return self._next_replies(self._next())
+        if kind == b"set":
+            return SetReply(self._next_replies(self._next()))
+        if kind == b"map":
+            items = self._next_replies(2 * self._next())
+            if all(type(name) in _PLAIN_NAMES for name in items[::2]):
+                return dict(zip(items[::2], items[1::2], strict=True))
+            return FlatMap(items)
+        return self._simple[kind](self._next())
+
+    def _next_replies(self, count: int) -> list[Any]:
+        return [self.next_reply() for _ in range(count)]
+
+    def _next(self) -> Any:
+        self._at += 1
+        return self._tokens[self._at - 1]
 
 
 def _to_verbatim(text: bytes) -> Verbatim:

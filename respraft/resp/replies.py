@@ -253,7 +253,7 @@ def size_of(reply: Reply) -> int:
 
 def _size_of_all(replies: Sequence[Any]) -> int:
     size = 0
-    for reply in replies:
+    for reply in replies if isinstance(replies, list) else list(replies):  # That loop is the fastest.
         size += len(reply) if type(reply) is bytes else size_of(reply)
     return size
 
@@ -354,6 +354,8 @@ def append_all(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> N
             parts.append(_SHORT_INTEGERS[reply] if 0 <= reply < _SHORT else b":%d\r\n" % reply)
         elif reply is None:
             parts.append(b"$-1\r\n" if protocol == RESP2 else b"_\r\n")
+        elif type(reply) is list:
+            _append_array(parts, reply, protocol)
         else:
             _APPEND_BY_TYPE[type(reply)](parts, reply, protocol)
     if open_string:
@@ -493,7 +495,6 @@ def _append_null_array(parts: list[bytes], reply: NullArray, protocol: int) -> N
 
 
 _APPEND_BY_TYPE: Final[dict[type, Callable[[list[bytes], Any, int], None]]] = {
-    list: _append_array,
     tuple: _append_array,
     dict: _append_map,
     SetReply: _append_set,
