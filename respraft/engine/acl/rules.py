@@ -24,9 +24,9 @@ from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat
-from respraft.engine.catalog.definition import INTERNAL, NO_AUTH, WRITE, Args, Definition, defined
+from respraft.engine.catalog.definition import INTERNAL, NO_AUTH, WRITE, Args, Definition, defined, keys_of
 from respraft.engine.catalog.documentation import OF_MODULES, categories, group, published, published_at
-from respraft.engine.catalog.key_specs import key_uses
+from respraft.engine.catalog.key_specs import KeyUse, key_uses, uniform_use
 from respraft.engine.parsing.glob import PatternMatcher
 from respraft.resp.errors import ReplyError, quoted
 
@@ -139,6 +139,7 @@ class Selector:
         self._commands = [f"-{_ALL}"]  # In the order in which they apply.
         self._forbids_none = False
         self._allowed: dict[bytes, bool] = {}  # Cached decisions, by command.
+        self._uniform_uses: dict[bytes, int | None] = {}  # The same for `_key_uses`.
 
     @property
     def all_commands(self) -> bool:
@@ -174,19 +175,28 @@ class Selector:
         if not self.allows(definition, args):
             return Denial(COMMAND, definition.full_name.encode())
         if not self.all_keys:
-            for use in key_uses(definition, args):
-                wanted = _READS * use.reads | _WRITES * use.writes
-                if not any(
-                    pattern.uses & wanted == wanted and pattern.matches.matches(use.key)
-                    for pattern in self.patterns
-                ):
-                    return Denial(KEY, use.key)
+            for key, wanted in self._key_uses(definition, args):
+                for pattern in self.patterns:
+                    if pattern.uses & wanted == wanted and pattern.matches.matches(key):
+                        break
+                else:
+                    return Denial(KEY, key)
         if not self.all_channels and definition.name in _CHANNELS:
             end = 2 if definition.name in (b"PUBLISH", b"SPUBLISH") else len(args)
             for channel in args[1:end]:
                 if not self.allows_channel(channel, is_pattern=_CHANNELS[definition.name]):
                     return Denial(CHANNEL, channel)
         return None
+
+    def _key_uses(self, definition: Definition, args: Args) -> list[tuple[bytes, int]]:
+        """Return each key of a command, with the `_Pattern.uses` that it needs."""
+        if definition.name not in self._uniform_uses:
+            use = uniform_use(definition)
+            self._uniform_uses[definition.name] = None if use is None else _needed_for(use)
+        wanted = self._uniform_uses[definition.name]
+        if wanted is None:
+            return [(use.key, _needed_for(use)) for use in key_uses(definition, args)]
+        return [(key, wanted) for key in keys_of(definition, args)]
 
     def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Tell whether a client may listen to a channel or pattern, or publish there."""
@@ -299,9 +309,11 @@ class Selector:
         if allowed is None:
             allowed = bool(definition.flags & NO_AUTH) or self._rules_for(definition)[-1][0] == "+"
             self._allowed[definition.name] = allowed
+        if allowed:
+            return True
         place = 2 if definition.name.startswith(b"RAFT|") else 1
-        if allowed or len(args) <= place or (not self._compat.acl_normal_form and not args[place].isascii()):
-            return allowed
+        if len(args) <= place or (not self._compat.acl_normal_form and not args[place].isascii()):
+            return False
         first = args[place].lower().decode("latin-1")
         rules = [rule for name in _spellings(definition) if (rule := f"+{name}|{first}") in self._commands]
         if not rules:
@@ -694,6 +706,10 @@ def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
 def _split(text: bytes) -> Iterator[bytes]:
     """Return the rules of a normal form."""
     return _joined(text.split(b" "))
+
+
+def _needed_for(use: KeyUse) -> int:
+    return _READS * use.reads | _WRITES * use.writes
 
 
 def _denial_of_patterns(selector: Selector, definition: Definition, args: Args) -> Denial | None:

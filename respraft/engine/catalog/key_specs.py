@@ -51,8 +51,8 @@ def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
     if special is not None:
         return special(args)
     keys, specifications = keys_of(definition, args), key_specifications(definition)
-    flags = [each["flags"] for each in specifications if each["begin_search"]["type"] == "index"]
-    if flags and len(flags) == len(specifications):  # Each is for one key, and the last one for all others.
+    flags = _indexed_flags(specifications)
+    if flags:  # Each is for one key, and the last one for all others.
         uses = [KeyUse(key, flags[min(place, len(flags) - 1)]) for place, key in enumerate(keys)]
         return [] if "not_key" in flags[0] else uses  # Shard channels.
     uses = [KeyUse(key, each["flags"]) for each in specifications for key in _searched(each, args)]
@@ -61,6 +61,18 @@ def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
         after = [key for word, key in pairwise(args) if word.upper() in (b"STORE", b"STOREDIST")]
         keys = list(dict.fromkeys([*keys, *after[-1:]]))
     return uses + [KeyUse(key, _READ_UPDATE) for key in keys if key not in found]
+
+
+def uniform_use(definition: Definition) -> KeyUse | None:
+    """Return what each call of a command does with all of its `keys_of`. None: ask `key_uses`."""
+    flags = [] if definition.name in _SPECIAL else _indexed_flags(key_specifications(definition))
+    return KeyUse(b"", flags[0]) if len(flags) == 1 and "not_key" not in flags[0] else None
+
+
+def _indexed_flags(specifications: list[dict[str, Any]]) -> list[Sequence[str]]:
+    """Return the flags of each specification, or nothing if one searches for its keys."""
+    is_indexed = all(each["begin_search"]["type"] == "index" for each in specifications)
+    return [each["flags"] for each in specifications] if is_indexed else []
 
 
 def _searched(specification: dict[str, Any], args: Args) -> list[bytes]:

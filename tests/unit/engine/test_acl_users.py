@@ -8,7 +8,7 @@ import pytest
 from respraft.engine.acl.rules import User, changed
 from respraft.engine.acl.users import AS, attributed
 from respraft.engine.catalog.definition import Definition, keys_of
-from respraft.engine.catalog.key_specs import key_uses
+from respraft.engine.catalog.key_specs import key_uses, uniform_use
 from respraft.engine.multi import encode_transaction
 from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
@@ -173,6 +173,16 @@ def test_no_key_escapes_the_rules(text: str) -> None:
     definition = COMMANDS.check(args)
     assert isinstance(definition, Definition)
     assert {*keys_of(definition, args)} <= {use.key for use in key_uses(definition, args)}
+
+
+def test_what_is_decided_once_for_a_command_holds_for_its_calls():
+    commands = [each for one in COMMANDS.by_name.values() for each in (one, *one.subcommands.values())]
+    uniform = [(each, use) for each in commands if (use := uniform_use(each))]
+    assert {b"EVALSHA", b"HSET", b"DEL"} <= {each.name for each, _ in uniform}
+    for definition, use in uniform:
+        for more in (0, 4) if definition.arity < 0 else (0,):
+            args = [definition.name, *[b"%d" % place for place in range(1, definition.args_min + more)]]
+            assert key_uses(definition, args) == [use._replace(key=key) for key in keys_of(definition, args)]
 
 
 def test_the_rules_check_the_word_after_a_member_called_store_as_in_earlier_releases() -> None:
