@@ -20,7 +20,11 @@ from tests.integration.redis import redis_server
 SPREAD_MAX: Final = 0.01
 """Runs that differ by more give no figure."""
 
-ROWS: Final = {"BullMQ job": (recording.jobs, 1000), "rate limiter": (recording.limiter, 5000)}
+ROWS: Final = {
+    "BullMQ job": (recording.jobs, 1000),
+    "BullMQ job with ACLs": (recording.jobs_with_acl, 1000),
+    "rate limiter": (recording.limiter, 5000),
+}
 
 
 class Count(NamedTuple):

@@ -33,6 +33,13 @@ def jobs(port: int, count: int) -> Recording:
     return Recording(start_ms, commands[: -2 * count], commands[-2 * count :], count)
 
 
+def jobs_with_acl(port: int, count: int) -> Recording:
+    """Do the same for a user who may use only the keys of the queue."""
+    recording = jobs(port, count)
+    rules = b"ACL SETUSER default resetkeys ~bull:* +@all -@dangerous".split()
+    return recording._replace(warm_up=[*recording.warm_up, rules])
+
+
 def limiter(port: int, count: int) -> Recording:
     """Record calls of the rate limiter of `make bench`."""
 
