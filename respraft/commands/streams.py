@@ -38,7 +38,7 @@ from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.rows.byte_strings import total_length
+from respraft.keyspace.rows.byte_strings import total_length, uint64_at
 from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.types.streams import LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
@@ -262,9 +262,9 @@ def _new_id(ctx: Context, last_id: bytes, given: bytes) -> bytes:
         given: See `_Options`.
     """
     if not given:
-        new = make_id(ctx.unix_time.from_log(ctx.now_ms), 0)
-        if new > last_id:
-            return new
+        now_ms = ctx.unix_time.from_log(ctx.now_ms)
+        if now_ms > uint64_at(last_id, 0):
+            return make_id(now_ms, 0)
     following = next_id(last_id)
     if following is None:
         text = "The stream has exhausted the last possible ID, unable to add more items"

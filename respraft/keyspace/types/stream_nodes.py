@@ -307,9 +307,9 @@ def _unpack(node: bytes, at: int) -> list[bytes]:
 
 
 def _stored_id_length(first: bytes, entry_id: bytes) -> int:
-    if entry_id[:_SHARED_LONG] == first[:_SHARED_LONG]:
+    if entry_id.startswith(first[:_SHARED_LONG]):
         return ID_BYTES - _SHARED_LONG
-    return ID_BYTES - _SHARED_SHORT if entry_id[:_SHARED_SHORT] == first[:_SHARED_SHORT] else ID_BYTES
+    return ID_BYTES - _SHARED_SHORT if entry_id.startswith(first[:_SHARED_SHORT]) else ID_BYTES
 
 
 def _distance_size(first: bytes, entry_id: bytes) -> int:

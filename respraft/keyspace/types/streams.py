@@ -16,6 +16,7 @@ from typing import ClassVar, Final
 
 from respraft.costs import NODE_BYTES_PER_WORK, NODE_WORK
 from respraft.keyspace.database import Database
+from respraft.keyspace.rows.byte_strings import BYTE
 from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, Rows
 from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.types import stream_nodes as nodes
@@ -49,6 +50,9 @@ UNKNOWN_COUNT: Final = -1
 _ADDED_MAX: Final = (1 << 64) - 1
 
 _head: Final = struct.Struct(">QQ16s16s16s16sII")
+_pack_head: Final = _head.pack
+_unpack_head: Final = _head.unpack_from
+_HEAD_BYTES: Final = _head.size
 
 
 def signed_count(count: int) -> int:
@@ -96,13 +100,13 @@ class Stream(Value):
                 self._front,
                 self._stored_nodes,
                 self._last_group,
-            ) = _head.unpack_from(value)
-            self._node = value[_head.size :]
+            ) = _unpack_head(value)
+            self._node = value[_HEAD_BYTES:]
 
     @property
     def value(self) -> bytes:
         """Return what the record must have."""
-        head = _head.pack(
+        head = _pack_head(
             self.length,
             self.added,
             self.last_id,
@@ -558,6 +562,7 @@ def _behind(key: bytes) -> bytes:
 
 def next_id(entry_id: bytes) -> bytes | None:
     """Return the next id; None after the highest one."""
-    if entry_id == HIGHEST_ID:
-        return None
-    return (int.from_bytes(entry_id, "big") + 1).to_bytes(16, "big")
+    for at in range(len(entry_id) - 1, -1, -1):
+        if entry_id[at] < 0xFF:
+            return b"%b%b%b" % (entry_id[:at], BYTE[entry_id[at] + 1], LOWEST_ID[at + 1 :])
+    return None
