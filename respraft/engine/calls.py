@@ -2,7 +2,8 @@
 
 A series consists of consecutive calls of one command that has a `SeriesFunction`, with equally many
 arguments and in one database. Series carry the throughput of pipelines. The records of all other commands
-are read from the store in advance, in one call for each database.
+are read from the store in advance, in one call for each database. Scripts read their own, because they name
+many keys that they do not use.
 """
 
 from collections.abc import Callable, Sequence
@@ -10,7 +11,7 @@ from operator import itemgetter
 from typing import Final
 
 from respraft.engine.acl.rules import User
-from respraft.engine.catalog.definition import FIRST, Args, Definition, Kind, keys_of
+from respraft.engine.catalog.definition import CALLS, FIRST, Args, Definition, Kind, keys_of
 from respraft.keyspace.database import Database
 from respraft.replica.columns import UNIFORM_MIN, Columns, columns_of
 
@@ -97,7 +98,7 @@ class Calls:
         if type(commands) is Columns and self.definitions[0].keys is FIRST and not self.databases:
             databases[0].prefetch(commands.arguments[0])
             return
-        for database, keys in self.keys_by_database(start).items():
+        for database, keys in self.keys_by_database(start, of_scripts=False).items():
             databases[database].prefetch(keys)
 
     def _is_uniform(self) -> bool:
@@ -107,7 +108,7 @@ class Calls:
             not databases or databases.count(databases[0]) == len(databases)
         )
 
-    def keys_by_database(self, start: int = 0) -> dict[int, list[bytes]]:
+    def keys_by_database(self, start: int = 0, *, of_scripts: bool = True) -> dict[int, list[bytes]]:
         """Return the keys of the commands that are in no series."""
         wanted: dict[int, list[bytes]] = {0: []}
         keys = wanted[0]
@@ -126,7 +127,7 @@ class Calls:
             if definition.keys is FIRST:
                 keys.append(args[1])
                 count += 1
-            else:
+            elif of_scripts or not definition.flags & CALLS:
                 named = keys_of(definition, args)[:PREFETCH_KEYS_MAX]
                 keys += named
                 count += len(named)
