@@ -478,6 +478,7 @@ class QueryParser:
         return self._fitting(position, self._resolved(name))
 
     def _fitting(self, position: int, vector: bytes) -> bytes:
+        self._work.has_vectors = True
         size = vectors.size_of(self._fields[position].number_type, self._fields[position].dimensions)
         if len(vector) != size:
             text = f"query vector blob size ({len(vector)}) does not match index's expected size ({size})"

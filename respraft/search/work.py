@@ -65,6 +65,8 @@ class Work:
         self._charges_lengths: Final = charges_lengths
         self._foresees: Final = foresees and budget.is_first_try
         self._factor = 1
+        self.has_vectors = False
+        """A worker lacks the cached vectors, so such a query never goes there for what it might need."""
 
     @property
     def used(self) -> int:
@@ -78,7 +80,8 @@ class Work:
 
     def expect_between(self, least: int, most: int, *, rows: int) -> None:
         """Do the same after so many rows of a range of unknown length."""
-        self.expect(most if rows * LISTED_SHARE > self._budget.work_max else least)
+        are_many = rows * LISTED_SHARE > self._budget.work_max
+        self.expect(most if are_many and not self.has_vectors else least)
 
     def paced(self, items: Sequence[_Item]) -> Iterable[_Item]:
         """Return items that each cost about the same. A loop over them expects the work of the rest."""

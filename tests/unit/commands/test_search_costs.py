@@ -2,10 +2,12 @@
 
 import json
 import random
+import struct
 from string import ascii_lowercase
 
 import pytest
 
+from respraft.commands.search import matching
 from respraft.engine import budget
 from respraft.keyspace import indexes
 from respraft.replica.state_machine import InWorker
@@ -217,3 +219,13 @@ def test_a_large_query_reads_little_before_it_moves_to_a_worker(shop, line, step
 def test_a_query_with_few_matches_reads_few_rows_and_needs_no_worker(shop, line):
     assert ask(shop, line).resp2
     assert steps(shop) < 300
+
+
+def test_knn_behind_a_wide_filter_stays_where_the_vectors_are_cached(monkeypatch):
+    keyspace = created("SCHEMA c TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")
+    for number in range(1000):
+        keyspace.apply([b"HSET", b"%d" % number, b"c", b"%d" % (number % 3), b"v", struct.pack("<f", number)])
+    monkeypatch.setattr(budget, "FIRST_TRY_READ_WORK_MAX", 1000)
+    monkeypatch.setattr(matching, "SLICE_VECTORS", 2000)
+    reply = ask(keyspace, "SEARCH;@c:{0}=>[KNN 1 @v $q];NOCONTENT PARAMS 2 q aaaA DIALECT 2")
+    assert reply.resp2 == [1, b"15"]  # The vector is 14.09.
