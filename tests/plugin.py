@@ -26,6 +26,7 @@ COMPILED: Final = (
     "tests/project/test_replay.py",
     "tests/unit/commands/",
     "tests/unit/engine/",
+    "tests/unit/keyspace/test_machine_integers.py",
     "tests/unit/lua/",
     "tests/integration/proxy/test_resuming.py",
     "tests/integration/test_consistency.py",
