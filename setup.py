@@ -44,6 +44,7 @@ MODULES: Final = (
     "respraft/compat.py",
     "respraft/costs.py",
     "respraft/engine/access.py",
+    "respraft/engine/acl/rules.py",
     "respraft/engine/acl/users.py",
     "respraft/engine/blocking.py",
     "respraft/engine/budget.py",

@@ -13,12 +13,11 @@ holds for the whole user, until `+@long`, `+@all` or `reset`. No other rule forb
 `load_user` keeps the passwords of such a user, and those of its permissions that are certain.
 """
 
-import copy
 import hmac
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from hashlib import sha256
 from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
@@ -395,13 +394,7 @@ class User:
             if denial is None:
                 return None
             denials.append(denial)
-
-        def progress(denial: Denial) -> tuple[int, int]:
-            """Return how much of the command was allowed."""
-            place = args.index(denial.object) if denial.object in args else 0
-            return (COMMAND, KEY, CHANNEL).index(denial.reason), place
-
-        return max(denials, key=progress)
+        return max(denials, key=partial(_progress, args))
 
     def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Tell whether the user may listen to a channel or a pattern."""
@@ -472,7 +465,9 @@ def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
 
 def with_passwords_of(other: User, user: User) -> User:
     """Return a copy of `user` that logs in like `other`."""
-    copied = copy.copy(user)
+    copied = User(user.name, compat=user.compat)
+    copied.enabled, copied.payloads, copied.selectors = user.enabled, user.payloads, user.selectors
+    copied.unreadable, copied.doubtful = user.unreadable, user.doubtful
     copied.passwords, copied.without_password = other.passwords, other.without_password
     return copied
 
@@ -706,6 +701,12 @@ def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
 def _split(text: bytes) -> Iterator[bytes]:
     """Return the rules of a normal form."""
     return _joined(text.split(b" "))
+
+
+def _progress(args: Args, denial: Denial) -> tuple[int, int]:
+    """Return how much of a command was allowed."""
+    place = args.index(denial.object) if denial.object in args else 0
+    return (COMMAND, KEY, CHANNEL).index(denial.reason), place
 
 
 def _needed_for(use: KeyUse) -> int:
