@@ -7,6 +7,7 @@
 * **A script may push** to each key that it names, so it brings a try too: a *guess*. So does a push inside
   RAFT.ONCE or RAFT.IF. A guess may find nothing. So until it is answered, later pushes bring no tries for the
   clients behind it, which would overtake it. A client gets only a few guesses, and then relies on effects.
+  So do clients that move elements, or share only some of their keys, if a script names several awaited keys.
 * **XREADGROUP CLAIM** also waits for the time at which a pending entry has been idle for long enough. A timer
   brings a try then. This node only estimates the log's time: the try decides.
 """
@@ -180,7 +181,7 @@ class WaitQueues:
         pushed = self._pushes_of(bundle)
         if pushed.surely:
             self._try_behind(pushed)
-        if pushed.perhaps:
+        if pushed.perhaps and not self._order_matters(pushed):
             self._guess(pushed.perhaps, is_atomic=len(bundle.writes) == 1)
 
     def _try_behind(self, pushed: Pushed) -> None:
@@ -208,6 +209,22 @@ class WaitQueues:
                     self._try(blocked, name, None)
                     if blocked.waits.for_keys is None:
                         self._add_push(pushed, blocked.database, blocked.args)
+
+    def _order_matters(self, pushed: Pushed) -> bool:
+        """Tell whether the replies may depend on which key is filled first. Only the effects show that."""
+        names = {name for name, _ in pushed.surely + pushed.perhaps if name in self._queues}
+        if len(names) == 1:
+            return False
+        keys = 0
+        for name in names:
+            for queue in self._queues[name].values():
+                first = next(iter(queue))
+                for blocked in () if first.reads else islice(queue, TRIES_MAX):
+                    keys += blocked.key_count
+                    moves = blocked.definition.pushes is not None
+                    if keys > PORTION_MAX or moves or blocked.keys.keys() != first.keys.keys():
+                        return True
+        return False
 
     def _guess(self, pushes: list[tuple[Name, int]], *, is_atomic: bool) -> None:
         """Try one client for each push that may happen. `is_atomic`: one command has all of them."""

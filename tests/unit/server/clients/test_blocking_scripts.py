@@ -181,3 +181,22 @@ def test_a_wait_ends_between_scripts(end: str) -> None:
     assert reply.resolved and reply.reply is (None if end == "leave" else NULL_ARRAY)
     node.push(f"{SCRIPT} RPUSH a 1")
     assert node.keyspace("LLEN a") == 1
+
+
+@pytest.mark.parametrize("named", ["a b c", "c b a"])
+@pytest.mark.parametrize(
+    ("waits", "filled", "elements"),
+    [
+        (["BLPOP a 0", "BLMOVE b a LEFT LEFT 0", "BLPOP a 0"], "b", [[b"a", b"b"], b"b", None]),
+        (["BLPOP a 0", "BLPOP a b 0"], "b a", [None, [b"a", b"a"]]),
+        (["BRPOPLPUSH a d 0", "BRPOPLPUSH b d 0", "BRPOP d 0"], "b a", [b"a", b"b", [b"d", b"b"]]),
+    ],
+)
+def test_clients_are_served_in_the_order_of_the_pushes_and_not_of_the_named_keys(
+    named: str, waits: list[str], filled: str, elements: list[object]
+) -> None:
+    node = node_with_group()
+    replies = [node.wait(line) for line in waits]
+    script = 'for _, key in ipairs(ARGV) do redis.call("RPUSH", key, key) end'
+    tries_with(node, f"EVAL '{script}' 3 {named} {filled}")
+    assert [each.reply if each.resolved else None for each in replies] == elements
