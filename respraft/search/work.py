@@ -31,7 +31,7 @@ PARTS: Final = 64
 """Of a loop over small items."""
 
 LISTED_SHARE: Final = 4
-"""Only the end of some rows tells their number. After this share of the limit, a query expects the most."""
+"""Only the end of some rows tells their number. After this share of the limit, a query estimates it."""
 
 _Item = TypeVar("_Item")
 
@@ -78,10 +78,9 @@ class Work:
         if self._foresees and self.used + elements > self._budget.work_max:
             raise self._budget.give_up()
 
-    def expect_between(self, least: int, most: int, *, rows: int) -> None:
-        """Do the same after so many rows of a range of unknown length."""
-        are_many = rows * LISTED_SHARE > self._budget.work_max
-        self.expect(most if are_many and not self.has_vectors else least)
+    def are_many(self, rows: int) -> bool:
+        """Tell whether a first try should estimate the rest, after so many rows of a range."""
+        return self._foresees and not self.has_vectors and rows * LISTED_SHARE > self._budget.work_max
 
     def paced(self, items: Sequence[_Item]) -> Iterable[_Item]:
         """Return items that each cost about the same. A loop over them expects the work of the rest."""

@@ -104,6 +104,7 @@ class Matcher:
         self._frequencies: Final[dict[tuple[int, bytes], dict[bytes, int]]] = {}
         self._expanded: Final[dict[Fuzzy | WordPart, list[bytes]]] = {}
         self._first_fuzzy = b""
+        self._sample: list[bytes] = []
         self._following = 0  # The most work that is expected for the candidates.
         self._sought: Final[set[Node]] = set()  # In the terms of documents.
         self._ctx: Final = ctx
@@ -263,11 +264,17 @@ class Matcher:
     def frequencies(self, field: int, term: bytes) -> dict[bytes, int]:
         """Return how often each document of a ranked index has a term in a field."""
         if (field, term) not in self._frequencies:
-            rows = 0
+            rows, first = 0, set[bytes]()
             for keys in self._read_term(field, term):
-                rows += len(keys)
-                self._work.expect_between(0, self._documents - rows + self._following, rows=rows)
+                rows, first = rows + len(keys), first or set(keys)
+                if self._work.are_many(rows):
+                    self._work.expect(self._estimate(first) - rows + self._following)
         return self._frequencies[field, term]
+
+    def _estimate(self, first: Collection[bytes | None]) -> int:
+        """Estimate the length of a series of keys by how many of the first documents its beginning has."""
+        self._sample = self._sample or list(islice(self._index.documents(), indexes.BLOCK_ROWS))
+        return self._documents * sum(map(first.__contains__, self._sample)) // max(1, len(self._sample))
 
     def _read_term(self, field: int, term: bytes) -> Iterator[Collection[bytes]]:
         """Find the `frequencies` of a term. Yield the keys of each block of its rows meanwhile."""
@@ -459,8 +466,10 @@ class Matcher:
             listed |= block
             taken += indexes.BLOCK_ROWS
             rows = min(taken, self._work.used - since)  # One has repeated keys, and the other walks.
-            for_all = (1 + most) * self._documents - len(listed)
-            self._work.expect_between(least * len(listed), for_all, rows=rows)
+            self._work.expect(least * len(listed))
+            if self._work.are_many(rows):  # With work for each, these alone come close to the limit.
+                count = self._documents if most else self._estimate(listed)
+                self._work.expect((1 + most) * count - len(listed))
         return listed
 
     def _one_by_one(self, ranges: Iterator[Iterator[bytes]]) -> _Candidates:
@@ -528,7 +537,7 @@ class Matcher:
             self._work.spend(len(keys) * len(node.terms) // (4 if reads_all else 1))
             having: set[bytes] = set()
             for term in sorted(node.terms):
-                if reads_all or (self.in_bulk and self._is_read(field, term, len(keys))):
+                if reads_all or (self.in_bulk and self._is_read(field, term, keys)):
                     having |= self.frequencies(field, term).keys() & keys
                 else:
                     having.update(
@@ -551,11 +560,14 @@ class Matcher:
         are_many = self.in_bulk and len(node.terms) > LOOKED_UP_TERMS_MAX
         return self._index.schema.fields[node.field].kind == TEXT and _is_exact(node) and not are_many
 
-    def _is_read(self, field: int, term: bytes, lookups: int) -> bool:
-        """Tell whether the `frequencies` of a term are known. Read them if that beats so many lookups."""
-        blocks = lookups * 2 // indexes.BLOCK_ROWS
+    def _is_read(self, field: int, term: bytes, keys: list[bytes]) -> bool:
+        """Tell whether the `frequencies` of a term are known. Read them if that beats lookups of keys."""
+        blocks = len(keys) * 2 // indexes.BLOCK_ROWS
         if (field, term) not in self._frequencies and blocks > 1:
-            deque(islice(self._read_term(field, term), blocks), maxlen=0)
+            rows = self._read_term(field, term)
+            first = next(rows, ())
+            saved = sum(map(max(first, default=b"").__ge__, keys))
+            deque(islice(rows, blocks - 1 if 2 * saved >= len(first) else 1), maxlen=0)
         return (field, term) in self._frequencies
 
     def _has_word(self, index: indexes.RankedIndex, field: int, term: bytes, key: bytes) -> bool:

@@ -221,6 +221,22 @@ def test_a_query_with_few_matches_reads_few_rows_and_needs_no_worker(shop, line)
     assert steps(shop) < 300
 
 
+@pytest.mark.usefixtures("low_limit")
+def test_the_rows_of_a_word_need_a_worker_by_their_own_number_and_not_by_that_of_all_documents(monkeypatch):
+    keyspace = created("SCHEMA t TEXT NOSTEM")
+    for number in range(1200):
+        every = {b"all": 1, b"third": 3, b"tenth": 10, b"rare": 600}
+        text = b" ".join([word for word in every if number % every[word] == 0])
+        keyspace.apply([b"HSET", b"%04d" % number, b"t", text])
+    ask(keyspace, "SEARCH;tenth all;LIMIT 0 0")
+    assert steps(keyspace) < 650
+    monkeypatch.setattr(budget, "FIRST_TRY_READ_WORK_MAX", 1100)
+    for line in ("SEARCH;{};LIMIT 0 0", "SEARCH;rare {};"):
+        assert ask(keyspace, line.format("third")).resp2
+        ask(keyspace, line.format("all")).run.close()
+        assert steps(keyspace) < 500
+
+
 def test_knn_behind_a_wide_filter_stays_where_the_vectors_are_cached(monkeypatch):
     keyspace = created("SCHEMA c TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2")
     for number in range(1000):
