@@ -27,6 +27,9 @@ SCORE: Final = b"__score"
 VERBATIM_FIELDS_MAX: Final = 32
 """In a wider schema, the cells of a hash cost more than the hash itself."""
 
+COLUMNS_MAX: Final = 32
+"""With more properties, documents are read one by one. A block of them would take much memory."""
+
 PREFETCHED_MAX: Final = 100_000
 """Documents that a worker fetches in the order of the store."""
 
@@ -84,7 +87,7 @@ def aggregate(ctx: Context, args: Args) -> Reply:
     given = [*query.distances, *[SCORE] * has_scores]
     steps.compile(given, loadable(request) | {MATCHED}, request.parameters)
     request.begin(scores=has_scores or MATCHED in steps.used)
-    is_plain = not given and MATCHED not in steps.used
+    is_plain = not given and MATCHED not in steps.used and len(steps.used) <= COLUMNS_MAX
     if steps.first_groups is not None and is_plain and ctx.compat.searches_in_bulk:
         _Source(request, steps, {}, steps.loads).fill(steps.first_groups, query)
         total, rows = _replies(steps, steps.run(()))
@@ -178,10 +181,13 @@ class _Source:
         needs_keys = self._wanted or not self._indexed or query.filter != EVERYTHING or query.nearest
         keys = _matches(self._request, self._steps, query) if needs_keys else None
         for block, columns in self._blocks(keys):
-            if self._wanted:
-                columns.update({name: [None] * len(block) for name in self._wanted})
-                columns.update(self._contents.columns(block))
-            groups.add_all(columns, len(block))
+            start = 0
+            while start < len(block):
+                count, read = self._contents.columns(block[start:]) if self._wanted else (len(block), {})
+                part = {name: column[start : start + count] for name, column in columns.items()}
+                part.update({name: read.get(name) or [None] * count for name in self._wanted})
+                groups.add_all(part, count)
+                start += count
 
     def _row(self, key: bytes) -> Row:
         row = self._contents.of(key)
@@ -228,7 +234,7 @@ def _sortable(request: Request, steps: Steps) -> dict[bytes, int]:
 def _verbatim(request: Request, used: dict[bytes, bytes], computed: _Computed) -> dict[bytes, int]:
     """Return the positions of the fields of a hash whose cells have the value as it is stored."""
     schema = request.schema
-    are_small = schema.is_ranked and len(schema.fields) <= VERBATIM_FIELDS_MAX
+    are_small = schema.is_ranked and len(schema.fields) <= VERBATIM_FIELDS_MAX and len(used) <= COLUMNS_MAX
     if schema.is_json or not (are_small and request.ctx.compat.searches_in_bulk):
         return {}
     positions = {

@@ -1,5 +1,7 @@
 """Reads the fields of documents for a reply."""
 
+from collections.abc import Iterator
+from itertools import takewhile
 from typing import Any, Final
 
 from msgspec import Raw, json
@@ -18,6 +20,9 @@ KEY: Final = b"__key"
 
 ARRAYS_DIALECT: Final = 3
 """From this one on, a JSON field is returned as the array of all its matches."""
+
+BLOCK_BYTES: Final = 256 << 10
+"""A block of columns ends with the document that passes this."""
 
 _WHOLE_MAX: Final = 1 << 53
 _BACKSLASH: Final = ord("\\")
@@ -99,19 +104,26 @@ class Contents:
             name: None if value is _NULL else value for name, value in content.items() if value is not None
         }
 
-    def columns(self, keys: list[bytes]) -> Columns:
-        """Return the wanted fields of a block of documents."""
+    def columns(self, keys: list[bytes]) -> tuple[int, Columns]:
+        """Return how many of the first documents fit into a block, and their wanted fields."""
         paths = {name: _names_in(source) for name, source in self._wanted.items()}
         if self._as_arrays or not all(paths.values()):
-            rows = list(map(self.of, keys))
-            return {name: [row.get(name) for row in rows] for name in paths}
-        self._work.spend(len(keys) * (2 + sum(map(len, paths.values()))))
+            rows = list(map(self.of, self._fitting(keys)))
+            return len(rows), {name: [row.get(name) for row in rows] for name in paths}
+        count, each = 0, 2 + sum(map(len, paths.values()))
         columns: Columns = {name: [] for name in paths}
-        for key in keys:
+        for key in self._fitting(keys):
+            self._work.spend(each)
+            count += 1
             members = self._members(Document(self._ctx, key).text())
             for name, path in paths.items():
                 columns[name].append(self._member(members, path))
-        return columns
+        return count, columns
+
+    def _fitting(self, keys: list[bytes]) -> Iterator[bytes]:
+        budget = self._ctx.budget
+        end = budget.bytes_used + budget.held + BLOCK_BYTES
+        return takewhile(lambda _key: budget.bytes_used + budget.held < end, keys)
 
     def _members(self, text: bytes) -> dict[str, Raw]:
         """Return the texts of the members of an object, which is faster than to decode them."""

@@ -3,6 +3,7 @@
 import json
 import random
 import struct
+import tracemalloc
 from string import ascii_lowercase
 
 import pytest
@@ -235,6 +236,26 @@ def test_the_rows_of_a_word_need_a_worker_by_their_own_number_and_not_by_that_of
         assert ask(keyspace, line.format("third")).resp2
         ask(keyspace, line.format("all")).run.close()
         assert steps(keyspace) < 500
+
+
+@pytest.mark.parametrize(
+    ("kind", "source", "names", "size"),
+    [("JSON", "$.a", 1, 20_000), ("HASH", "b", 300, 1), ("HASH", "a", 300, 1)],
+)
+def test_groupby_keeps_few_large_rows_in_memory(kind, source, names, size):
+    keyspace = created(f"ON {kind} SCHEMA {'a' if kind == 'HASH' else '$.n'} TAG")
+    for number in range(512):
+        name, field = (b"HSET", b"a") if kind == "HASH" else (b"JSON.SET", b"$")
+        keyspace.apply([name, b"%d" % number, field, b'{"a":"%b"}' % (b"x" * size)])
+    loads = " ".join([f"{source} AS x{number}" for number in range(names)])
+    by = " ".join([f"@x{number}" for number in range(names)])
+    tracemalloc.start()
+    reply = ask(keyspace, f"AGGREGATE;*;LOAD {3 * names} {loads} GROUPBY {names} {by}")
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    if isinstance(reply, InWorker):
+        reply.run.close()
+    assert peak < 1 << 20
 
 
 def test_knn_behind_a_wide_filter_stays_where_the_vectors_are_cached(monkeypatch):
