@@ -30,12 +30,12 @@ FORMAT: Final = {
     "types.hashes._HASHTABLE _LISTPACKEX _ORDERED": "Stored flags.",
     "types.hashes._TELLING_FIELDS": "It decides how a hash of an earlier feature level is read.",
     "types.insertion_order._DIGEST_BYTES": "The width of a stored digest.",
-    "types.list_chunks._INTEGER_LENGTH_MAX _NINE": "Properties of 64-bit integers and their digits.",
+    "types.list_chunks._NINE": "Properties of 64-bit integers and their digits.",
     "rows.cursors._BUCKET_PLACES _HALF _UPPER": "The format of a cursor.",
     "types.lists._HEAD_BYTES": "The length of a stored head.",
     "types.lists._UNWEIGHED": "A marker, not a size.",
     "types.hashes._EXPIRY_BYTES _TIMES_END": "Widths and offsets of stored times.",
-    "types.intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
+    "types.intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO _NINE _MINUS": "64-bit integers and their text.",
     "rows.ordered_map.FORGOTTEN": "A marker, not a size.",
     "rows.budget.NO_STEPS_MAX": "A marker, not a size.",
     "types.intset.ABSENT": "A marker, not a size.",
@@ -72,7 +72,7 @@ FORMAT: Final = {
     "types.stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
     "types.stream_nodes._NINE": "The code of a digit.",
     "types.stream_nodes._LISTPACK_BYTES _SMALL_INTEGER_BYTES": "Sizes in the listpack format of Redis.",
-    "types.streams._ADDED_MAX": "The width of a stored counter.",
+    "types.streams._ADDED_MAX _HEAD_BYTES": "The widths of a stored counter and of the head.",
     "types.streams.UNKNOWN_COUNT": "A marker, not a size.",
 }
 """Numbers that cannot vary, each with the reason."""
