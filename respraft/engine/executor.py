@@ -61,7 +61,7 @@ from respraft.engine.quarantine import Quarantine, keys_in, kind_of, name_of
 from respraft.engine.read_quarantine import IN_SERIES, ReadQuarantine
 from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
-from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
+from respraft.engine.scripts.scripting import CommandRunner, NeedsLogEntry, Scripting
 from respraft.engine.scripts.subscriber_counts import EntryCounts
 from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
 from respraft.keyspace.keyspace import Expired, Keyspace
@@ -126,7 +126,7 @@ class CallingContext(Context):
         self.executor: Final = executor
 
 
-class Executor:
+class Executor(CommandRunner):
     """Runs commands on the databases of one keyspace."""
 
     def __init__(

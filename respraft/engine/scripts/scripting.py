@@ -8,7 +8,7 @@ NeedsLogEntry and runs again from the log.
 import logging
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from zlib import crc32
 
 import msgspec
@@ -61,9 +61,6 @@ from respraft.lua.state import NO_SEED
 from respraft.lua.strings import TOO_MANY_UNITS
 from respraft.resp.errors import ReplyError, not_allowed_inside, quoted
 from respraft.resp.replies import Reply
-
-if TYPE_CHECKING:
-    from respraft.engine.executor import Executor
 
 READS_MIN: Final = 8
 """A script that has not written so often in a row runs speculatively the next time."""
@@ -152,10 +149,20 @@ class _Start:
         self.writes_checksum: Final = writes_checksum
 
 
+class CommandRunner:
+    """What scripts need of the executor. Compiled code calls a base class faster than a protocol."""
+
+    def call_for_script(self, definition: Definition, args: Args) -> Reply:
+        """Run the command of `redis.call`."""
+        raise NotImplementedError
+
+
 class Scripting:
     """One for each keyspace. Scripts use it one after the other."""
 
-    def __init__(self, ctx: Context, resolver: CommandResolver, executor: "Executor", meter: Meter) -> None:
+    def __init__(
+        self, ctx: Context, resolver: CommandResolver, executor: CommandRunner, meter: Meter
+    ) -> None:
         """Make no interpreter before the first script. `executor` runs the commands of scripts."""
         self.show: Callable[[int, Args], None] | None = None
         """Gets database and arguments of each command of a script, while a client runs MONITOR."""
