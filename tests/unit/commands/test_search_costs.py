@@ -184,6 +184,7 @@ def low_limit(monkeypatch):
     monkeypatch.setattr(indexes, "BLOCK_ROWS", 32)
 
 
+@pytest.mark.interpreted("mypyc compiles the limits into the code")
 @pytest.mark.usefixtures("low_limit")
 @pytest.mark.parametrize(
     ("line", "steps_max"),
@@ -222,6 +223,7 @@ def test_a_query_with_few_matches_reads_few_rows_and_needs_no_worker(shop, line)
     assert steps(shop) < 300
 
 
+@pytest.mark.interpreted("mypyc compiles the limits into the code")
 @pytest.mark.usefixtures("low_limit")
 def test_the_rows_of_a_word_need_a_worker_by_their_own_number_and_not_by_that_of_all_documents(monkeypatch):
     keyspace = created("SCHEMA t TEXT NOSTEM")

@@ -62,6 +62,7 @@ def read(machine: KeyspaceMachine, args: list[bytes]) -> tuple[int, bytes]:
 
 
 NUMBERS = [b"%03d" % number for number in range(1000)]
+PATCHES_RANGES = pytest.mark.interpreted("mypyc compiles the size of a slice into the ranges by score")
 
 
 @pytest.mark.parametrize(
@@ -71,9 +72,9 @@ NUMBERS = [b"%03d" % number for number in range(1000)]
         (b"LRANGE list 5 -5", NUMBERS[5:-4]),
         (b"ZRANGE zset 0 -1", NUMBERS),
         (b"ZRANGE zset 1 -1 REV", NUMBERS[-2::-1]),
-        (b"ZRANGEBYSCORE zset 10 (990", NUMBERS[10:990]),
-        (b"ZREVRANGEBYSCORE zset 990 10 LIMIT 7 900", NUMBERS[983:83:-1]),
-        (b"ZREVRANGEBYSCORE zset 500 10 LIMIT 7 900", NUMBERS[493:9:-1]),
+        pytest.param(b"ZRANGEBYSCORE zset 10 (990", NUMBERS[10:990], marks=PATCHES_RANGES),
+        pytest.param(b"ZREVRANGEBYSCORE zset 990 10 LIMIT 7 900", NUMBERS[983:83:-1], marks=PATCHES_RANGES),
+        pytest.param(b"ZREVRANGEBYSCORE zset 500 10 LIMIT 7 900", NUMBERS[493:9:-1], marks=PATCHES_RANGES),
         (b"ZRANGE zset 0 -1 WITHSCORES", Pairs([(number, float(number)) for number in NUMBERS])),
     ],
 )
