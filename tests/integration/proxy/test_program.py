@@ -59,7 +59,9 @@ def test_it_starts_before_the_cluster_and_its_client_waits(make_cluster: Cluster
         eventually(lambda: proxy.metrics()["waiting_clients"] == 1)
         cluster.start()
         assert client.recv(100) == b":1\r\n"
-        eventually(lambda: proxy.http("/readyz") == (200, f"ready: uses the node at {address}\n"))
+        # The node may first say that it is ready at the address that it announces.
+        answers = [(200, f"ready: uses the node at {each}\n") for each in (address, *addresses_of(cluster))]
+        eventually(lambda: proxy.http("/readyz") in answers)
 
 
 def test_a_client_learns_after_the_timeout_why_there_is_no_node() -> None:

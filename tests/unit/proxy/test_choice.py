@@ -56,11 +56,10 @@ class Transport:
             self._answer(wire.TO_PROXY.pack(wire.FRAME, 0, 0, 0, 0, 0, wire.NUMBER_MAX, 0))
         if kind != wire.PROBE:
             return
-        fields = {"history": 7, "leader": 1, "is_ready": True, **network.fields[self._node]}
+        fields = {"node": self._node, "history": 7, "leader": 1, "is_ready": True}
+        fields |= network.fields[self._node]
         members = list(map(str, network.fields))
-        body = wire.encode(
-            wire.Status(self._node, revision=0, is_open=True, refusal="", members=members, **fields)
-        )
+        body = wire.encode(wire.Status(revision=0, is_open=True, refusal="", members=members, **fields))
         self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body)
 
     def _answer(self, frame):
@@ -82,6 +81,15 @@ def test_it_takes_the_near_member_while_that_is_ready():
     assert network.used_after(2) == 2
     network.fields[3] = {}
     assert [network.used_after(2), network.used_after(RETURN_S)] == [2, 3]
+
+
+@pytest.mark.parametrize(("is_ready_at_first", "address"), [(True, 1), (False, 2)])
+def test_of_two_addresses_of_a_node_it_keeps_the_one_that_was_ready_first(is_ready_at_first, address):
+    network = Network(0.0001, 0.0001)
+    network.fields = {1: {"is_ready": is_ready_at_first}, 2: {"node": 1}}
+    assert network.used_after(0.1) == address
+    network.fields[1] = {}
+    assert network.used_after(2 * RETURN_S) == address
 
 
 def test_it_stays_during_an_election_but_leaves_a_node_that_is_cut_off():
