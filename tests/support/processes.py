@@ -26,6 +26,16 @@ def title_of(pid: int) -> str:
     return ""
 
 
+def open_files_of(pid: int) -> list[str]:
+    """Return the paths and sockets that a process has open, except its standard error."""
+    files = []
+    for path in Path(f"/proc/{pid}/fd").iterdir():
+        if path.name != "2":
+            with contextlib.suppress(FileNotFoundError):  # It was closed meanwhile.
+                files.append(str(path.readlink()))
+    return files
+
+
 def children_of(pid: int, title: str = "") -> list[int]:
     """Return the children of all threads of a process, if their titles contain `title`."""
     children: list[int] = []

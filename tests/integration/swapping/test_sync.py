@@ -18,6 +18,7 @@ from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess
 from tests.integration.redis import redis_server
 from tests.integration.swapping.dumps import checkpoints_of, exports_held, keys_in
+from tests.support.processes import open_files_of
 
 pytestmark = pytest.mark.requires_tool("redis-cli")
 
@@ -113,13 +114,16 @@ def test_a_redis_keeps_its_data_and_its_link_stays_down(port, tmp_path, server):
 
 
 def test_slow_readers_are_limited_and_delay_no_save(node, port):
+    def has_an_open_dump():
+        return any("export.rdb" in each for each in open_files_of(node.pid(1)))
+
     with ExitStack() as stack, node.client(1) as client:
         readers = [stack.enter_context(sent(port)) for _ in range(CLIENTS_MAX)]
         sizes = [int(line_of(each)[1:]) for each in readers]
         assert b"BUSY" in cli(port, "--rdb", "-").stderr and client.save()
         assert len(rdb := readers[0].read()) == sizes[0] and keys_in(rdb) == KEYS
-    open_files = Path(f"/proc/{node.pid(1)}/fd")
-    eventually(lambda: not any("export.rdb" in os.path.realpath(each) for each in open_files.iterdir()))
+        assert has_an_open_dump()
+    eventually(lambda: not has_an_open_dump())
 
 
 def test_a_waiting_client_gets_newlines_and_may_vanish(node, port):

@@ -17,7 +17,7 @@ from respraft.worker.fork_server import NICENESS, RESERVE_BYTES
 from respraft.worker.interface import TaskState
 from respraft.worker.processes import READS_MAX, WAITING_MAX, ProcessWorkers
 from tests.integration.eventually import eventually
-from tests.support.processes import has_ended, parent_of, title_of
+from tests.support.processes import has_ended, open_files_of, parent_of, title_of
 from tests.unit.worker import jobs
 from tests.unit.worker.jobs import rows_of, step
 
@@ -86,7 +86,7 @@ def test_a_worker_is_recognisable_and_holds_nothing_of_its_node(processes, store
     assert title_of(parent_of(pid)).startswith("respraft: fork server")
     assert os.getpriority(os.PRIO_PROCESS, pid) == min(19, os.nice(0) + NICENESS)
     assert Path(f"/proc/{pid}/oom_score_adj").read_text() == "1000\n"
-    files = [str(path.readlink()) for path in Path(f"/proc/{pid}/fd").iterdir() if path.name != "2"]
+    files = open_files_of(pid)
     assert sum(file.startswith("socket:") for file in files) == 2, "to the node, and to this test"
     assert not [file for file in files if file.startswith("/") and not ("/worker/" in file or "null" in file)]
 
