@@ -554,7 +554,7 @@ class ClusterConfig:
     group_wait_ms: int = limit(30_000, 0, _DAY_MS)
     """For a sharded cluster: a group whose nodes have all restarted asks the other groups whether it still
     owns its slots. If some stay silent for so long, it serves with a warning. 0: it waits until all have
-    answered. See docs/slot-owners.md."""
+    answered. See docs/lost-groups.md."""
 
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.

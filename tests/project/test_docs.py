@@ -17,6 +17,8 @@ PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [
     path for place in ("", "docs", "benchmarks") for path in sorted((PROJECT / place).glob("*.md"))
 ]
+MOVED: Final = {PROJECT / "docs" / name for name in ("applications.md", "operating.md", "slot-owners.md")}
+"""Pages that only point to others. They stay because earlier releases cite them."""
 UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
 
 _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
@@ -85,7 +87,12 @@ def test_each_guarantee_has_tests_that_exist() -> None:
 def test_the_index_has_every_page() -> None:
     index = PROJECT / "docs/README.md"
     listed = {(index.parent / target).resolve() for target, _ in _LINK.findall(_text(index))}
-    assert listed == {path.resolve() for path in set(DOCUMENTS) - {index, PROJECT / "README.md"}}
+    assert listed == {path.resolve() for path in set(DOCUMENTS) - {index, PROJECT / "README.md", *MOVED}}
+
+
+def test_nothing_sends_a_reader_to_a_page_that_has_moved() -> None:
+    files = [*DOCUMENTS, *(PROJECT / "respraft").rglob("*.py"), *(PROJECT / "conf").rglob("*.*")]
+    assert [(file.name, page.name) for file in files for page in MOVED if page.name in _text(file)] == []
 
 
 @pytest.mark.parametrize("commit", [None, *COMMITS.values()], ids=["present", *COMMITS])
