@@ -2,5 +2,5 @@
 
 Each test module is one application. What its worker processes import is in a module beside it. `make
 applications` installs all applications and runs these tests. `make test-all` runs those in `conftest.ALWAYS`.
-docs/applications.md has the results.
+docs/recipes.md has the results.
 """
