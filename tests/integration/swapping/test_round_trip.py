@@ -1,6 +1,10 @@
-"""Celery's Redis becomes one node, then three, and Redis again, by the steps of the manual."""
+"""Celery's Redis becomes one node, then three, and Redis again, by the steps of the manual.
+
+Its trial on one host, with the proxy and a killed node, works too.
+"""
 
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -14,6 +18,7 @@ from respraft.net.client import Connection, Server, ServerFailed
 from tests.compat.applications.test_celery import MODULE
 from tests.compat.moving.contents import contents
 from tests.compat.moving.load import DAY_MS, Load
+from tests.integration import forked
 from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import done
 from tests.integration.eventually import eventually
@@ -35,6 +40,10 @@ def running(*words, **environment):
             assert process.wait(60) == 0
         finally:
             process.kill()
+
+
+def lines_of(heading):
+    return "".join(blocks_of("swap.md", "sh", heading)).splitlines()
 
 
 class Hosts:
@@ -103,7 +112,8 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
     hosts = Hosts(tmp_path)
     jobs, names, redis_conf = Jobs(hosts), hosts.names(), tmp_path / "1/redis.conf"
     names["Redis 7.0"] = "Redis 7.4"  # Hash fields have TTLs.
-    check, alone, first, joining = "".join(blocks_of("swap.md", "sh")).splitlines()
+    check, alone = lines_of("The steps")
+    first, joining = lines_of("On three hosts")
 
     def worked():
         jobs.work()
@@ -121,7 +131,7 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
         done("server", *hosts.arguments(check))
 
     with (
-        Console("swap.md", tmp_path, names) as there,
+        Console("swap.md", tmp_path, names, slice(2)) as there,
         Console("back-to-redis.md", tmp_path, names) as back,
         ExitStack() as nodes,
     ):
@@ -151,3 +161,39 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
 
     with serving(*hosts.arguments(alone)):
         assert hosts.contents() == expected
+
+
+@pytest.mark.requires_tool("redis-cli", "openssl")
+def test_a_client_of_the_trial_on_one_host_counts_on_when_its_node_is_killed(tmp_path, monkeypatch):
+    monkeypatch.setenv("REDISCLI_AUTH", PASSWORD)
+    hosts = Hosts(tmp_path)
+    names = hosts.names() | {f"700{number}": free_base([100, 200]) for number in (1, 2, 3)}
+    names |= {"/var/tmp": tmp_path, '"600"': '"2"'}
+
+    def words(line):
+        return shlex.split(replaced(line, names), comments=True)[1:]
+
+    with serving(*words(lines_of("The steps")[1])[1:]) as alone:
+        hosts.contents()
+        alone.terminate()
+        assert alone.wait() == 0
+    [secret] = lines_of("Grow to three nodes")
+    subprocess.run(["sh", "-ec", replaced(secret, names)], check=True)
+
+    with Console("swap.md", tmp_path, names, slice(2, None)) as console, ExitStack() as stack:
+        lines = lines_of("On one host, for a trial")
+        nodes = [stack.enter_context(serving(*words(line)[1:])) for line in lines]
+        console.repeat("status")
+        proxy = forked.start(words(lines_of("Put the proxy in front")[1]), {}, sys.__stdout__, sys.__stderr__)
+        stack.callback(proxy.wait)
+        stack.callback(proxy.kill)
+        console.repeat("ping")
+        with hosts.connection() as client:
+            assert client.ask(["INCR", "trial:counter"]) == 1
+            pid = int(re.search(r"process_id:(\d+)", console.peek("info").stdout)[1])
+            console.run("info")
+            [in_use] = [node for node in nodes if node.pid == pid]
+            in_use.kill()
+            in_use.wait()
+            assert client.ask(["INCR", "trial:counter"]) == 2
+        console.run("get")
