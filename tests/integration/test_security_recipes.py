@@ -93,7 +93,8 @@ def test_tls_and_users(make_cluster: ClusterFactory, tmp_path: Path) -> None:
             assert client.execute_command(*shlex.split(line)) in (b"OK", True)
     with cluster.client(1, username="shop", password="a-long-password", **tls) as client:
         assert client.set("shop:1", 1)
-        for forbidden in ("GET other:1", "KEYS *", "FLUSHALL", "CONFIG GET port"):
+        scripting = "EVAL return 0", "FCALL f 0", "SCRIPT FLUSH", "FUNCTION FLUSH"
+        for forbidden in ("GET other:1", "KEYS *", "FLUSHALL", "CONFIG GET port", *scripting):
             with pytest.raises(redis.exceptions.NoPermissionError):
                 client.execute_command(*forbidden.split())
     with cluster.client(1, **tls) as client, pytest.raises(redis.AuthenticationError):
