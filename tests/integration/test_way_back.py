@@ -138,7 +138,8 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path):
+@pytest.mark.parametrize(("release", "level"), [("0.4.0", "4"), ("0.5.0", "5")])
+def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path, release, level):
     def ask(*command):
         for node_id in cluster.nodes:
             with suppress(redis.RedisError), cluster.client(node_id) as client:
@@ -158,8 +159,8 @@ def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path
             cluster.start(node_id)
             eventually(lambda written=written: counts.total() > written + 20)
 
-    old, counts = code_of(COMMITS["0.4.0"], tmp_path), Counter()
-    held = {3: {"RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX": "4"}}  # One member is enough, and it need not lead.
+    old, counts = code_of(COMMITS[release], tmp_path), Counter()
+    held = {3: {"RESPRAFT_CLUSTER_FEATURE_LEVEL_MAX": level}}  # One member is enough, and it need not lead.
     with Cluster(tmp_path, settings=PATIENT, environments=held) as cluster:
         for node in cluster.nodes.values():
             node.code = old
@@ -170,7 +171,7 @@ def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path
             roll(REPOSITORY, 3)
             with cluster.client(1) as client:
                 fill(client)
-            assert "held at 4 by node 3" in str(document("status", address(cluster, 1))["notes"])
+            assert f"held at {level} by node 3" in str(document("status", address(cluster, 1))["notes"])
             before = {key: value for key, value in contents(cluster).items() if "count:" not in key}
             roll(old, 1, 2, 3)
             roll(REPOSITORY, 1, 2, 3)
