@@ -21,7 +21,7 @@ from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
 from tests.integration.releases import COMMITS, code_of
 
-ROUTES: Final = ("/", "/status.json", "/login", "/metrics", "/livez", "/readyz")
+ROUTES: Final = ("/", "/status.json", "/login", "/metrics", "/livez", "/readyz", "/servez")
 
 every_release = pytest.mark.parametrize("release", [each for each in COMMITS if each >= "0.3.0"])
 
@@ -56,6 +56,7 @@ def served(code: Path, directory: Path) -> set[str]:
             found.update(fields("CONFIG", client.config_get()), fields("INFO", client.info()))
         found.update(fields("RAFT.STATUS", cluster.status(leader)))
         found.update(f"GET {route} {cluster.http(leader, route)[0]}" for route in ROUTES)
+        found.discard("GET /servez 404")  # Releases before 0.5.0 lack it.
         found.update(fields("status.json", json.loads(cluster.http(leader, "/status.json")[1])))
         for words in (["member", "list"], ["bigkeys"]):
             printed = run_respraft(code, *words, address(cluster, leader), "--json")
