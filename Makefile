@@ -55,7 +55,7 @@ cluster: $(INSTALLED) ## Start three nodes and a proxy; Ctrl-C stops them. ARGS=
 	@if $(MAKE) --question --no-print-directory $(COMPILED)/.installed 2>/dev/null; then \
 		exec $(RUN_COMPILED) $(BIN)/python -m respraft cluster --with-proxy $(ARGS); \
 	fi; \
-	echo "Running without compiled modules. \`make compile\` saves 12 to 25 % of the processor time." >&2; \
+	echo "Running without compiled modules. \`make compile\` makes the nodes faster." >&2; \
 	exec $(BIN)/python -m respraft cluster --with-proxy $(ARGS)
 
 test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
@@ -79,7 +79,7 @@ docs: $(INSTALLED_DOCS) ## Build the manual as a site with search, in build/site
 ## Build and install
 
 compile: export RESPRAFT_COMPILE = 1
-compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes three minutes
+compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes minutes
 	@$(RUN_COMPILED) $(BIN)/python -m respraft --version
 
 wheel: | $(BIN)/python ## Build a wheel in dist/, which installs at once on hosts with the same Python and processor

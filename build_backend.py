@@ -1,8 +1,8 @@
 """Build the wheel of respraft, with compiled modules if possible.
 
 `pip install .` calls this module (PEP 517). If there are a C compiler and Python's headers, mypyc compiles
-the modules that `setup.py` lists. They behave in the same way, and save 12 to 25 % of the processor time. If
-compiling fails, the wheel contains the sources. `respraft --version` shows whether the modules are compiled.
+the modules that `setup.py` lists. They behave in the same way, and need less processor time. If compiling
+fails, the wheel contains the sources. `respraft --version` shows whether the modules are compiled.
 
 An editable install, which `make` uses for development and tests, always runs the sources.
 
@@ -62,7 +62,7 @@ def build_wheel(
     obstacle = _obstacle()
     if obstacle is None:
         _say(
-            "Compiling the hot modules of respraft. That takes about three minutes on two cores. "
+            "Compiling the hot modules of respraft. That takes several minutes. "
             "With RESPRAFT_COMPILE=0, respraft is installed at once, and is slower."
         )
         name, status = _build(Path(wheel_directory), is_compiled=True)
