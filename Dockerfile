@@ -16,9 +16,8 @@ FROM python:3.11-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 RUN python -m venv /opt/respraft
-COPY pyproject.toml constraints.txt setup.py build_backend.py README.md LICENSE NOTICE ./
-COPY docs/respraft.1 docs/
-COPY respraft respraft
+# .dockerignore lists the files.
+COPY . .
 # redis-py is for the script that copies keys back (docs/kubernetes.md).
 RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
 

@@ -1,5 +1,5 @@
-"""The modules that mypyc compiles if `build_backend.py` asks for it. The rest of the build is in
-pyproject.toml.
+"""The modules that mypyc compiles if `build_backend.py` asks for it, and the step that adds the manual. The
+rest of the build is in pyproject.toml.
 
 The list has the modules that work for each command or batch. Their source is the same in both cases. These
 modules cannot be compiled (tests/project/test_build.py checks that):
@@ -20,11 +20,16 @@ In a function with a closure, mypyc 2.5 can release a variable that it has not s
 """
 
 import os
+import runpy
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, Final
 
 from setuptools import setup
 from setuptools.command.build_ext import build_ext
+from setuptools.command.build_py import build_py
+
+MANUAL: Final = runpy.run_path(str(Path(__file__).parent / "respraft/manual.py"))
 
 COMPILERS_MAX: Final = 16
 """Each takes up to 200 MB."""
@@ -236,5 +241,22 @@ class BuildOnAllCores(build_ext):
             super().build_extensions()
 
 
+class BuildWithManual(build_py):
+    """The manual is outside the package's directory, where `package-data` does not reach."""
+
+    def get_source_files(self) -> list[str]:
+        """Return the files for the sdist."""
+        return [*super().get_source_files(), *MANUAL["names"]()]
+
+    def run(self) -> None:
+        super().run()
+        if self.editable_mode:
+            return
+        for name in MANUAL["names"]():
+            copy = Path(self.build_lib, MANUAL["INSTALLED"], name)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            self.copy_file(name, str(copy))
+
+
 if __name__ == "__main__":
-    setup(ext_modules=extensions(), cmdclass={"build_ext": BuildOnAllCores})
+    setup(ext_modules=extensions(), cmdclass={"build_ext": BuildOnAllCores, "build_py": BuildWithManual})

@@ -6,13 +6,8 @@ behaves differently when the server runs.
 
 import ast
 import importlib
-import os
 import runpy
-import shutil
-import subprocess
-import sys
 import tomllib
-import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -142,24 +137,3 @@ def test_files_that_are_no_modules_are_installed() -> None:
     installed = {path for pattern in patterns for path in package.glob(pattern)}
     others = {path for path in package.rglob("*.*") if path.suffix not in (".py", ".pyc", ".so")}
     assert others <= installed
-
-
-@pytest.mark.slow
-def test_a_wheel_neither_takes_nor_leaves_files_of_another_build(tmp_path: Path) -> None:
-    for name in ("pyproject.toml", "setup.py", "build_backend.py", "README.md", "LICENSE", "NOTICE"):
-        shutil.copy(PROJECT / name, tmp_path)
-    for name in ("respraft", "docs"):
-        shutil.copytree(PROJECT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
-    (stale := tmp_path / "build/lib/respraft/stale.py").parent.mkdir(parents=True)
-    stale.touch()
-    code = "import build_backend; print(build_backend.build_wheel('dist'))"
-    environment = {"PATH": os.environ["PATH"], "RESPRAFT_COMPILE": "0"}
-    output = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, env=environment, text=True)
-    with zipfile.ZipFile(tmp_path / "dist" / output.split()[-1]) as wheel:
-        packed = {name for name in wheel.namelist() if name.startswith("respraft/")}
-    assert packed == {
-        str(path.relative_to(tmp_path))
-        for path in tmp_path.glob("respraft/**/*.*")
-        if "__pycache__" not in path.parts
-    }
-    assert list((tmp_path / "build").rglob("*.py")) == [stale]

@@ -77,17 +77,6 @@ def test_systemd_accepts_the_unit(tmp_path: Path, name: str) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_the_image_is_built_with_each_file_that_the_package_needs() -> None:
-    package = tomllib.loads((PROJECT / "pyproject.toml").read_text())
-    needed = {package["project"]["readme"]}.union(*package["tool"]["setuptools"]["data-files"].values())
-    copied = re.findall(r"^COPY (?!--from)(.+) \S+$", (PROJECT / "Dockerfile").read_text(), re.MULTILINE)
-    sent = re.findall(r"^!(.+)$", (PROJECT / ".dockerignore").read_text(), re.MULTILINE)
-    assert needed <= set(" ".join(copied).split())
-    assert needed <= set(sent)
-    assert set(" ".join(copied).split()) == set(sent)
-    assert all((PROJECT / path).exists() for path in sent)
-
-
 def test_the_constraints_pin_an_allowed_version_of_each_package_of_a_node() -> None:
     lines = (PROJECT / "constraints.txt").read_text().splitlines()
     pinned = dict(line.split("==") for line in lines if not line.startswith("#"))

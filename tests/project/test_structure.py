@@ -17,6 +17,7 @@ TESTS: Final = sorted(
 
 LAYERS: Final = (
     "version",
+    "manual",
     "compat",
     "costs",
     "checksum",

@@ -76,8 +76,9 @@ def make_disk(directory: Path) -> Path:
     root, disk = directory / "root", directory / "disk.img"
     run("cp", "-a", ROOT, root)
     (root / "src").mkdir()
-    needed = re.findall(r"^!([^/\n]+)", (REPOSITORY / ".dockerignore").read_text(), re.MULTILINE)
-    run("cp", "-r", *(REPOSITORY / name for name in set(needed)), root / "src")
+    needed = re.findall(r"^!(.+)", (REPOSITORY / ".dockerignore").read_text(), re.MULTILINE)
+    paths = [path.relative_to(REPOSITORY) for pattern in needed for path in REPOSITORY.glob(pattern)]
+    subprocess.run(["cp", "-r", "--parents", *paths, root / "src"], cwd=REPOSITORY, check=True)
     for name, text in _FILES.items():
         (root / name).write_text(text)
     archive = root / "src/released.tar"
