@@ -3,6 +3,7 @@
 import atexit
 import hashlib
 import io
+import os
 import shutil
 import subprocess
 import tempfile
@@ -40,7 +41,10 @@ _READS: Final = {
 
 
 def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
-    """Return a directory with links to parts of a commit, which nobody may change. Or skip the test."""
+    """Return a directory with links to parts of a commit, which nobody may change.
+
+    Without that commit, the test is skipped. With RESPRAFT_REQUIRE_TOOLS=1, as in CI, it fails.
+    """
     home = directory / commit
     home.mkdir(parents=True, exist_ok=True)
     for part in parts:
@@ -55,8 +59,11 @@ def _unpacked(commit: str, part: str) -> Path:
     words = ["git", "archive", "--format=zip", commit, part]
     try:
         zipped = subprocess.run(words, cwd=REPOSITORY, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError) as error:
-        pytest.skip(f"commit {commit} is not in the history of this clone: {error}")
+    except (OSError, subprocess.CalledProcessError):
+        reason = f"needs git and a clone with commit {commit}. In a shallow one, run `git fetch --unshallow`"
+        if os.environ.get("RESPRAFT_REQUIRE_TOOLS") == "1":
+            pytest.fail(reason, pytrace=False)
+        pytest.skip(reason)
     shared = Path(tempfile.mkdtemp(prefix=f"respraft-{commit}-"))
     atexit.register(shutil.rmtree, shared, ignore_errors=True)
     with zipfile.ZipFile(io.BytesIO(zipped)) as archive:

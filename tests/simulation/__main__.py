@@ -4,6 +4,7 @@ import argparse
 import json
 import logging
 import multiprocessing
+import shutil
 import subprocess
 import sys
 import time
@@ -243,6 +244,8 @@ def _say_verdict(result: Result, ticks: int) -> int:
 
 
 def _commit() -> str:
+    if shutil.which("git") is None:
+        return "unknown"
     command = ["git", "describe", "--always", "--dirty"]
     described = subprocess.run(command, capture_output=True, text=True, cwd=Path(__file__).parent)
     return described.stdout.strip() or "unknown"
