@@ -17,6 +17,7 @@ INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_APPLICATIONS := $(VENV)/.installed-applications
 INSTALLED_DOCS := $(VENV)/.installed-docs
 INSTALLED_FUZZ := $(VENV)/.installed-fuzz
+INSTALLED_RELEASE := $(VENV)/.installed-release
 COMPILED := $(CURDIR)/build/installed
 # The installed modules come before the sources. PYTHONSAFEPATH removes the current directory, which `python -m`
 # would put before both.
@@ -42,7 +43,7 @@ TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile wheel tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
+.PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
 	test-lowest endurance costly soak large-data applications differential moving redis-suite systems fuzz generate docs clean
 
 help:
@@ -85,6 +86,9 @@ compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, fo
 wheel: | $(BIN)/python ## Build a wheel in dist/, which installs at once on hosts with the same Python and processor
 	@$(PIP) wheel --no-deps --wheel-dir dist .
 	@ls -t dist/respraft-*.whl | head -n 1
+
+release: $(INSTALLED_RELEASE) ## Build the sdist, a pure and a compiled wheel, the chart and checksums of the last commit, in dist/
+	@$(BIN)/python -u -m tools.release
 
 tools: ## Install the programs without which some tests are skipped. Needs Debian, root or sudo, and micromamba
 	@.ci/tools
@@ -172,6 +176,10 @@ $(INSTALLED_APPLICATIONS): $(INSTALLED_TEST)
 $(INSTALLED_DOCS): $(INSTALLED)
 	@$(PIP) install -c constraints.txt --editable '.[docs]'
 	@touch $@
+
+$(INSTALLED_RELEASE): pyproject.toml constraints.txt | $(BIN)/python
+	@$(PIP) install -c constraints.txt --editable '.[release]'
+	@touch $@ $(INSTALLED)
 
 $(INSTALLED_FUZZ): $(INSTALLED_TEST)
 	@$(PIP) install -c constraints.txt --editable '.[test,fuzz]'

@@ -52,14 +52,14 @@ COMPILER = "mypy[mypyc]>=2.5"
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
     """Return the packages that the build needs. They include mypyc only if compiling is possible."""
     needed: list[str] = build_meta.get_requires_for_build_wheel(config_settings)
-    return [*needed, COMPILER] if _obstacle() is None else needed
+    return [*needed, COMPILER] if compile_obstacle() is None else needed
 
 
 def build_wheel(
     wheel_directory: str, config_settings: Any = None, metadata_directory: str | None = None
 ) -> str:
     """Build a wheel, and return its name."""
-    obstacle = _obstacle()
+    obstacle = compile_obstacle()
     if obstacle is None:
         _say(
             "Compiling the hot modules of respraft. That takes several minutes. "
@@ -107,7 +107,7 @@ def _build(wheels: Path, *, is_compiled: bool) -> tuple[str | None, int]:
     return made.name, 0
 
 
-def _obstacle() -> str | None:
+def compile_obstacle() -> str | None:
     """Return why compiling is not possible, or None if it is."""
     if os.environ.get("RESPRAFT_COMPILE") == "0":
         return "RESPRAFT_COMPILE is 0"

@@ -12,6 +12,8 @@ from typing import Final
 import pytest
 
 from respraft import manual
+from tools import release
+from tools.deployment import CHART
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
 STRAY: Final = ("conf/secrets/cluster_secret", "conf/mine.toml", "docs/node.key", "respraft/dump.rdb")
@@ -71,3 +73,29 @@ def test_the_wheel_of_the_sdist_has_the_package_and_the_manual_and_nothing_else(
     words = [sys.executable, "-m", "respraft", "docs"]
     overview = subprocess.check_output(words, cwd=tmp_path, env={"LC_ALL": "C"}, text=True)
     assert str(tmp_path / manual.INSTALLED) in overview
+
+
+@pytest.mark.requires_tool("helm")
+@pytest.mark.parametrize(("version", "semantic"), [("1.2.10", "1.2.10"), ("1.2.0.dev0", "1.2.0-dev0")])
+def test_helm_takes_the_packed_chart_like_its_directory(tmp_path: Path, version: str, semantic: str) -> None:
+    def helm(*words: str | Path) -> str:
+        return subprocess.check_output(["helm", *words], text=True)
+
+    packed = release.pack_chart(CHART, version, tmp_path)
+    assert f"\nversion: {semantic}\n" in helm("show", "chart", packed)
+    assert helm("template", packed) == helm("template", CHART)
+
+
+def test_the_linker_gets_no_directory_of_the_building_host_to_search_at_run_time() -> None:
+    command = "gcc -shared -Wl,-rpath,/opt/python/lib -Wl,-z,relro -Wl,-rpath=/opt/lib"
+    assert release.without_rpath(command) == "gcc -shared -Wl,-z,relro"
+
+
+@pytest.mark.requires_tool("sha256sum")
+def test_a_release_replaces_the_one_before_and_has_checksums(tmp_path: Path) -> None:
+    for name in ("respraft-1.tgz", "respraft-2.tgz"):
+        (tmp_path / name).write_text(name)
+        release.replace_release([tmp_path / name], tmp_path / "dist")
+    checked = subprocess.check_output(["sha256sum", "-c", "SHA256SUMS"], cwd=tmp_path / "dist")
+    assert checked.startswith(b"respraft-2.tgz")
+    assert not (tmp_path / "dist/respraft-1.tgz").exists()
