@@ -2,10 +2,12 @@
 
 import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
 
+from respraft.version import PYTHONS
 from tests.integration.cluster import REPOSITORY
 from tests.integration.releases import code_of
 
@@ -33,3 +35,17 @@ def test_ci_refuses_a_shallow_clone_and_a_copy_before_it_installs_anything(tmp_p
     for name, is_refused in {"copy": True, "shallow": True, "full": False}.items():
         done = subprocess.run(["bash", tmp_path / name / ".ci/run"], capture_output=True, text=True)
         assert (done.returncode == 1 and "git fetch --unshallow" in done.stderr) == is_refused
+
+
+@pytest.mark.requires_tool("actionlint")
+def test_actionlint_accepts_the_workflows() -> None:
+    workflows = sorted(REPOSITORY.glob(".github/workflows/*.yml"))
+    assert workflows
+    subprocess.run(["actionlint", *workflows], check=True)
+
+
+def test_a_wheel_is_built_and_tested_for_each_supported_python() -> None:
+    settings = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["tool"]["cibuildwheel"]
+    assert settings["build"] == [f"cp{python.replace('.', '')}-manylinux_*" for python in PYTHONS]
+    tests = [word for line in settings["test-command"] for word in line.split() if word.startswith("tests/")]
+    assert tests and all((REPOSITORY / name).exists() for name in tests)

@@ -1,0 +1,43 @@
+# All checks are in .ci/run, so that a developer can run the same ones. See docs/testing.md.
+name: ci
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      # .ci/tools names Debian's packages, and tests need its Python 3.11 and Redis 7.0.
+      image: debian:12
+      # --init reaps the children of killed nodes. Chaos runs need the capabilities to drop packets.
+      options: >-
+        --init --cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE
+        --shm-size 1g --sysctl net.ipv6.conf.all.disable_ipv6=0
+    env:
+      LANG: C.UTF-8
+    steps:
+      - name: Install git, without which the checkout has no history
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # Upgrade tests run the code of earlier releases.
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
