@@ -17,9 +17,10 @@ CHART: Final = PROJECT / "conf/helm"
 _UNIT_HEAD: Final = """\
 # A systemd template for a sharded cluster: respraft@N is this host's node of group N.
 # `make generate` derives it from respraft.service. Install as described there, and set node.per_host to the
-# number of groups. For a new cluster, in place of the last step:
+# number of groups. For a new cluster, in place of the last two steps:
 #
-#   cp conf/respraft@.service /etc/systemd/system/ && systemctl enable --now respraft@1 respraft@2 respraft@3
+#   respraft docs conf/respraft@.service > /etc/systemd/system/respraft@.service
+#   systemctl enable --now respraft@1 respraft@2 respraft@3
 #
 # Then run `respraft shard create` (docs/sharding.md).
 #
@@ -27,7 +28,7 @@ _UNIT_HEAD: Final = """\
 # only in a sharded cluster, so keep this order:
 #
 #   1. Once, while respraft.service runs:  respraft shard enable HOST:PORT     (try --dry-run first)
-#   2. On each host:                       cp conf/respraft@.service /etc/systemd/system/
+#   2. On each host:                       save this file with `respraft docs`, as above
 #   3. On one host at a time:              systemctl disable --now respraft
 #                                          systemctl enable --now respraft@1   (then wait for /servez)
 #   4. On each host:                       systemctl enable --now respraft@2 respraft@3

@@ -89,12 +89,13 @@ def make_disk(directory: Path) -> Path:
         *("--dest", root / "wheels", "-r", REPOSITORY / "constraints.txt", "setuptools"),
     )
     head = (REPOSITORY / "conf/respraft.service").read_text().partition("[Unit]")[0]
-    steps = "\n".join(re.findall(r"^#   (.+)", head, re.MULTILINE)).partition(" && systemctl")[0]
+    steps = "\n".join(re.findall(r"^#   (.+)", head, re.MULTILINE)).partition("\nsystemctl")[0]
     script = f"""
         export PATH PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels RESPRAFT_COMPILE=0
         cd /src
+        python3 -m venv /tmp/builder
+        /tmp/builder/bin/pip wheel --no-deps .
         {steps}
-        ln -s /opt/respraft/bin/respraft /usr/local/bin/
         mkdir {RELEASED}
         tar -xf released.tar -C {RELEASED}
         python3 -m compileall -q {RELEASED}
