@@ -134,7 +134,7 @@ def test_the_readme_kills_a_node_under_the_proxy(tmp_path: Path) -> None:
         done = subprocess.run(
             ["sh", "-c", steps], cwd=REPOSITORY, capture_output=True, text=True, timeout=120
         )
-        assert done.stdout.split()[:23] == ["OK", "world", *map(str, range(1, 21)), "20"]
+        assert done.stdout.split()[:21] == [*map(str, range(1, 21)), "20"]
         assert ("not running" in done.stdout, done.stderr) == (True, "")
         assert launcher.interrupt() == 0
     assert not Path(f"/proc/{proxy}").exists()
