@@ -58,7 +58,42 @@ DEFAULT_NODES: Final = 3
 DEFAULT_PORT: Final = 7001
 DEFAULT_DIRECTORY: Final = Path("data")
 
+_TASKS: Final = {
+    "run servers": ("server", "proxy", "cluster"),
+    "inspect a cluster": ("status", "bigkeys", "bench"),
+    "change a cluster": ("member", "shard"),
+    "move data from and to Redis": ("import", "export"),
+    "back up and restore": ("backup", "backups", "verify", "find", "restore"),
+    "recover from failures": ("repair", "recover", "skip", "reset-user"),
+    "get help": ("docs", "completion"),
+}
+"""The sections of `respraft --help`, with their subcommands."""
+
 _LOG: Final = logging.getLogger("respraft.cli")
+
+
+class _Program(Parser):
+    """The top-level parser. Its help groups the subcommands by task, for which argparse has no option."""
+
+    def format_help(self) -> str:
+        [commands] = [each for each in self._actions if isinstance(each, argparse._SubParsersAction)]
+        summaries = {each.dest: each for each in commands._get_subactions()}
+        sections = {
+            task: [summaries[name] for name in names if name in summaries] for task, names in _TASKS.items()
+        }
+        formatter = self._get_formatter()
+        formatter.add_usage(self.usage, self._actions, [])
+        formatter.add_text(self.description)
+        for title, actions in {**sections, "options": self._get_optional_actions()}.items():
+            formatter.start_section(title)
+            formatter.add_arguments(actions)
+            formatter.end_section()
+        formatter.add_text("`respraft COMMAND --help` explains a command and its options.")
+        formatter.add_text(
+            "`respraft docs` lists the manual, and shows the pages that messages cite. For example: "
+            "`respraft docs docs/recovery.md`."
+        )
+        return formatter.format_help()
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -113,11 +148,13 @@ def _parsed(argv: Sequence[str] | None) -> argparse.Namespace:
 
 def make_parser() -> argparse.ArgumentParser:
     """Return the parser of the program. The manual page and the shells' completion are made from it."""
-    parser: argparse.ArgumentParser = Parser(
+    parser: argparse.ArgumentParser = _Program(
         prog="respraft", description="A consensus server that speaks the Redis protocol."
     )
     parser.add_argument("--version", action="version", version=_version())
-    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+    commands: argparse._SubParsersAction[argparse.ArgumentParser] = parser.add_subparsers(
+        dest="command", required=True, metavar="COMMAND", parser_class=Parser
+    )
 
     _add_server_parser(commands)
     proxy_options.add_parser(commands)
