@@ -9,7 +9,7 @@ Exit codes:
     1   the command failed
     2   the arguments, the configuration, an address or the data directory is wrong; stderr says what to do
     3   an import has left something out, or `verify` could not read it; stdout lists it
-    60  the node was stuck in a command, and its watchdog has ended it
+    60  the node was stuck in a command, and its watchdog killed it
     70  internal error
     74  the disk failed
     75  the host does not have an address of the node, or its name does not resolve; a later start may work
@@ -134,7 +134,7 @@ def _parsed(argv: Sequence[str] | None) -> argparse.Namespace:
         first.startswith("--") and rule_of(re.split(r"[=\s]", first[2:])[0])
     ):
         raise ConfigError(
-            "write `server` in place of redis-server, in front of its file and flags. In a container: "
+            "write `server` in place of redis-server, before its file and flags. In a container: "
             "`command: server --port 6379 FLAGS`, or `command: server FILE`"
         )
     with printing():  # The help.
@@ -172,7 +172,7 @@ def make_parser() -> argparse.ArgumentParser:
         type=int,
         default=0,
         metavar="N",
-        help="run a sharded cluster of so many Raft groups, each with --nodes nodes. The ports of group g "
+        help="run a sharded cluster of N Raft groups, each with --nodes nodes. The ports of group g "
         "are 10*(g-1) higher, and its files are in DIR/group-g",
     )
     cluster.add_argument(
@@ -261,28 +261,28 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
     )
     recover = commands.add_parser(
         "recover",
-        help="make a cluster of one node after the quorum is permanently lost",
+        help="rebuild a cluster from one node when the quorum is lost",
         description="Make a stopped node the only member of a new cluster with its data. Writes may be lost. "
         "The command says which, and asks first.",
     )
     settings.add_to_tool(recover)
     settings.add_even_if_running(recover)
-    recover.add_argument("--yes", action="store_true", help="do not ask")
+    recover.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     skip = commands.add_parser(
         "skip",
         help="drop a log entry that crashes or hangs every node",
         description="Drop the commands of one log entry on a stopped node. Run this on every member before "
         "you start any of them. The last line in the log of a node names index and term. The command lists "
-        "what it drops, and asks first. From feature level 5 on, restarted nodes get past such an entry by "
-        "themselves: see docs/bad-entries.md.",
+        "what it drops, and asks first. You rarely need this, because restarted nodes normally get past the "
+        "entry by themselves: see docs/bad-entries.md.",
     )
     settings.add_to_tool(skip)
     skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")
     skip.add_argument("--term", type=int, required=True, metavar="N", help="the term of the entry")
-    skip.add_argument("--yes", action="store_true", help="do not ask")
+    skip.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     reset = commands.add_parser(
         "reset-user",
-        help="get an administrator back, with access to the files of a node",
+        help="reset a user's password and permissions after a lockout",
         description="Give an ACL user all permissions and a new password, in the whole cluster. Run this on "
         "the host of one node, which may run or be stopped. No data and no other user changes.",
     )

@@ -114,7 +114,7 @@ def add_even_if_running(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--even-if-running",
         action="store_true",
-        help="do not ask the other members whether their cluster runs. If it does, both accept writes",
+        help="do not check whether the old cluster still runs. If it does, two clusters will accept writes",
     )
 
 

@@ -51,8 +51,8 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "backup",
         summary="save the data of a running cluster in a file",
         description="Save all data in one compressed file, while the cluster serves clients. The backup "
-        "contains each write that was acknowledged before the command began. Of a sharded cluster, it is a "
-        "directory with a file for each group, and no slot moves meanwhile.",
+        "contains each write that was acknowledged before the command began. The backup of a sharded cluster "
+        "is a directory with a file for each group, and no slot moves meanwhile.",
     )
     add_address(backup)
     backup.add_argument("file", type=place_name, metavar="FILE", help="a new file; - is standard output")
@@ -73,14 +73,17 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
     restore = commands.add_parser(
         "restore",
-        help="make a new cluster from a backup",
-        description="Fill the empty data directory of a node from a backup. The node then founds a new "
+        help="make a new cluster from a backup, or from a point in time",
+        description="Fill the empty data directory of a node from a backup. The node then starts a new "
         "cluster with this data. The backup of a sharded cluster fills the subdirectory group-N for each "
-        "group, or only for that of --group. The backup.directory of a node gives its newest point, or "
-        "that of --until or --before.",
+        "group, or only for that of --group. If FILE is a backup directory or bucket, you get its newest "
+        "data, unless --until or --before names an earlier point in time.",
     )
     restore.add_argument(
-        "file", type=place_name, metavar="FILE", help="the backup, or a backup.directory; - is standard input"
+        "file",
+        type=place_name,
+        metavar="FILE",
+        help="a backup file, directory or bucket; - is standard input",
     )
     _add_point(restore)
     restore.add_argument(
@@ -96,14 +99,18 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
     verify = commands.add_parser(
         "verify",
-        help="check a backup, or a backup directory with its archive",
+        help="check a backup, or a backup directory with its archived log",
         description="Restore a backup into a scratch directory, compare the checksum of each file, and read "
-        "every row. Of a backup.directory, read each backup and all of the archive, and restore the newest "
-        "point of each history. The exit code is 2 if something is damaged or missing, and 3 if files only "
-        "cannot be read now. The scratch directory is removed at the end.",
+        "every row. For a backup directory or bucket, read every backup and the whole archived log, and test "
+        "a restore of the newest data of each cluster in it. The exit code is 2 if something is damaged or "
+        "missing, and 3 if the only problem is that files cannot be read at the moment. The scratch "
+        "directory is removed at the end.",
     )
     verify.add_argument(
-        "file", type=place_name, metavar="FILE", help="the backup, or a backup.directory; - is standard input"
+        "file",
+        type=place_name,
+        metavar="FILE",
+        help="a backup file, directory or bucket; - is standard input",
     )
     verify.add_argument(
         "--since", metavar="TIME", help=f"check only the points from this time on: {EXAMPLES}"
@@ -120,7 +127,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         description="Write an RDB file with all keys, their TTLs and the function libraries. "
         "The file has the oldest format that holds the data. The cluster serves clients meanwhile.",
     )
-    add_address(export, ". Or a backup, or a backup.directory")
+    add_address(export, ". Or a backup file, directory or bucket")
     export.add_argument(
         "file",
         type=place_name,
@@ -150,30 +157,33 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 def _add_points(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     backups = commands.add_parser(
         "backups",
-        help="list what can be restored",
-        description="List the periods that the scheduled backups and the archive in a place can restore.",
+        help="list the points in time that can be restored",
+        description="List the periods that can be restored from a backup directory or bucket. They are "
+        "grouped by history: the log of one cluster or Raft group. A restored cluster begins a new history.",
     )
     backups.set_defaults(run=_list_points)
     find = commands.add_parser(
         "find",
-        help="find writes in the archive of the log",
+        help="find a write, such as a FLUSHALL, in the archived log",
         description="Print the archived writes that match all conditions, as they are found. Give the "
         "column `before` to `respraft restore --before`. --command, --key and --user can be repeated.",
     )
     find.set_defaults(run=_find)
     for parser in (backups, find):
-        parser.add_argument("file", type=place_name, metavar="PLACE", help="the backup.directory of a node")
+        parser.add_argument(
+            "file", type=place_name, metavar="DIR", help="a backup directory, or s3://bucket/prefix"
+        )
         add_json(parser)
     find.add_argument("--since", metavar="TIME", help=f"from this time on: {EXAMPLES}")
     find.add_argument("--until", metavar="TIME", help="before this time")
     for option, name, metavar, text in (
         ("--command", "names", "NAME", "this command, also inside a transaction, RAFT.IF or RAFT.ONCE"),
         ("--key", "keys", "PATTERN", "a key, or a pattern as for KEYS. FLUSHALL, FLUSHDB and SWAPDB match"),
-        ("--user", "users", "NAME", "of this ACL user"),
+        ("--user", "users", "NAME", "sent by this ACL user"),
     ):
         find.add_argument(option, dest=name, action="append", default=[], metavar=metavar, help=text)
     find.add_argument(
-        "--limit", type=int, default=100, metavar="N", help="at most so many (default: %(default)s)"
+        "--limit", type=int, default=100, metavar="N", help="print at most N writes (default: %(default)s)"
     )
     find.add_argument(
         "--newest-first", action="store_true", help="begin with the newest entries, and not with the oldest"
@@ -188,7 +198,7 @@ def _add_point(parser: argparse.ArgumentParser) -> None:
         "--before",
         type=_place_in_log,
         metavar="INDEX",
-        help="take what is before a log entry, or before a command as `respraft find` numbers it",
+        help="take what was written before this log entry. `respraft find` prints it in the column `before`",
     )
     _add_history(parser)
 
@@ -199,7 +209,7 @@ def _add_history(parser: argparse.ArgumentParser) -> None:
         type=str.lower,
         default="",
         metavar="NAME",
-        help="one of those that `respraft backups` lists",
+        help="which cluster's log to use, if the directory has several. `respraft backups` lists the names",
     )
 
 
@@ -215,7 +225,7 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     load = add_tool(
         commands,
         "import",
-        summary="import an RDB file or an AOF, or replicate a running Redis server",
+        summary="copy data from an RDB file, an AOF or a running Redis",
         description="Import an RDB file or an AOF of Redis up to 8.8 or Valkey up to 9.1. Or follow a "
         "running server, until you press Ctrl-C or until the copy is up to date. Keys with the same names "
         "are replaced, and other keys stay. So the command can be repeated. If anything is left out, it is "
@@ -311,7 +321,7 @@ def _add_scratch(parser: argparse.ArgumentParser) -> None:
 
 def _add_one_group(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--one-group", action="store_true", help="of a sharded cluster, take only the group of this node"
+        "--one-group", action="store_true", help="in a sharded cluster, save only the group of this node"
     )
 
 

@@ -49,9 +49,9 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     bigkeys = add_tool(
         commands,
         "bigkeys",
-        summary="show the largest keys, and how many keys there are of each type",
+        summary="show the largest keys, and count the keys of each type",
         description="Read all keys in small steps: those of all databases, unless the address or -n names "
-        "one. If you press Ctrl-C, the command ends and shows what it has found so far. Sizes "
+        "one. If you press Ctrl-C, the command stops and shows what it has found so far. Sizes "
         "are those of MEMORY USAGE.",
     )
     add_address(bigkeys)

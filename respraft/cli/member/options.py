@@ -10,7 +10,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     """Add the command to the parser of `respraft`. It sets `look`."""
     member = commands.add_parser(
         "member",
-        help="list, add and remove members, transfer leadership, or confirm an upgrade",
+        help="add or remove nodes, transfer leadership, confirm an upgrade",
         description="Show or change the members of a cluster, through any of its nodes.",
     )
     member.set_defaults(look=_run)
@@ -31,7 +31,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "add",
         summary="add a running node",
         description="Add a node that runs with an empty data directory, and belongs to no cluster. The "
-        "command ends when the node has caught up.",
+        "command waits until the node has caught up.",
     )
     add_address(add)
     add.add_argument("new", metavar="NEW", help="client address of the new node, as the members reach it")
@@ -49,7 +49,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "remove",
         summary="remove a member",
         description="Remove a member, even if it leads or is down. Its id is never used again. The command "
-        "refuses if the other voters that run would be no quorum.",
+        "refuses if too few running voters would remain for a quorum.",
     )
     add_address(remove)
     remove.add_argument("id", type=_node_id, metavar="ID", help="id of the member")
@@ -72,9 +72,10 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     confirm = add_tool(
         actions,
         "confirm-upgrade",
-        summary="raise a feature level that is held",
-        description="Raise the feature level although cluster.feature_level_max holds it. All members must "
-        "run the new release. There is no downgrade afterwards. In a sharded cluster, run it for each group.",
+        summary="finish an upgrade, and turn on the new features",
+        description="Turn on the features of the new release, by raising the feature level above "
+        "cluster.feature_level_max. All members must run the new release. There is no downgrade afterwards. "
+        "In a sharded cluster, run it for each group.",
     )
     add_address(confirm)
 
@@ -82,7 +83,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         actions,
         "transfer",
         summary="transfer leadership",
-        description="Transfer leadership to a voter. The command ends when that node leads.",
+        description="Transfer leadership to a voter. The command waits until that node leads.",
     )
     add_address(transfer)
     transfer.add_argument(

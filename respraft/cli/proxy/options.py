@@ -27,7 +27,7 @@ def add_parser(commands: Any) -> None:
     parser = add_tool_parser(
         commands,
         "proxy",
-        help="give an application one address that survives the failure of any node",
+        help="give an application one address that survives node failures",
         usage="%(prog)s [options] ADDRESS [ADDRESS ...]",
         description="Run beside an application until SIGTERM, and look like one standalone Redis. When a "
         "node fails, connections continue on another one, and each command runs once. Clients log in as "
@@ -73,21 +73,21 @@ def _add_limits(parser: argparse.ArgumentParser) -> None:
         type=_seconds,
         default=usual.timeout_s,
         metavar="SECONDS",
-        help="close a connection that has waited so long for a node (default: %(default)g)",
+        help="close a connection that has waited this long for a node (default: %(default)g)",
     )
     add(
         "--drain-timeout",
         type=_seconds,
         default=DRAIN_S,
         metavar="SECONDS",
-        help="after SIGTERM, wait so long for outstanding replies (default: %(default)g)",
+        help="after SIGTERM, wait this long for outstanding replies (default: %(default)g)",
     )
     add(
         "--max-clients",
         type=_count,
         default=usual.clients_max,
         metavar="N",
-        help="refuse further connections (default: %(default)s)",
+        help="maximum number of client connections (default: %(default)s)",
     )
     add(
         "--buffer-bytes-max",

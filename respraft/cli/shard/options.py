@@ -11,7 +11,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     """Add the command to the parser of `respraft`. It sets `look`."""
     shard = commands.add_parser(
         "shard",
-        help="form, show, grow and shrink a sharded cluster of several Raft groups",
+        help="create, inspect, grow and shrink a sharded cluster",
         description="Manage a cluster whose hash slots are divided among several Raft groups.",
     )
     shard.set_defaults(look=_run)
@@ -60,7 +60,7 @@ def _add_changes(actions: Any) -> None:
         "--seconds",
         type=float,
         default=10,
-        help="for so long a dry run counts the commands of clients that would be refused (default: 10)",
+        help="how long --dry-run watches for client commands that sharding would refuse (default: 10)",
     )
     add = _add_action(
         actions, "add", "add an empty group", "Add a running cluster without keys. It gets no slots."
@@ -71,12 +71,15 @@ def _add_changes(actions: Any) -> None:
     )
     remove.add_argument("group", type=int, metavar="GROUP", help="its number")
     _add_action(
-        actions, "leaders", "spread the leaders", "Transfer leaderships, so that all hosts lead alike."
+        actions,
+        "leaders",
+        "spread the leaders",
+        "Transfer leaderships, so that the leaders are spread evenly over the hosts.",
     )
     repair = add_tool(
         actions,
         "repair",
-        summary="put restored or recovered groups in the place of the old ones",
+        summary="bring restored or recovered groups back into service",
         description="After `respraft restore` or `respraft recover`, a group serves nothing. This command "
         "gives each slot to the group with its newest keys, and the others delete theirs. It also tells the "
         "groups each other's new addresses. Name one node of each group.",
@@ -90,7 +93,7 @@ def _add_changes(actions: Any) -> None:
 
 
 def _add_moves(actions: Any) -> None:
-    goes_on = " The groups store the plan, so it goes on if this command ends."
+    goes_on = "The groups store the plan, so the moves continue if you interrupt this command."
     move = _add_action(actions, "move", "move some slots", f"Move slots to a group.{goes_on}")
     move.add_argument("--slots", required=True, metavar="RANGES", help="such as 0-99,200")
     move.add_argument("--to", type=int, required=True, metavar="GROUP", help="the number of the group")
@@ -106,10 +109,12 @@ def _add_moves(actions: Any) -> None:
             "--max-pause",
             type=float,
             metavar="SECONDS",
-            help="leave out a slot whose writes would wait longer; 0: none (default: 0.5, or the time of "
-            "four average slots if that is more)",
+            help="skip a slot if moving it would block its writes for longer than this; 0: no limit "
+            "(default: 0.5, or the time of four average slots if that is more)",
         )
-    cancel = add_tool(actions, "cancel", summary="drop the plans", description="Move no further slots.")
+    cancel = add_tool(
+        actions, "cancel", summary="cancel the planned slot moves", description="Move no further slots."
+    )
     add_address(cancel)
     add_json(cancel)
 
