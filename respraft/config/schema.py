@@ -122,19 +122,17 @@ class NodeConfig:
     """How many nodes share this host. They divide the default of `memory_bytes`."""
 
     memory_bytes: int = limit(0, 0, 1 << 50)
-    """Memory for this node and its workers together, at least 256 MiB. A long command that needs more gets
-    the error OOM, and changes nothing. Above 2 GiB, the row cache grows. Below 1216 MiB, caches and buffers
-    that have their default sizes shrink, and so do `client.bulk_bytes_max` and `client.max_clients`. 0: a
-    quarter of the host or container. If that is less than 3 GiB: three quarters, up to 3 GiB. Give all nodes
-    the same memory.
-    """
+    """Memory for this node and its worker processes together, at least 256 MiB. A long command that needs
+    more gets the error OOM, and changes nothing. Above 2 GiB, the row cache grows. Below 1216 MiB, caches and
+    buffers that have their default sizes shrink, and so do `client.bulk_bytes_max` and `client.max_clients`.
+    0: a quarter of the host or container. If that is less than 3 GiB: three quarters, up to 3 GiB. Give all
+    nodes the same memory."""
 
     watchdog_s: int = limit(20, 0, 24 * 60 * 60)
     """A node that is stuck for this many seconds in one command exits. A whole log entry may take 15 times as
     long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
-    and pauses of the process, do not count. 0: never. After the restart, a worker gets three quarters of
-    this time for the entry.
-    """
+    and pauses of the process, do not count. 0: never. After the restart, the node retries the entry in a
+    worker process, for three quarters of this time."""
 
     drain_ms: int = limit(0, 0, _DAY_MS)
     """How long a stopping node goes on serving after it has turned unready. Make it longer than your load
@@ -161,7 +159,7 @@ class ClientConfig:
 
     more_hosts: tuple[str, ...] = ()
     """Further hosts on which the port of `listen` is open, such as ["127.0.0.1", "-::1"]. As with `bind` in
-    Redis, an address with "-" in front is skipped if this host does not have it."""
+    Redis, an address that begins with "-" is skipped if this host does not have it."""
 
     tls: str = OFF
     """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
@@ -187,7 +185,7 @@ class ClientConfig:
     and never uses TLS. "": no socket."""
 
     unixsocketperm: int = 0
-    """Permissions of that socket, in octal digits as for chmod: 700 for the user of the node, 770 for its
+    """Permissions of `unixsocket`, in octal digits as for chmod: 700 for the user of the node, 770 for its
     group too. A client needs write permission. 0: as the umask says."""
 
     standalone: bool = False
@@ -233,7 +231,7 @@ class ClientConfig:
     """Whether `INFO latencystats` shows percentiles of the time of each command."""
 
     latency_percentiles: str = "50 99 99.9"
-    """The percentiles that it shows: numbers from 0 to 100, with spaces between them."""
+    """The percentiles that `INFO latencystats` shows: numbers from 0 to 100, with spaces between them."""
 
     large_collection_elements: int = limit(1_000_000, 0, 1 << 40)
     """If a command uses a collection with more elements than this, the metrics and the log show it. It may be
@@ -530,7 +528,7 @@ class ClusterConfig:
     sets the name, and the data directory stores it. With `members`, the default is "respraft"."""
 
     init: bool = False
-    """A node without data, `members` and `join` founds a cluster of its own, as with RAFT.CLUSTER INIT.
+    """A node that has no data, no `members` and no `join` creates a new cluster, as with RAFT.CLUSTER INIT.
     Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless a file sets `peer.listen`."""
 
     members: tuple[MemberConfig, ...] = ()
@@ -539,22 +537,24 @@ class ClusterConfig:
     addresses for clients. If a peer port is not 100 above the client port, add @PORT or @HOST:PORT."""
 
     join: tuple[str, ...] = ()
-    """Client addresses of members, host:port. A node without data joins their cluster, and takes the place of
-    a dead member that has its peer address. A member ignores them. With `members`, the listed nodes form a
-    cluster only if none answers here, and a node that is not listed gets its id from the cluster."""
+    """Client addresses of members, host:port. A node without data joins their cluster, and replaces a dead
+    member that has the same peer address. A node that is a member already ignores this setting. With
+    `members`, the listed nodes form a cluster only if none answers here, and a node that is not listed gets
+    its id from the cluster."""
 
     rejoin_after_removal: bool = False
     """A node that was removed sets its data aside at its next start, and joins as a new member. This needs
     `join`. It is for a Kubernetes pod that finds its old volume."""
 
     feature_level_max: int = limit(0, 0, 1000)
-    """The feature level does not rise above this by itself, while any member has this setting. So you can go
-    back to the earlier release until `respraft member confirm-upgrade`. 0: no limit. See docs/upgrade.md."""
+    """Keeps a downgrade possible. The feature level says which release's commands and data formats the
+    cluster uses. While any member has this setting, the level does not rise above it, so you can go back to
+    the earlier release until you run `respraft member confirm-upgrade`. 0: no limit. See docs/upgrade.md."""
 
     group_wait_ms: int = limit(30_000, 0, _DAY_MS)
     """For a sharded cluster: a group whose nodes have all restarted asks the other groups whether it still
-    owns its slots. If some stay silent for so long, it serves with a warning. 0: it waits until all have
-    answered. See docs/lost-groups.md."""
+    owns its slots. If some do not answer within this time, it logs a warning and serves its slots. 0: it
+    waits until all have answered. See docs/lost-groups.md."""
 
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
@@ -636,7 +636,8 @@ class RaftConfig:
     """Maximum number of AppendEntries messages that one follower has not answered yet."""
 
     inflight_bytes_max: int = limit(16 * MIB, 1, 4 * GIB)
-    """Maximum size of these messages. It limits the memory that the leader needs for a slow follower."""
+    """Maximum size of the AppendEntries messages that one follower has not answered yet. It limits the memory
+    that the leader needs for a slow follower."""
 
     entry_cache_bytes: int = limit(8 * MIB, 0, 4 * GIB)
     """Memory for recent log entries. Entries that are sent to followers or applied are nearly always
@@ -668,10 +669,9 @@ class RaftConfig:
     """The same limit as a number of entries. Replaying an entry has a fixed cost, however small it is."""
 
     keep_bytes: int = limit(AUTOMATIC, AUTOMATIC, 64 * GIB)
-    """Size of the applied log that compaction keeps, so that a member that was away needs no snapshot. -1:
-    what it has missed, while that is smaller than the data and the disk has room. While all members are
-    connected and keep up, a log above 1 MiB keeps only the last 10 to 30 seconds.
-    """
+    """Size of the applied log that compaction keeps, so that a member that was down needs no snapshot. -1:
+    all that the member has missed, as long as that is smaller than the data and the disk has room. While all
+    members are connected and keep up, a log above 1 MiB keeps only the last 10 to 30 seconds."""
 
     keep_entries: int = limit(AUTOMATIC, AUTOMATIC, 1_000_000_000)
     """The same limit as a number of entries. The limit that keeps fewer entries counts. -1: only the size
@@ -679,9 +679,9 @@ class RaftConfig:
 
     keep_bytes_max: int = limit(AUTOMATIC, AUTOMATIC, 1024 * GIB)
     """Maximum size of the log that is kept for members that are behind or receive a snapshot, and for the
-    archive. -1: twice the size of the data, at least 1 GiB, plus all that is written during the snapshot. A
-    value must exceed the latter, or the snapshot fails. The log takes at most half of the spare disk space.
-    """
+    archive. -1: twice the size of the data, at least 1 GiB, plus all that is written during the snapshot. If
+    you set a size, it must exceed what clients write during a snapshot transfer, or the transfer fails. The
+    log takes at most half of the spare disk space."""
 
     def __post_init__(self) -> None:
         check_ranges("raft", self)
@@ -768,13 +768,14 @@ class StorageConfig:
     Empty: the one that is there. A node writes no AOF: its Raft log serves as one."""
 
     appenddirname: str = "appendonlydir"
-    """The directory of that AOF, in the data directory."""
+    """The directory of the AOF that a first start loads, in the data directory."""
 
     appendfilename: str = "appendonly.aof"
-    """How the names of its files begin. Before Redis 7, the name of the only file."""
+    """The prefix of the AOF's file names. Before Redis 7, the name of the only file."""
 
     aof_load_truncated: bool = True
-    """Load an AOF that ends in a command or a transaction, without that one. With false, it is refused."""
+    """If an AOF is cut off in the middle of a command or a transaction, load it up to there. With false, the
+    node refuses the file."""
 
     def __post_init__(self) -> None:
         check_ranges("storage", self)
@@ -813,7 +814,7 @@ class BackupConfig:
 
     keep: int = limit(7, 1, 100_000)
     """How many backups of this node stay in the directory. The oldest ones are deleted after a new one is
-    complete. Extra backups, as after a move of slots, count apart."""
+    complete. Extra backups, such as those after resharding, are counted separately."""
 
     archive: bool = False
     """Also copy each applied log entry to the directory, within seconds. `respraft restore --until` can then
@@ -828,7 +829,7 @@ class BackupConfig:
         if "://" in self.directory:
             bucket_and_key(self.directory)
         if self.archive and not self.directory:
-            raise ConfigError("backup.archive needs a place for the entries. Set backup.directory too")
+            raise ConfigError("backup.archive needs a directory or bucket. Set backup.directory too")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -243,9 +243,8 @@ LOG_WRITTEN_BYTES: Final = _counter(
 )
 LOG_ENTRIES: Final = _gauge(
     "respraft_log_entries",
-    "Number of entries in the log. It falls with each log compaction. If it only grows, a member is away "
-    "or behind, or the state is not flushed: compare respraft_state_durable_index with "
-    "respraft_applied_index.",
+    "Number of entries in the log. It falls with each log compaction. If it only grows, a member is down or "
+    "lagging, or the state is not flushed: compare respraft_state_durable_index with respraft_applied_index.",
 )
 DURABLE_INDEX: Final = _gauge(
     "respraft_state_durable_index",
@@ -280,20 +279,21 @@ SNAPSHOT_RECEIVED_BYTES: Final = _counter(
 BACKUPS: Final = _counter(
     "respraft_backups_total",
     "Backups that this node has made by itself (backup.directory). 'failed': the log says why, and the node "
-    "tries again. A download that the node has ended for a short disk also counts as 'failed'.",
+    "tries again. A download that the node aborted for lack of disk space also counts as 'failed'.",
     ["outcome"],  # completed | failed
 )
 BACKUPS_COMPLETED: Final = BACKUPS.labels("completed")
 BACKUPS_FAILED: Final = BACKUPS.labels("failed")
 BACKUP_AGE_SECONDS: Final = _gauge(
     "respraft_backup_age_seconds",
-    "Age of the newest point that can be restored from what this node has saved, with its 'archive' or from "
-    "'backups' alone. +Inf: there is none. A node without backup.directory has no series.",
+    "Age of the newest point in time that can be restored from what this node has saved, with its 'archive' "
+    "or from 'backups' alone. +Inf: there is none. A node without backup.directory has no series.",
     ["kind"],  # archive | backups
 )
 BACKUP_AGE_LIMIT_SECONDS: Final = _gauge(
     "respraft_backup_age_limit_seconds",
-    "Above this, that point is too old: two minutes with an archive, or else two intervals and a minute.",
+    "The highest healthy value of respraft_backup_age_seconds: two minutes with an archive, or else two "
+    "intervals and a minute.",
     ["kind"],  # archive | backups
 )
 ARCHIVE_GAPS: Final = _counter(
@@ -316,17 +316,19 @@ UNLOADABLE_ITEMS: Final = _gauge(
 BAD_ENTRY: Final = _gauge(
     "respraft_bad_entry",
     "1 for a log entry that has hung or crashed a node and its workers. The series exists while this node is "
-    "'waiting', and for ten minutes after the ruling: 'keep', 'drop' or 'skip'.",
+    "'waiting', and for ten minutes after the leader's decision: 'keep', 'drop' or 'skip'.",
     ["entry", "command", "user", "state"],
 )
-FAILED_INDEXES: Final = _gauge("respraft_failed_indexes", "Search indexes whose upkeep has failed.")
+FAILED_INDEXES: Final = _gauge(
+    "respraft_failed_indexes", "Search indexes that could not be built or updated."
+)
 INTERNAL_ERRORS: Final = _counter(
     "respraft_internal_errors_total",
     "Commands that have failed on this node because of a defect of respraft.",
 )
 REPLIES_LOST: Final = _counter(
     "respraft_snapshot_replies_lost_total",
-    "Bundles of commands whose replies were lost, because their results arrived in a snapshot. The clients "
+    "Groups of commands whose replies were lost, because their results arrived in a snapshot. The clients "
     "were told.",
 )
 STATE_KEYS: Final = _gauge(
@@ -436,16 +438,17 @@ SHARD_READY_NODES: Final = _gauge(
 )
 SHARD_MOVE_AGE_SECONDS: Final = _gauge(
     "respraft_shard_move_age_seconds",
-    "Age of the open move of this node's group: 'frozen', 'cancelled', 'given' or 'purging' in its source, "
-    "'staged' or 'unpacking' in its target. Only a slow move has `slots`.",
+    "Age of the slot move in which this node's group takes part. The phase is 'frozen', 'cancelled', 'given' "
+    "or 'purging' in its source, 'staged' or 'unpacking' in its target. Only a slow move has `slots`.",
     ["phase", "source", "target", "slots"],
 )
 SHARD_PLANNED_SLOTS: Final = _gauge(
-    "respraft_shard_planned_slots", "Slots that this node's group has yet to give away."
+    "respraft_shard_planned_slots", "Slots that this node's group has yet to move to other groups."
 )
 SHARD_MOVES: Final = _counter(
     "respraft_shard_moves_total",
-    "Moves that this node has ended as the source's leader: 'given' or 'cancelled'.",
+    "Slot moves that this node has finished as the leader of the source group: 'given' (the slots have "
+    "moved) or 'cancelled'.",
     ["outcome"],
 )
 SHARD_COMMANDS: Final = _counter(
