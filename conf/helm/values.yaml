@@ -10,7 +10,7 @@ nodes: 3
 # Raft groups of a sharded cluster. 0: no sharding. An installation cannot change from or to 0.
 groups: 0
 
-# cluster.feature_level_max: holds an upgraded cluster at this level until `respraft member confirm-upgrade`. 0: no hold.
+# cluster.feature_level_max: keeps an upgraded cluster at this level until `respraft member confirm-upgrade`. 0: no limit.
 featureLevelMax: 0
 # Empty: /readyz, or /servez with groups. Release 0.4.0 has only /readyz.
 readinessPath: ""
@@ -39,7 +39,7 @@ tls:
   # Clients need a certificate that ca.crt has signed.
   verifyClients: false
 
-# Each pod makes backups if `url` or `claim` is set. Give each installation a place of its own.
+# Each pod makes backups if `url` or `claim` is set. Give each installation its own prefix or volume.
 backup:
   # s3://bucket/prefix
   url: ""
@@ -53,7 +53,7 @@ backup:
   keep: 7
   # Also copy the log, for a point-in-time restore.
   archive: false
-  # When a CronJob runs `respraft verify` on that place, such as "30 4 * * *". Empty: never.
+  # When a CronJob runs `respraft verify` on the backups, such as "30 4 * * *". Empty: never.
   verifySchedule: ""
 
 # A pod without a node, for `respraft backups`, `find`, `verify`, and to copy keys back.
@@ -66,7 +66,7 @@ tools:
 
 # restore.sh carries these values out. While `from` is set, a pod that starts runs no node.
 restore:
-  # The place of the backups: s3://bucket/prefix, or /backups/ for backup.claim. Or a single backup there.
+  # Where the backups are: s3://bucket/prefix, or /backups/ for backup.claim. Or a single backup there.
   from: ""
   # A time with its zone, such as "2026-05-01T14:30:05.271Z". Without `until` and `before`: the newest point.
   until: ""

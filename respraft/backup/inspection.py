@@ -138,7 +138,7 @@ class Inspection:
                 for about, ruling in drops_in(entries).items():
                     if (stamp := Stamp.of(ruling)) > oldest and stamp not in decisions:
                         decisions[stamp] = []
-                        self._missing(history, f"the ruling on entry {about} in its folders `decisions`")
+                        self._missing(history, f"the decision on entry {about} in its folders `decisions`")
 
     def _check_gaps(self, history: History, since: Stamp) -> None:
         """Find the times that a node was to archive, and of which no node has a file."""

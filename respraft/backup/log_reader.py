@@ -290,7 +290,7 @@ class LogReader:
         known = stamp.entry - copy.segment.after.entry
         if stamp != (Stamp.of(entries[known - 1]) if 0 < known < len(entries) else copy.segment.after):
             raise OtherBranch(
-                f"{self.file_of(copy)} does not continue entry {stamp.entry}, as after disks were set back "
-                "or copied"
+                f"{self.file_of(copy)} does not continue entry {stamp.entry}, as after disks were rolled "
+                "back or copied"
             )
         return entries[known:]

@@ -240,7 +240,7 @@ class Planner:
         if any(each is not span and each.after.entry + 1 < index <= each.last.entry for each in spans):
             which = "The last one counts" if span is spans[-1] else "The last one cannot be restored"
             self._warnings.append(
-                f"entry {index} was logged twice, because disks were set back. {which}. To choose, "
+                f"entry {index} was logged twice, because disks were rolled back. {which}. To choose, "
                 "use --until"
             )
         backup = [each for each in span.backups if each.point.last.entry < index][-1]

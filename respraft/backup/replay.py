@@ -139,7 +139,7 @@ class Replay:
         verdicts = (verdict_in(each, entry.index) for each in later)
         verdict = next((each for each in verdicts if each is not None), None)
         if verdict is None:
-            raise BadBackup(f"the archive lacks the verdict on the long command in entry {entry.index}")
+            raise BadBackup(f"the archive lacks the outcome of the long command in entry {entry.index}")
         write = applier.long_write(entry)
         if verdict is Verdict.KEEP:
             run = applier.machine.begin_long(write)

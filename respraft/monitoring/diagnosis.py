@@ -307,9 +307,9 @@ def _bad_entry(cluster: Cluster) -> Iterator[str]:
     elif (entry.silent or entry.unsure) and cluster.has_quorum:
         why = f" There is no word from {named(entry.silent)}: start it if you can." if entry.silent else ""
         if entry.unsure:
-            why += f" Before a crash or a reboot, {named(entry.unsure)} may have shown it."
+            why += f" Before a crash or a reboot, {named(entry.unsure)} may have replied with it."
         yield (
-            f"{begin} It fails there, too, but is dropped only if no member can have shown its result."
+            f"{begin} It fails there, too, but is dropped only if no client can have seen its result."
             f"{why} To end the wait without that proof, send `RAFT.SKIP {entry.index} {entry.term}` to "
             f"node {cluster.leader}. {risk}"
         )
@@ -328,7 +328,7 @@ def _after_bad_entry(cluster: Cluster) -> Iterator[str]:
         yield f"Within the last ten minutes, {entry} {entry.outcome}. Report this defect of respraft."
     if kinds := _quarantined(cluster):
         yield (
-            f"In quarantine: {', '.join(kinds)}. Calls like those that have ended nodes are slow or refused, "
+            f"In quarantine: {', '.join(kinds)}. Calls like those that crashed nodes are slow or refused, "
             "until `quarantine-time` has passed without a failure. See docs/bad-entries.md."
         )
 
@@ -393,7 +393,7 @@ def _long_write(cluster: Cluster, *, refuses: bool) -> Iterator[str]:
     if refuses == (has_refused or write.age_ms > LONG_WRITE_MS):
         yield (
             f"A long command, {write.name}, has been running for {write.age_ms / 1000:.1f} s. Reads go on. "
-            "Other writes wait, and then get BUSY. `RAFT.KILL` ends it and undoes it."
+            "Other writes wait, and then get BUSY. `RAFT.KILL` stops it and undoes it."
         )
 
 
@@ -445,7 +445,7 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
         yield f"Node {node.id} is being replaced by node {cluster.links.heirs[node.id]}.{without}"
     elif node.state == STOPPED:
         yield (
-            f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it ends "
+            f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it stops "
             "again, the last line of its log says why."
         )
     elif not cluster.has_formed and all(each.cause != Cause.REFUSED for each in node.link_failures):
@@ -551,7 +551,8 @@ def _upgrade(cluster: Cluster) -> Iterator[str]:
     if holding := [node.id for node in cluster.nodes if 0 < node.held_level <= level < node.level_max]:
         yield (
             f"The feature level is held at {level} by {named(holding)} (cluster.feature_level_max), so you "
-            "can go back to the earlier release. `respraft member confirm-upgrade` ends that."
+            "can go back to the earlier release. To turn on the new features, confirm the upgrade with "
+            "`respraft member confirm-upgrade`."
         )
     elif len(by_version) <= 1 and cluster.has_quorum and 0 < level < min(supported, default=0):
         yield (
@@ -614,13 +615,13 @@ def _late_backups(cluster: Cluster) -> Iterator[str]:
             )
         elif backups.has_gap:
             yield (
-                f"The archive of node {node.id} has a gap, which its next backup ends. `respraft backups` "
+                f"The archive of node {node.id} has a gap until its next backup. `respraft backups` "
                 "shows what can be restored."
             )
         elif node.is_ready and (backups.age_ms or 0) > backups.age_ms_max:
             yield (
                 f"What node {node.id} has saved in backup.directory is {_age(backups.age_ms or 0)} old. "
-                "Check whether that place is slow or hangs."
+                "Check whether the directory or bucket is slow or hangs."
             )
 
 

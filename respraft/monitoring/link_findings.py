@@ -28,7 +28,7 @@ _OF_BOTH: Final[dict[str, str]] = {
     Cause.CLOSED: "Connections between {nodes} are accepted and closed at once. That happens if only one "
     "side uses TLS: compare peer.tls. Otherwise, a proxy has no running node behind it.",
     Cause.CERTIFICATE_REFUSED: "A TLS certificate is refused between {nodes}: it has expired, or tls.ca_file "
-    "does not vouch for it. The log of the refusing node says which.",
+    "lacks its CA. The log of the refusing node says which.",
     Cause.REFUSED: "Connections between {nodes} are refused in the handshake. Their logs say why, and what "
     "to do.",
 }

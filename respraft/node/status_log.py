@@ -136,7 +136,7 @@ class StatusLog:
             if not listed:
                 return (
                     "this node belongs to no cluster and serves no clients. Send it RAFT.CLUSTER INIT to "
-                    "found a cluster, or RAFT.CLUSTER JOIN host:port to join one"
+                    "create a cluster, or RAFT.CLUSTER JOIN host:port to join one"
                 )
             if not missing:
                 return (

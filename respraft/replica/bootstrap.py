@@ -201,7 +201,7 @@ _OTHER_DIRECTORY: Final = (
 )
 _OLDER_COPY: Final = (
     "the data directory of node id {} is an older copy: it comes from a backup, or the virtual machine was "
-    "set back to a snapshot. It lacks writes that the node has confirmed. If the newest directory still "
+    "rolled back to a snapshot. It lacks writes that the node has confirmed. If the newest directory still "
     "exists, put it back. Otherwise `respraft repair --rejoin --config FILE` (or with the node's flags) "
     "brings the node back at the same addresses, under an id that has not been used"
 )

@@ -734,7 +734,7 @@ class Replica:
         if self.health.stall:
             return f"its disk hangs: the {self.health.stall} cannot be written"
         if (entry := self.suspects.entry) is not None:
-            return f"waits in front of log entry {entry.index}, in which a node has hung or crashed"
+            return f"is blocked at log entry {entry.index}, in which a node has hung or crashed"
         if self.snapshots.state_is_wrong:
             return "its data differs from that of the majority; waits for the data of the leader"
         if self._loading:

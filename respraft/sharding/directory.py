@@ -346,7 +346,7 @@ class Directory:
     async def _stop(self, card: Card | None) -> None:
         if card is not None:
             await self._host.call(card.group, learn_command([card], ()))
-            raise ReplyError("ERR", f"group {card.group} was set back, replaced or removed")
+            raise ReplyError("ERR", f"group {card.group} was rolled back, replaced or removed")
 
     async def _versions(self, group: int) -> Versions:
         return msgpack.decode(await self._host.call(group, VERSIONS), type=Versions)

@@ -11,9 +11,9 @@
 {{- end }}
 {{- with .Values.backup }}
   {{- if and .url .claim }}
-    {{- fail "Backups have one place. Set only one of backup.url and backup.claim." }}
+    {{- fail "Backups go to either a bucket or a volume. Set only one of backup.url and backup.claim." }}
   {{- else if and (or .archive .verifySchedule (and .secret (not (or ($.Values.restore).from ($.Values.tools).enabled)))) (not (or .url .claim)) }}
-    {{- fail "Backups have no place. Set backup.url or backup.claim." }}
+    {{- fail "Backups need a bucket or a volume. Set backup.url or backup.claim." }}
   {{- end }}
 {{- end }}
 {{- with .Values.restore }}
@@ -29,7 +29,7 @@
   {{- else if and .until (not (regexMatch `^(\d{4}-\d\d-\d\d[T ]\d\d?:\d\d.*|\d{10}(\.\d+)?)$` .until)) }}
     {{- fail "restore.until must mean the same whenever a pod reads it. Write it as 2026-05-01T14:30:05Z." }}
   {{- else if and $several (or .before (hasSuffix ".backup" .from)) }}
-    {{- fail "A log index or a backup file belongs to one group. Name it in restore.groups, or use restore.until with the place of the backups." }}
+    {{- fail "A log index or a backup file belongs to one group. Name it in restore.groups, or use restore.until with the backup directory or bucket." }}
   {{- end }}
   {{- range .groups }}
     {{- if gt (int .) (int $.Values.groups) }}

@@ -22,7 +22,7 @@ GIB: Final = 1024 * MIB
 
 _NOT_REACHED: Final = (
     "This tool cannot reach these nodes at the addresses that they announce, as is usual through a tunnel. "
-    "The verdict rests on what the nodes report."
+    "This status is based on what the nodes report."
 )
 
 

@@ -58,7 +58,7 @@ def refuse_if_running(configs: Iterable[Config], logged: Sequence[Member] = ()) 
     inquiries = [_Inquiry(config, logged) for config in configs]
     if sign := next(filter(None, asyncio.run(ask_all())), ""):
         raise ConfigError(
-            f"{sign}. This node would found a second cluster, and both would accept writes. To bring it back "
+            f"{sign}. This node would start a second cluster, and both would accept writes. To bring it back "
             "into the running cluster, use `respraft repair --rejoin`. To replace that cluster, stop all "
             "nodes first. --even-if-running skips this check. Nothing was changed"
         )

@@ -51,7 +51,7 @@ class Skipping:
         entry = replica.suspects.entry
         if entry is None or (entry.index, entry.term) != (index, term):
             found = "no entry" if entry is None else f"entry {entry.index} of term {entry.term}"
-            raise _refused(f"this node waits in front of {found}. `respraft status` has the command")
+            raise _refused(f"this node is blocked at {found}. `respraft status` has the command")
         if not replica.compat.drops_bad_entries:
             raise _refused("RAFT.SKIP needs feature level 5. Stop all nodes, and use `respraft skip`")
         if replica.leader != self._node.node_id and self._node.machine.redirects():
@@ -74,7 +74,9 @@ class Skipping:
             path = await asyncio.to_thread(lambda: save_lines(data_dir, entry.index, lines_of(entry)))
             if suspects.entry is not entry or not self._ask(request, Ruling.SKIP):
                 path.unlink()
-                raise _refused(f"entry {entry.index} has a ruling already. See `respraft status`")
+                raise _refused(
+                    f"the leader has already decided on entry {entry.index}. See `respraft status`"
+                )
             _log.warning("RAFT.SKIP asks to drop log entry %d. Its commands are in %s", entry.index, path)
         except OSError as error:
             request.reply.resolve(_refused(f"the commands of the entry cannot be saved: {error}"))

@@ -64,7 +64,7 @@ async def _look(node: ConsensusNode[Any], run_id: str) -> None:
         raise StartRefused(
             f"another process runs as node {node.node_id} of cluster {node.cluster_id!r}, says {twins[0]} "
             f"(cluster.join). {data_dir} is a copy of its data directory, or the other way round, and both "
-            "would accept writes. This process ends. To add a node, start it with an empty data directory. "
+            "would accept writes. This process exits. To add a node, start it with an empty data directory. "
             "To move the node, stop the other process first"
         )
 

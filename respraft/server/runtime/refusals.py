@@ -64,7 +64,7 @@ def with_suspect(refusal: Refusal, index: int) -> ReplyError:
         return error
     return ReplyError(
         error.code,
-        f"this node waits in front of log entry {index}, in which a node has hung or crashed. The command "
+        f"this node is blocked at log entry {index}, in which a node has hung or crashed. The command "
         "was not executed. Try again, or see `respraft status`",
     )
 

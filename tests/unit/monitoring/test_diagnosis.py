@@ -201,8 +201,8 @@ def test_without_a_majority_nothing_works() -> None:
     assert (verdict.works, verdict.headline) == (False, "The cluster does not work.")
     assert verdict.findings[0].startswith("The cluster needs 2 of its 3 voting nodes, and has only 1.")
     assert verdict.findings[1] == (
-        "Node 2 does not run: nothing listens at 10.0.0.2:7001. Start it. If it ends again, the last line of "
-        "its log says why."
+        "Node 2 does not run: nothing listens at 10.0.0.2:7001. Start it. If it stops again, the last line "
+        "of its log says why."
     )
 
 
