@@ -29,6 +29,11 @@ VERSION_OF_LEVEL: Final = {1: "0.1.0", 2: "0.2.0"}
 LONG_COMMANDS_LEVEL: Final = 3
 """From this level on, a node accepts commands and transactions that only a worker can run."""
 
+HOW_TO_RAISE: Final = (
+    "Once all nodes run the new release, confirm the upgrade with `respraft member confirm-upgrade`"
+)
+"""Advice for what the level does not allow yet. Not for the replies of log entries, which must not change."""
+
 
 class Compat:
     """The switches of one feature level. Get one from `at_level`. Those of a released level never change."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from threading import Event, Thread
 from typing import Final
 
+from respraft.compat import HOW_TO_RAISE
 from respraft.migration.commands import Command
 from respraft.migration.target import RETRY_S, Target
 from respraft.net.client import Connection, Server, ServerError, ServerFailed
@@ -84,7 +85,7 @@ def _begin(target: Target) -> int:
         if text.startswith("NOPERM"):
             raise NoHold("the user may not run RAFT.IMPORT. Give it the permission +raft.import")
         if "unknown command" in text or ("needs feature level" in text and time.monotonic() > end_s):
-            raise NoHold("the cluster is below feature level 3. Upgrade all its nodes")
+            raise NoHold(f"the cluster is below feature level 3. {HOW_TO_RAISE}")
         if "needs feature level" not in text:
             raise ServerFailed(f"the cluster refuses RAFT.IMPORT: {text}")
         time.sleep(RETRY_S)

@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec import msgpack
 
 from respraft.commands.moves import NO_MOVE, NO_SLOT, Offer, Piece, checksum_with
+from respraft.compat import HOW_TO_RAISE
 from respraft.keyspace.shard_map import Move, Phase, ShardMap
 from respraft.resp.errors import ReplyError
 from respraft.sharding.directory import MOVER, Host
@@ -133,7 +134,7 @@ class Mover:
         own = msgpack.decode(await self._own("OFFER"), type=Offer)
         obstacle = own.obstacle or other.obstacle
         if own.level != other.level:
-            obstacle = f"group {target} has another feature level. Finish the upgrade"
+            obstacle = f"group {target} has another feature level. {HOW_TO_RAISE} in each group"
         elif own.libraries != other.libraries and other.has_slots:
             obstacle = f"group {target} has other function libraries. Load the same ones into all groups"
         if obstacle:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pkgutil import resolve_name
 from typing import Any, Final
 
-from respraft.compat import LONG_COMMANDS_LEVEL
+from respraft.compat import HOW_TO_RAISE, LONG_COMMANDS_LEVEL
 from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.resp.errors import ReplyError, quoted, unknown_command, unknown_subcommand
 
@@ -128,6 +128,5 @@ def _not_yet(definition: Definition) -> ReplyError:
     form = " with these arguments" if definition.earlier_arity else ""
     return ReplyError(
         "ERR",
-        f"command '{definition.full_name}'{form} needs feature level {definition.level}. Some nodes of the "
-        "cluster do not support it yet: upgrade them, then retry",
+        f"command '{definition.full_name}'{form} needs feature level {definition.level}. {HOW_TO_RAISE}",
     )

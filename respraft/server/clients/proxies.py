@@ -4,7 +4,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from respraft.compat import at_level
+from respraft.compat import HOW_TO_RAISE, at_level
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.proxy.wire import Hello, Status
 from respraft.replica.replica import Replica
@@ -156,10 +156,7 @@ class Proxies:
         compat, wait = self._replica.compat, self._replica.level_wait
         if compat.resumes_connections or (wait.active and at_level(wait.level).resumes_connections):
             return ""
-        return (
-            f"the cluster has feature level {compat.level}, and proxies need level 6. Upgrade all nodes to "
-            "respraft 0.6.0 or later, and see `respraft status`"
-        )
+        return f"the cluster has feature level {compat.level}, and proxies need level 6. {HOW_TO_RAISE}"
 
     def _addresses(self) -> list[str]:
         if not self._members and (configuration := self._replica.status().raft.configuration) is not None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.commands.internal import OLD_NAMES, REPLICATED, parse_setting, refused
+from respraft.compat import HOW_TO_RAISE
 from respraft.config import Config, ConfigError
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
@@ -74,7 +75,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             if name == NOTIFICATIONS and server.settings() and server.compat.replicates_notification_setting:
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
         elif name == LONG_TIMEOUT and not server.compat.long_commands:
-            raise refused(name, "it needs feature level 3. Upgrade all nodes, then retry")
+            raise refused(name, f"it needs feature level 3. {HOW_TO_RAISE}")
         else:
             known_name = OLD_NAMES.get(name, name)
             shared += [known_name.encode(), b"%d" % parse_setting(name, value, REPLICATED[known_name])]

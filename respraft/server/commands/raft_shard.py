@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from respraft.commands.moves import NO_MOVE
 from respraft.commands.shards import Shared
+from respraft.compat import HOW_TO_RAISE
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
 from respraft.keyspace.shard_map import Plan, ShardMap
@@ -38,7 +39,7 @@ _RENAMING_LEVEL: Final = 5
 def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     """Show or change this group of a sharded cluster. Use the program `respraft shard`."""
     if not server.compat.has_commands_of(LEVEL):
-        raise ReplyError("ERR", f"sharding needs feature level {LEVEL}. Upgrade all nodes, then retry")
+        raise ReplyError("ERR", f"sharding needs feature level {LEVEL}. {HOW_TO_RAISE}")
     match [arg.upper() if place == 0 else arg for place, arg in enumerate(split_name(args)[1])]:
         case [b"STATUS"]:
             return server.groups.later(_describe(server, is_current=server.slots is None))

@@ -202,6 +202,7 @@ def test_a_command_above_the_feature_level_of_the_cluster_is_refused() -> None:
     assert table.check([b"OLD"]) is old
     refusal = table.check([b"NEW"])
     assert isinstance(refusal, ReplyError) and "'new' needs feature level 2" in refusal.text
+    assert "confirm the upgrade" in refusal.text
     level = 2
     assert table.check([b"NEW"]) is new
 

@@ -211,6 +211,7 @@ def test_the_timeout_of_long_commands_enters_the_log_only_from_level_3() -> None
     earlier = FakeServer()
     earlier.compat = at_level(2)
     assert "needs feature level 3" in str(earlier.run(line))
+    assert "confirm the upgrade" in str(earlier.run(line))
     server = FakeServer()
     server.keyspace.machine.use_level(3)
     assert server.wire(b"CONFIG GET long-*") == encode({b"long-command-timeout": b"30000"}, 2)
