@@ -274,7 +274,7 @@ class Executor(CommandRunner):
         """Return the error for a command that RAFT.IF and RAFT.ONCE may not run."""
         if rejection is not None:
             if self.context.effects.wanted & DENIALS and rejection.denial is not None:
-                self.scripting.observe().deny(rejection.denial, in_script=False)
+                self.scripting.observe().deny(rejection.denial, definition.name, in_script=False)
             return rejection.error
         if definition.flags & NO_SCRIPT:
             return None if definition.flags & CALLS and self._depth <= DEPTH_MAX else not_allowed_inside()

@@ -42,11 +42,18 @@ def lines(node):
         ("CONFIG SET slowlog-max-len 77", ['ann OK "CONFIG SET" "slowlog-max-len"']),
         ("KEYS hush", ['ann NOPERM "KEYS"']),
         ('SET b"\n\x1b hush', [r'ann NOPERM "SET" "b\"\n\x1b"']),
+        ("ft.search staff hush", ['ann NOPERM "FT.SEARCH" "staff:*"']),
+        ("MULTI; FT.AGGREGATE staff hush; EXEC", ['ann NOPERM "FT.AGGREGATE" "staff:*"']),
+        ("FT.CREATE b PREFIX 1 b SCHEMA t TAG", ['ann NOPERM "FT.CREATE" "b*"']),
+        ("EVAL redis.call('get','b') 0", ['ann NOPERM "GET" "b"']),
+        ("RAFT.ONCE id 2 FT.DROPINDEX staff", ['ann NOPERM "FT.DROPINDEX" "staff:*"']),
         ("AUTH ann hush2", ['ann WRONGPASS "AUTH"']),
         ("AUTH hush ann", ['(unknown user) WRONGPASS "AUTH"']),
     ],
 )
 def test_a_command_leaves_these_lines(node, commands, expected):
+    with node.client(1) as admin, suppress(redis.ResponseError):  # It exists, unless a case has flushed it.
+        admin.execute_command("FT.CREATE", "staff", "PREFIX", 1, "staff:", "SCHEMA", "name", "TAG")
     before = len(lines(node))
     with node.client(1, username="ann", password="hush", single_connection_client=True) as client:
         client.response_callbacks.clear()

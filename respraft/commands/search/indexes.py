@@ -321,7 +321,7 @@ def _check_access(ctx: Context, args: Args, schema: Schema) -> None:
     if not _may_use(ctx, args, schema):
         if ctx.effects.wanted & DENIALS:
             observations = cast(CallingContext, ctx).executor.scripting.observe()
-            observations.deny(denial_for(schema), in_script=ctx.in_script)
+            observations.deny(denial_for(schema), args[0], in_script=ctx.in_script)
         raise ReplyError("NOPERM", "No permissions to access all keys with the prefixes of this index")
 
 

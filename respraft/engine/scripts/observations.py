@@ -28,6 +28,7 @@ class Denied(NamedTuple):
     reason: str
     object: bytes
     in_script: bool
+    command: bytes
 
 
 @dataclass(slots=True)
@@ -57,8 +58,8 @@ class Observations:
                 if self.key_bytes > KEY_BYTES_MAX:
                     self.keys = None
 
-    def deny(self, denial: Denial, *, in_script: bool) -> None:
+    def deny(self, denial: Denial, command: bytes, *, in_script: bool) -> None:
         """Note that a nested command is forbidden."""
-        denied = Denied(denial.reason, denial.object[:LOGGED_BYTES_MAX], in_script)
+        denied = Denied(denial.reason, denial.object[:LOGGED_BYTES_MAX], in_script, command)
         if denied in self.denials or len(self.denials) < DENIALS_MAX:
             self.denials[denied] = self.denials.get(denied, 0) + 1

@@ -476,7 +476,7 @@ class Scripting:
         if denial is None:
             return ReplyError("ERR", "Script attempted to access a non local key in a cluster node")
         if ctx.effects.wanted & DENIALS:
-            self.observe().deny(denial, in_script=True)
+            self.observe().deny(denial, definition.name, in_script=True)
         if not ctx.compat.redis_7_4:
             return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
         return error if denial.option else ReplyError("ERR", f"ACL failure in script: {error.text}")

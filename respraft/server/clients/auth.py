@@ -320,7 +320,7 @@ class Accounts(EffectReceiver):
                 return unreadable_error(user.name) if _needs_repair(user, definition) else definition
             if at_exec and rejection.denial is not None:
                 reason, what, _ = rejection.denial
-                self._note(client, _Event(reason, MULTI, what, user.name), "exec")
+                self._note(client, _Event(reason, MULTI, what, user.name), "exec", inner=definition.name)
             return rejection.error
 
         return check_access
@@ -341,9 +341,9 @@ class Accounts(EffectReceiver):
         """Note what the rules have forbidden inside a client's scripts, RAFT.IF and RAFT.ONCE."""
         for outcome in outcomes:
             if isinstance(outcome, Observed):
-                for (reason, what, in_script), count in outcome.observations.denials.items():
+                for (reason, what, in_script, name), count in outcome.observations.denials.items():
                     event = _Event(reason, SCRIPT if in_script else TOP_LEVEL, what, client.user.name)
-                    self._note(client, event, "", count)
+                    self._note(client, event, "", count, inner=name)
 
     def note_denials(self, client: Caller, commands: Iterable[Args]) -> None:
         """Note those commands of a transaction that the rules forbid by now. They get an error."""
@@ -389,15 +389,21 @@ class Accounts(EffectReceiver):
         user = client.user
         return user.enabled and (user.without_password or self._early.get(client) in user.passwords)
 
-    def _note(self, client: Caller, event: _Event, command: str, count: int = 1) -> None:
-        """Add an entry to ACL LOG. `command` is what the client has sent; "": its last command."""
+    def _note(
+        self, client: Caller, event: _Event, command: str, count: int = 1, *, inner: bytes = b""
+    ) -> None:
+        """Add an entry to ACL LOG, and a line to the audit trail.
+
+        `command` is what the client has sent; "": its last command. `inner` is the command that was denied
+        while that one ran, for example in a script.
+        """
         self.denied[event.reason] += count
         reason, context, what, user = event
         what, user = what[:LOGGED_BYTES_MAX], user[:LOGGED_BYTES_MAX]
         if reason == AUTH:  # A name that no user has may be a password.
             self.audit.note_refused(client, what, [], "WRONGPASS", user if self[user] else b"(unknown user)")
         else:
-            name, words = (what, []) if reason == COMMAND else ((command or context).encode(), [what])
+            name, words = (what, []) if reason == COMMAND else (inner or command.encode(), [what])
             self.audit.note_refused(client, name, words, "NOPERM", user)
         now_ms, wall_ms = self._now_ms(), self._wall_ms()
         for entry in itertools.islice(self.log, MERGED_ENTRIES):
