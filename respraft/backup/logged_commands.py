@@ -54,7 +54,7 @@ class Query:
 
     def unknown_commands(self) -> list[bytes]:
         """Return the names that cannot match."""
-        return sorted(name for name in self._commands if KEYSPACE.find(name.split(b"|")) is None)
+        return sorted(name for name in self._commands if KEYSPACE.named(name) is None)
 
     def user_of(self, logged: Command) -> bytes | None:
         """Return the user of a command if it matches, and else None."""

@@ -276,7 +276,13 @@ def test_a_point_is_exported(saved, tmp_path):
 def test_find_can_begin_with_the_newest_command(saved):
     assert found(saved, "--newest-first", "--limit", 10**30) == found(saved)[::-1]
     assert '"d"' in run("find", saved, "--newest-first", "--command", "SET", "--limit", 1)
-    assert "Check its spelling" in run("find", saved, "--command", "FLUSHAL", code=1)
+
+
+def test_find_tells_a_misspelt_command_from_one_without_a_match(saved):
+    for name in ("FLUSHAL", "acl setusr", "SET a"):
+        assert "no such command" in run("find", saved, "--command", name, code=2)
+    assert "no such command" in run("find", saved, "--command", "FLUSHAL", "--command", "SET")
+    assert "the log never has" in run("find", saved, "--command", "SUBSCRIBE", code=1)
 
 
 def test_a_stray_segment_does_not_end_a_replay_early(saved, tmp_path):

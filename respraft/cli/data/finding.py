@@ -17,6 +17,7 @@ from respraft.cli.output import print_json, say, warn
 from respraft.config import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.resp.quoting import quote
+from respraft.server.commands.table import COMMANDS
 
 COMMAND_CHARACTERS_MAX: Final = 100
 """Of a command in the table. The JSON has ten times as many."""
@@ -40,8 +41,7 @@ def find_commands(arguments: argparse.Namespace) -> int:
     )
     conditions = [list(map(os.fsencode, each)) for each in (arguments.names, arguments.keys, arguments.users)]
     query = Query(range(since.unix_ms if since else 0, until.unix_ms if until else sys.maxsize), *conditions)
-    for name in query.unknown_commands():
-        warn(f"--command {os.fsdecode(name)}: no command of that name is ever logged. Check its spelling")
+    _check_names(query.unknown_commands(), len(arguments.names))
     reader = reader_of(arguments.file)
     histories = [
         h for h in reader.catalog.histories.values() if h.is_archived and h.name.startswith(arguments.history)
@@ -69,6 +69,19 @@ def find_commands(arguments: argparse.Namespace) -> int:
     elif has_more:
         say("There are more. Narrow the search, or raise --limit.")
     return EXIT_OK if count else EXIT_FAILED
+
+
+def _check_names(unlogged: list[bytes], given: int) -> None:
+    """Warn of each --command that cannot match. If all are misspelt, refuse: "no match" would mislead."""
+    misspelt = [name for name in unlogged if COMMANDS.named(name) is None]
+    if misspelt:
+        text = f"--command {os.fsdecode(b', '.join(misspelt))}: there is no such command. Check its spelling"
+        if len(misspelt) == given:
+            raise ConfigError(text)
+        warn(text)
+    for name in unlogged:
+        if name not in misspelt:
+            warn(f"--command {os.fsdecode(name)} cannot match, because the log never has this command")
 
 
 def _print_rows(rows: Iterable[Mapping[str, object]], *, names_history: bool) -> int:
