@@ -64,8 +64,12 @@ def test_values_become_settings_that_exist() -> None:
     assert {name: settings[name] for name in wanted} == wanted
 
 
-def test_names_that_yaml_would_misread_stay_text() -> None:
-    words = ["helm", "template", "no", str(CHART), "--set", "env.ON=a,env.12=b"]
+@pytest.mark.parametrize("name", ["no", "true", "123"])
+def test_names_that_yaml_would_misread_stay_text(name: str) -> None:
+    keys = f"""image secret serviceAccount imagePullSecrets[0] storage.className tls.secret backup.secret
+        backup.caSecret backup.claim backup.verifySchedule env.{name} nodeSelector.{name}""".split()
+    words = ["helm", "template", name, str(CHART), "--set=tools.enabled=true,tls.peer=required"]
+    words += [f"--set-string={key}={name}" for key in keys]
     for resource in yaml.safe_load_all(subprocess.check_output(words)):
         kubernetes_validate.validate(resource, "1.31", strict=True)
 
