@@ -40,12 +40,18 @@ def table_of(nodes: Sequence[NodeView]) -> Table:
         if node.answers:
             row += [
                 str(max(0, last_index - node.applied_index)),
-                f"{node.fsync_ms:.1f} ms" if node.fsync_ms else "",
+                _write_time(node.fsync_ms),
                 f"{node.disk_free_bytes / GIB:.1f} GiB",
                 "" if node.unreached else f"{node.reply_ms:.0f} ms",
             ]
         table.add_row(*row)
     return table
+
+
+def _write_time(time_ms: float) -> str:
+    if not time_ms:
+        return ""
+    return "<0.1 ms" if time_ms < 0.1 else f"{time_ms:.1f} ms"
 
 
 def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:

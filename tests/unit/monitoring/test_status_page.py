@@ -32,6 +32,7 @@ class Page:
     def __init__(self) -> None:
         self.now_s = 0.0
         self.writes = 0
+        self.fsync_ms = 0.0
         self.status = STATUS
         self.log = EventLog()
         self.map: ShardMap | None = None
@@ -39,7 +40,7 @@ class Page:
             Reports(lambda _to, _data: None, applied_index=lambda: self.status.applied_index),
             ClusterEvents(self.log, lambda _to, _data: None),
             status=lambda: self.status,
-            view=lambda: view_of(self.status),
+            view=lambda: replace(view_of(self.status), fsync_ms=self.fsync_ms),
             peers=dict,
             ready=lambda: (False, "belongs to no cluster"),
             writes=lambda: self.writes,
@@ -201,3 +202,10 @@ def test_a_login_that_makes_no_sense_is_refused(sent: str) -> None:
 
 def test_a_user_without_the_right_to_run_the_command_sees_no_events() -> None:
     assert not visitors("secret")("127.0.0.1", login("reader", "secret"))
+
+
+@pytest.mark.parametrize(("fsync_ms", "shown"), [(0.0, None), (0.02, 0.02)])
+def test_only_a_disk_without_writes_has_no_write_time(fsync_ms: float, shown: float | None) -> None:
+    page = Page()
+    page.fsync_ms = fsync_ms
+    assert page.figures()["nodes"][0]["disk_ms"] == shown
