@@ -78,3 +78,12 @@ def log_to_stderr(level: int = logging.INFO) -> None:
 def plural(count: int, noun: str) -> str:
     """Return "1 key" or "2 keys"."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def repeatable(kind: str, events_max: int = 1) -> dict[str, object]:
+    """Return the `extra` of a line that clients can cause at will, each time with another text.
+
+    The log gets each line. RAFT.EVENTS and the status page keep the last `events_max` of a kind, and count
+    the others.
+    """
+    return {"about": kind, "events_max": events_max}

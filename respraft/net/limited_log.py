@@ -9,7 +9,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from respraft.logs import printable
+from respraft.logs import printable, repeatable
 
 REPEAT_S: Final = 60.0
 LINES_PER_MINUTE_MAX: Final = 60
@@ -26,11 +26,11 @@ class LimitedLog:
         self._log = log
         self._logged_at: dict[str, float] = {}  # Oldest first; at most LINES_PER_MINUTE_MAX.
 
-    def warn(self, text: str) -> None:
-        """Log a warning."""
-        self.log(logging.WARNING, text)
+    def warn(self, text: str, kind: str = "") -> None:
+        """Log a warning. Those of one `kind` are one event on the status page."""
+        self.log(logging.WARNING, text, kind)
 
-    def log(self, level: int, text: str) -> None:
+    def log(self, level: int, text: str, kind: str = "") -> None:
         """Log `text`, unless it was logged within the last minute or the limit is reached."""
         now = self._clock()
         while self._logged_at and now - next(iter(self._logged_at.values())) >= REPEAT_S:
@@ -38,4 +38,5 @@ class LimitedLog:
         if text in self._logged_at or len(self._logged_at) >= LINES_PER_MINUTE_MAX:
             return
         self._logged_at[text] = now
-        self._log.log(level, "%s", printable(text))  # A program with the library has its own formatter.
+        # A program with the library has its own formatter.
+        self._log.log(level, "%s", printable(text), extra=repeatable(kind) if kind else None)

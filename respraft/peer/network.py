@@ -153,7 +153,9 @@ class PeerNetwork(Generic[M]):
         tls = None
         if self._certificates is not None and self._config.tls != OFF:
             tls = Incoming(
-                mode=self._config.tls, context=self._certificates.for_peers, warn=self._limited_log.warn
+                mode=self._config.tls,
+                context=self._certificates.for_peers,
+                warn=lambda text: self._limited_log.warn(text, "TLS"),
             )
         host, port = _split(listen)
         self._server = await Listener.open(self._new_receiving_link, host, port, tls=tls)
@@ -482,7 +484,9 @@ class PeerNetwork(Generic[M]):
         if link.refusal is not None:
             self._limited_log.warn(f"refused a node at {link.remote}: {link.reason}")
         else:
-            self._limited_log.warn(f"closed a connection from {link.remote} to the peer port: {link.reason}")
+            self._limited_log.warn(
+                f"closed a connection from {link.remote} to the peer port: {link.reason}", "stranger"
+            )
 
     def _check_again(self, peer: _Peer[M]) -> None:
         sending = peer.dialer.up if peer.dialer is not None else None

@@ -1,5 +1,6 @@
 """The log of a node says who has done what, and has no password and no value."""
 
+import json
 import re
 import socket
 from contextlib import suppress
@@ -7,7 +8,7 @@ from contextlib import suppress
 import pytest
 import redis
 
-from respraft.server.stats.audit import ALIKE_MAX
+from respraft.server.stats.audit import ALIKE_MAX, EVENTS_ALIKE_MAX
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
@@ -71,6 +72,25 @@ def test_a_client_that_leaves_at_once_has_its_line_with_the_index_of_its_entry(n
         client.sendall(b"FLUSHALL\r\n")
     [line] = eventually(lambda: lines(node)[before:])
     assert line == ("default", str(node.status(1)["applied_index"]), "OK", '"FLUSHALL"')
+
+
+def test_repeated_refusals_and_commands_displace_no_event_and_stay_in_the_log(node):
+    before = len(lines(node))
+    with node.client(1) as admin:
+        admin.flushall()
+        for n in range(40):
+            with socket.create_connection((LOOPBACK, node.nodes[1].client_port)) as client:
+                client.sendall(
+                    b"AUTH u%d x\r\nAUTH ann hush\r\nGET b%d\r\nCLIENT UNBLOCK 1\r\nQUIT\r\n" % (n, n)
+                )
+                while client.recv(4096):
+                    pass
+        events = "".join(
+            each["text"] for each in json.loads(admin.execute_command("RAFT.EVENTS", 30, "JSON"))
+        )
+    assert [events.count(each) for each in ("WRONGPASS", "NOPERM", "UNBLOCK")] == [1, 1, EVENTS_ALIKE_MAX]
+    assert "FLUSHALL" in events
+    assert len(lines(node)) == before + 1 + 3 * 40
 
 
 def test_a_flood_is_counted_and_hides_no_other_command(tmp_path):

@@ -18,6 +18,7 @@ from respraft.engine.key_stats import Extent
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, is_slow_to_decode
 from respraft.engine.quarantine import digests_of, keys_in, kind_of
+from respraft.logs import repeatable
 from respraft.replica.ruling import KEYS_MAX, Blame
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
@@ -240,7 +241,7 @@ def _count_end(meter: Meter, kind: str, command: Args, took_us: float, verdict: 
     if took_us >= meter.slow_us:
         meter.on_slow(original(command), round(took_us))
     name, took_s = name_of(command), took_us / 1_000_000
-    about = {"about": f"{kind} {name} {verdict.name}"}
+    about = repeatable(f"{kind} {name} {verdict.name}")
     if verdict is Verdict.KEEP:
         _log.info("the long %s %s has run for %.2f s in a worker", kind, name, took_s, extra=about)
     else:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.config import MIB, Config
+from respraft.logs import repeatable
 from respraft.migration.dump_file import DumpFile, check_room, write_rdb
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.peer.snapshot_transfer import Offer
@@ -153,7 +154,7 @@ class Dumps:
             return self.fail(error_of(error))
         if aside is not None:
             _log.warning("kept a dump that this node has not written as %s", aside)
-        _log.info("saved %s", self.file.path)
+        _log.info("saved %s", self.file.path, extra=repeatable("SAVE"))
         self._has_failed, self._count = False, self._count + 1
         self._saved_changes = changes
         return OK

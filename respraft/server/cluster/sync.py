@@ -10,6 +10,7 @@ import os
 from functools import partial
 from typing import BinaryIO, Final, Protocol
 
+from respraft.logs import repeatable
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster.dumps import FAILURES, Dumps, error_of
 from respraft.server.runtime.deferred import Deferred
@@ -79,7 +80,7 @@ class Syncs:
             async with dumps.exported(only_libraries=client in self.only_libraries) as path:
                 file = path.open("rb")
         except FAILURES as error:
-            _log.error("SYNC of %s: %s", client.address, error_of(error).text)
+            _log.error("SYNC of %s: %s", client.address, error_of(error).text, extra=repeatable("SYNC"))
             return error_of(error)
         finally:
             keepalive.cancel()
@@ -87,7 +88,12 @@ class Syncs:
             await _send(client, file, dumps, part_bytes)
             client.close_after_reply()
         except OSError as error:
-            _log.error("ended the SYNC of %s: %s", client.address, error.strerror or "it reads too slowly")
+            _log.error(
+                "ended the SYNC of %s: %s",
+                client.address,
+                error.strerror or "it reads too slowly",
+                extra=repeatable("SYNC"),
+            )
             client.abort()
         finally:
             await asyncio.to_thread(file.close)  # It frees the blocks.

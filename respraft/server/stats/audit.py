@@ -18,6 +18,7 @@ from respraft.engine.acl.rules import User
 from respraft.engine.catalog.definition import DESTRUCTIVE, Args, Definition
 from respraft.engine.long.commands import innermost
 from respraft.engine.outcomes import Observed, Outcome
+from respraft.logs import repeatable
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import quote
 
@@ -27,6 +28,9 @@ LINES_MAX: Final = 600
 
 ALIKE_MAX: Final = 60
 """Of these, for one user and command. So a flood of one kind hides no other."""
+
+EVENTS_ALIKE_MAX: Final = 3
+"""Events for the last calls of one command that have worked. Refusals have one event for each error code."""
 
 WORDS_MAX: Final = 16
 WORD_BYTES_MAX: Final = 100
@@ -134,7 +138,12 @@ class Audit:
                 counts = [
                     f"{count} of {_text([name])}" for name, count in self._left_out.most_common(WORDS_MAX)
                 ]
-                _log.warning("audit has left out %d lines: %s", self._left_out.total(), ", ".join(counts))
+                _log.warning(
+                    "audit has left out %d lines: %s",
+                    self._left_out.total(),
+                    ", ".join(counts),
+                    extra=repeatable("left out"),
+                )
             self._since_s, self._lines, self._left_out = self._clock_s(), Counter(), Counter()
 
     def _write(
@@ -162,6 +171,7 @@ class Audit:
             index or self._applied_index(),
             result,
             _text([name, *words]),
+            extra=repeatable(_text([name]), EVENTS_ALIKE_MAX) if has_worked else repeatable(result),
         )
 
 

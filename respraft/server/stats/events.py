@@ -12,6 +12,7 @@ from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from respraft.logs import printable
 from respraft.raft.message import Count, TimeMs
@@ -33,7 +34,7 @@ _LEFT_OUT: Final = ("clients", "http", "scripts")
 
 
 class Event(msgspec.Struct, frozen=True):
-    """One or more equal lines of the log."""
+    """One or more similar lines of the log, with the text of the last one."""
 
     time_ms: TimeMs
     """Unix time of the last one."""
@@ -79,17 +80,26 @@ class EventLog(logging.Handler):
             return
         # Lines that remind of one problem may differ, for example in how long it lasts.
         about = getattr(record, "about", text)
-        time_ms = since_ms = int(record.created * 1000)
-        count = 1
-        for place, (subject, event) in enumerate(self._events):
-            if (subject, event.source) == (about, source) and time_ms - event.time_ms <= REPEAT_MS:
-                count, since_ms = event.count + 1, event.since_ms
-                del self._events[place]
-                break
-        self._events.append((about, Event(time_ms, record.levelname, source, text, count, since_ms)))
+        time_ms = int(record.created * 1000)
+        self._events.append((about, Event(time_ms, record.levelname, source, text, 1, time_ms)))
+        alike = [
+            n for n, (subject, event) in enumerate(self._events) if (subject, event.source) == (about, source)
+        ]
+        if events_max := getattr(record, "events_max", 0):  # See `logs.repeatable`.
+            if len(alike) > events_max:
+                self._merge(alike[0], alike[1])
+        elif len(alike) > 1 and time_ms - self._events[alike[-2]][1].time_ms <= REPEAT_MS:
+            self._merge(alike[-2], alike[-1])
         if len(self._events) > EVENTS_MAX:
             [(most, _)] = Counter(event.source for _, event in self._events).most_common(1)
             del self._events[[event.source for _, event in self._events].index(most)]
+
+    def _merge(self, older: int, newer: int) -> None:
+        """Remove the event at one position, and count it in the event at a later one."""
+        about, kept = self._events[newer]
+        _, gone = self._events[older]
+        self._events[newer] = about, replace(kept, count=kept.count + gone.count, since_ms=gone.since_ms)
+        del self._events[older]
 
     def last(self, count: int = EVENTS_MAX) -> list[Event]:
         """Return the last `count` events, the newest one at the end."""

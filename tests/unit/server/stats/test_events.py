@@ -5,6 +5,7 @@ import logging
 
 import pytest
 
+from respraft.logs import repeatable
 from respraft.server.stats.events import EVENTS_MAX, REPEAT_MS, TEXT_CHARACTERS_MAX, EventLog
 from tests.unit.server.commands.fakes import FakeServer
 
@@ -16,7 +17,7 @@ class Log:
         self.events = EventLog()
         self.time_s = 1_700_000_000.0
 
-    def write(self, text: str, name: str = "raft", level: int = logging.INFO, **extra: str) -> None:
+    def write(self, text: str, name: str = "raft", level: int = logging.INFO, **extra: object) -> None:
         record = logging.LogRecord(f"respraft.{name}", level, "", 0, "%s", (text,), None)
         record.created = self.time_s
         record.__dict__.update(extra)
@@ -62,6 +63,14 @@ def test_reminders_of_one_problem_are_one_event() -> None:
     log.write("no leader for 60 s", about="no leader since noon")
     log.write("no leader for 120 s", about="no leader since noon")
     assert log.texts == ["no leader for 120 s"]
+
+
+def test_what_clients_repeat_is_counted_however_slowly_it_comes() -> None:
+    log = Log()
+    for number in range(10):
+        log.write(f"call {number}", **repeatable("call", 2))
+        log.time_s += 2 * REPEAT_MS / 1000
+    assert [(event.text, event.count) for event in log.events.last()] == [("call 8", 9), ("call 9", 1)]
 
 
 def test_one_source_cannot_displace_the_events_of_others() -> None:
