@@ -7,6 +7,7 @@ theme:
   name: material
   font: false
   features: [navigation.sections, content.code.copy]
+extra_css: [tools/manual.css]
 plugins: [search]
 markdown_extensions:
   - pymdownx.superfences
