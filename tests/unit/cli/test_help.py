@@ -4,6 +4,7 @@ import argparse
 import re
 
 from respraft.cli.main import make_parser
+from tools.source import PROJECT
 
 PARSER = make_parser()
 
@@ -17,3 +18,10 @@ def test_the_help_has_each_subcommand_under_one_task(monkeypatch) -> None:
     text = PARSER.format_help()
     assert sorted(re.findall(r"^  (\w\S+)", text, re.MULTILINE)) == sorted(subcommands(PARSER))
     assert "\nback up and restore:\n  backup " in text
+
+
+def test_the_manual_has_a_row_for_each_subcommand() -> None:
+    page = (PROJECT / "docs/tools.md").read_text(encoding="utf-8")
+    commands = subcommands(PARSER)
+    names = [*commands, *(f"{name} {action}" for name in commands for action in subcommands(commands[name]))]
+    assert [name for name in names if not re.search(rf"\| `respraft {name}[ `]", page)] == []
