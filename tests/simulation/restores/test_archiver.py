@@ -128,6 +128,14 @@ def test_refused_deletions_cause_one_warning_and_no_listing(world, monkeypatch, 
     assert max(folders.values()) <= 14 and len(folders) <= 6
 
 
+def test_a_node_that_may_not_list_does_not_upload_at_each_retry(world):
+    world.refused = {"GET", "HEAD", "LIST"}
+    world.start(interval_s=200)
+    world.wait(40)
+    assert len(world.backups()) <= 1
+    assert "AccessDenied" in world.status().failure
+
+
 def test_a_node_that_may_not_read_keeps_to_its_schedule(world):
     world.refused = {"GET", "HEAD"}
     world.start(interval_s=200)
