@@ -53,7 +53,7 @@ FILES: Final = {
 their own configuration and secrets there."""
 
 _LINK: Final = re.compile(r'(?:\]\(|\bsrc=")([\w.@/-]+)[#)"]')
-_CITATION: Final = re.compile(r"(?<![\w/`])docs/([a-z-]+)\.md\b")
+_CODE_OR_HEADING: Final = re.compile(r"^ *```[\s\S]*?```|^(#+) (.+)", re.MULTILINE)
 
 
 def matching(pattern: str) -> list[str]:
@@ -86,6 +86,16 @@ def target_of(link: str, page: str) -> str:
     return posixpath.normpath(posixpath.join(posixpath.dirname(page), link))
 
 
-def with_command(message: str) -> str:
-    """Add the command that shows a page to each citation in a message."""
-    return _CITATION.sub(r"\g<0> (run `respraft docs \1`)", message)
+def anchor_of(heading: str) -> str:
+    """Return what follows the `#` in a link to a heading."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
+def sections(text: str) -> dict[str, str]:
+    """Return the sections of a page by their anchors. Each includes its subsections."""
+    headings = [each for each in _CODE_OR_HEADING.finditer(text) if each[1]]
+    found: dict[str, str] = {}
+    for number, heading in enumerate(headings, 1):
+        end = next((each.start() for each in headings[number:] if len(each[1]) <= len(heading[1])), None)
+        found.setdefault(anchor_of(heading[2]), text[heading.start() : end])
+    return found

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft import version as build
-from respraft.cli import settings
+from respraft.cli import docs, settings
 from respraft.cli.data import commands as data
 from respraft.cli.inspection import commands as inspection
 from respraft.cli.member import options as member_options
@@ -78,9 +78,7 @@ class _Program(Parser):
     def format_help(self) -> str:
         [commands] = [each for each in self._actions if isinstance(each, argparse._SubParsersAction)]
         summaries = {each.dest: each for each in commands._get_subactions()}
-        sections = {
-            task: [summaries[name] for name in names if name in summaries] for task, names in _TASKS.items()
-        }
+        sections = {task: [summaries[name] for name in names] for task, names in _TASKS.items()}
         formatter = self._get_formatter()
         formatter.add_usage(self.usage, self._actions, [])
         formatter.add_text(self.description)
@@ -114,6 +112,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             return _rescue(_reset_user, arguments, ". Run this as root, or as the user of the node")
         if arguments.command == "completion":
             return _completion(arguments.shell)
+        if arguments.command == "docs":
+            return docs.run(arguments)
         if "look" in arguments:
             return inspection.run(arguments)
         if "run" in arguments:
@@ -195,6 +195,7 @@ def make_parser() -> argparse.ArgumentParser:
     member_options.add_parsers(commands)
     shard_options.add_parsers(commands)
     data.add_parsers(commands)
+    docs.add_parser(commands)
     completion = commands.add_parser(
         "completion",
         help="print a shell completion script",

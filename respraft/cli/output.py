@@ -119,14 +119,20 @@ def interruptible() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def printing() -> Iterator[None]:
-    """Run code whose only I/O is to print. If standard output does not take it, exit with one line."""
+def printing(*, reader_may_stop: bool = False) -> Iterator[None]:
+    """Run code whose only I/O is to print. If standard output does not take it, exit with one line.
+
+    With `reader_may_stop`, a closed pipe is no failure: the user has left a pager, for example.
+    """
     try:
         try:
             yield
         finally:
             print(end="", flush=True)
     except OSError as error:
+        if reader_may_stop and isinstance(error, BrokenPipeError):
+            _drop_unwritable_output()
+            return
         with contextlib.suppress(OSError):
             warn(f"standard output cannot be written: {error.strerror}")
         _drop_unwritable_output()

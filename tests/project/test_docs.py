@@ -9,6 +9,7 @@ import pytest
 
 import respraft
 from respraft.commands.internal import REPLICATED
+from respraft.manual import sections
 from respraft.server.commands.settings import SETTINGS
 from tests.integration.releases import COMMITS, code_of
 from tools.manual import on_page_markdown
@@ -42,7 +43,7 @@ def _headings(document: Path) -> list[str]:
 
 
 def _anchors(document: Path) -> set[str]:
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in _headings(document)}
+    return set(sections(document.read_text(encoding="utf-8")))
 
 
 def test_links_lead_to_files_and_headings_that_exist() -> None:

@@ -10,7 +10,7 @@ PARSER = make_parser()
 
 
 def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
-    return next((each.choices for each in parser._actions if isinstance(each.choices, dict)), {})
+    return next((each.choices for each in parser._actions if each.nargs == argparse.PARSER), {})
 
 
 def test_the_help_has_each_subcommand_under_one_task(monkeypatch) -> None:
