@@ -117,7 +117,7 @@ mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put
 chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Inject faults into real clusters, and write a report. MINUTES=60; ARGS="--only kill,part"
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
 
-endurance: $(COMPILED)/.installed $(INSTALLED_TEST) ## Look for leaks in a sharded cluster with backups, moves and faults. MINUTES=60
+endurance: $(COMPILED)/.installed $(INSTALLED_TEST) ## Look for leaks under load, backups and faults. MINUTES=60; ARGS="--unsharded" uses the proxy and 1 GB
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos.endurance --minutes $(MINUTES) $(ARGS)
 
 differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
