@@ -40,6 +40,8 @@ def run(arguments: argparse.Namespace) -> int:
         raise ConfigError(f"the manual is missing from {manual.ROOT}. Install respraft again from its wheel")
     # A path that was copied from a sentence may have its quotes and its full stop.
     asked, _, heading = (arguments.name or "").lstrip("`\"'( ").rstrip("`\"').,:; ").partition("#")
+    if heading and not asked:
+        raise ConfigError(f"name the page before the section, as in 'PAGE#{manual.anchor_of(heading)}'")
     name = _find(asked) if asked else ""
     if arguments.path:
         output = bytes(manual.ROOT / name) + b"\n"
@@ -61,19 +63,26 @@ def _find(asked: str) -> str:
     files = manual.names()
     paths = {*files, *(str(parent) for name in files for parent in PurePosixPath(name).parents[:-1])}
     wanted = re.sub(r"^(\.\./)+", "", posixpath.normpath(asked))
-    for path in (wanted, f"docs/{wanted}", f"docs/{wanted}.md", f"{wanted}.md", f"conf/{wanted}"):
+    page = re.sub(r"[._ ]", "-", wanted)
+    for path in (wanted, f"docs/{wanted}", f"docs/{page}.md", f"{wanted}.md", f"conf/{wanted}"):
         if path in paths:
             return path
     last_part = re.compile(rf"(.*/)?{re.escape(wanted)}(\.\w+)?", re.IGNORECASE)
-    found = sorted(filter(last_part.fullmatch, paths))
+    found = sorted(filter(last_part.fullmatch, paths)) or _described_as(wanted)
     if len(found) == 1:
         return found[0]
     if found:
         raise ConfigError(f"{asked!r} fits several files. Give one of these: {', '.join(found)}")
     stems = {PurePosixPath(name).stem: name for name in files}
-    close = difflib.get_close_matches(PurePosixPath(wanted).stem, stems, n=1)
+    close = difflib.get_close_matches(PurePosixPath(wanted).stem, stems, n=1, cutoff=0.75)
     advice = f"Did you mean {stems[close[0]]}? " if close else ""
     raise ConfigError(f"the manual has no page or file {asked!r}. {advice}`respraft docs` lists them")
+
+
+def _described_as(word: str) -> list[str]:
+    """Return the files whose description in the overview has a word, such as "dashboard"."""
+    has_word = re.compile(rf"\b{re.escape(word.removesuffix('s'))}s?\b", re.IGNORECASE).search
+    return [name for each, text in manual.FILES.items() if has_word(text) for name in manual.matching(each)]
 
 
 def _section(page: str, heading: str) -> str:

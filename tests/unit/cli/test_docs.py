@@ -47,6 +47,11 @@ def test_a_file_is_printed_unchanged(docs, name):
     assert docs(name) == (PROJECT / "conf/alerts.yml").read_text()
 
 
+def test_a_subject_stands_for_its_file(docs):
+    assert docs("dashboard") == docs("grafana/dashboards/respraft.json")
+    assert docs("redis.conf") == docs("docs/redis-conf.md")
+
+
 def test_a_directory_lists_its_files(docs):
     assert "conf/helm/Chart.yaml" in docs("conf/helm/").splitlines()
 
@@ -64,6 +69,8 @@ def test_a_section_ends_at_the_next_heading_of_its_rank(docs):
         ("docs/recovry.md", "Did you mean docs/recovery.md?"),
         ("../setup.py", "`respraft docs` lists them"),
         ("prometheus", "Give one of these: conf/"),
+        ("units", "conf/respraft.service, conf/respraft@.service, conf/respraft-proxy.service"),
+        ("#kill-a-node", "PAGE#kill-a-node"),
         ("install#nothing", "exit-codes"),
     ],
 )
