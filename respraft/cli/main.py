@@ -75,6 +75,9 @@ _LOG: Final = logging.getLogger("respraft.cli")
 class _Program(Parser):
     """The top-level parser. Its help groups the subcommands by task, for which argparse has no option."""
 
+    def format_usage(self) -> str:
+        return f"{super().format_usage()}`respraft --help` lists the commands.\n"
+
     def format_help(self) -> str:
         [commands] = [each for each in self._actions if isinstance(each, argparse._SubParsersAction)]
         summaries = {each.dest: each for each in commands._get_subactions()}
@@ -89,7 +92,7 @@ class _Program(Parser):
         formatter.add_text("`respraft COMMAND --help` explains a command and its options.")
         formatter.add_text(
             "`respraft docs` lists the manual, and shows the pages that messages cite. For example: "
-            "`respraft docs docs/recovery.md`."
+            "`respraft docs docs/recovery.md`. To replace a Redis, begin with `respraft docs swap`."
         )
         return formatter.format_help()
 
@@ -431,15 +434,16 @@ def _check(config: Config, of_certificates: list[str]) -> int:
         print(f"respraft: {_idle(config)}", file=sys.stderr)
     from respraft.migration.redis_files import decide
 
-    if source := decide(config).source:
-        warn(f"the first start will load {source}")
+    source = decide(config).source
     with printing():
         print(effective(config), end="")
+    if source:
+        warn(f"the first start will load {source}")
     return 0
 
 
 def _idle(config: Config) -> str:
-    return f"these directives hold already, or only tune Redis: {', '.join(config.redis.idle)}"
+    return f"these directives need no action from you: {', '.join(config.redis.idle)}"
 
 
 def _proxy(arguments: argparse.Namespace) -> int:
@@ -478,7 +482,9 @@ def _warnings(config: Config) -> list[str]:
                 f"or {KEYS[key].variable}"
             )
     for path in filter(others_can_read, dict.fromkeys(files)):
-        found.append(f"every user of this host can read the secret in {path}. Run `chmod 600 {path}`")
+        found.append(
+            f"every user of this host can read the password or secret in {path}. Run `chmod 600 {path}`"
+        )
     with contextlib.suppress(OSError):  # The start says what is wrong with the directory.
         if stray := min(config.node.data_dir.glob("*.backup"), default=None):
             found.append(f"a node does not load {stray}. To get its data, use `respraft restore`")

@@ -164,7 +164,8 @@ def _members_text(configuration: Configuration) -> str:
         waited_for = [each for each in configuration.planned_voters if not configuration.is_voter(each)]
         text += f"; waiting for {_list(waited_for)} to catch up"
     if configuration.old_voters:
-        text += f"; changing the voters to {_list(configuration.new_voters())}"
+        before, after = _list(configuration.old_voters), _list(configuration.new_voters())
+        text += f"; changing the voters from {before} to {after}"
     return text
 
 

@@ -174,9 +174,9 @@ _NOT_LISTED: Final = (
     "use the same cluster.members in the configuration of every node"
 )
 _UNKNOWN_PEER: Final = (
-    "node id {} is not a member of this cluster: it was never added. After a restore, wait: the restored "
-    "node adds the empty nodes of its cluster.members in turn. Otherwise start it with an empty data "
-    "directory and without cluster.members, and let it join with --join or RAFT.CLUSTER JOIN"
+    "node id {} is not a member of this cluster yet. If it is joining, or if a restored node lists it in "
+    "cluster.members, wait: it will be added. Otherwise start it with an empty data directory and without "
+    "cluster.members, and let it join with --join or RAFT.CLUSTER JOIN"
 )
 _REMOVED: Final = (
     "node id {} was removed from this cluster, and its id cannot be used again. Stop this node. To use its "

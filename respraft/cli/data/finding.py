@@ -63,7 +63,7 @@ def find_commands(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json({"commands": found, "has_more": has_more, "warnings": list(warnings)})
     elif not count:
-        say("No command matches. The archive has only writes, and of a script only its call.")
+        say("No command matches. The archive has only writes. A script appears as EVAL, EVALSHA or FCALL.")
     elif has_more and arguments.newest_first:
         say("There may be older ones. To see them, raise --limit.")
     elif has_more:

@@ -101,7 +101,7 @@ def test_a_refused_node_and_a_node_without_a_cluster_log_the_reason(logged: Call
     watched.now = 50.0
     alone.log_changes(msgspec.structs.replace(status_of(cluster, 1)), [])
     assert logged() == [
-        "this node belongs to no cluster and serves no clients. Send it RAFT.CLUSTER INIT to found a "
+        "this node belongs to no cluster and serves no clients. Send it RAFT.CLUSTER INIT to create a "
         "cluster, or RAFT.CLUSTER JOIN host:port to join one"
     ]
 
@@ -126,7 +126,7 @@ def test_changes_of_the_members_are_logged(logged: Callable[[], list[str]]) -> N
         watched.status_log.log_changes(msgspec.structs.replace(status, applied_configuration=each), [1, 2, 3])
     assert [line for line in logged() if line.startswith("voters")] == [
         "voters: 1, 2, 3; learners: 4; waiting for 4 to catch up",
-        "voters: 1, 2, 3, 4; changing the voters to 1, 2, 3, 4",
+        "voters: 1, 2, 3, 4; changing the voters from 1, 2, 3 to 1, 2, 3, 4",
     ]
 
 
