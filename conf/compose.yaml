@@ -1,4 +1,5 @@
-# Three respraft nodes in containers. Each has its own volume.
+# Three respraft nodes in containers. Each has its own volume. Run the commands below in the unpacked sdist or in a
+# checkout, because the image is built from the sources.
 #
 # First create the secrets. All users must be able to read the files, because the containers use another user. The
 # directory protects the files from other users of the host:
