@@ -196,7 +196,7 @@ def test_an_acknowledged_write_that_fails_in_a_replay_is_not_dropped(make_cluste
     if record == "copied":  # Its shown index is too low, as after a power failure.
         (tmp_path / "older").replace(activity)
     switch.touch()
-    supervised(cluster, lambda: "node 1 may have shown it" in findings(cluster, 1))
+    supervised(cluster, lambda: "node 1 may have replied with it" in findings(cluster, 1))
     switch.unlink()
     assert supervised(cluster, lambda: ask(cluster, 1, "GET", f"if:{switch}")) == "x"
 
