@@ -7,6 +7,7 @@ from benchmarks.picture import as_svg
 
 
 @pytest.mark.process
+@pytest.mark.slow
 def test_no_request_is_faster_than_the_round_trip():
     rows = [zones.Row("SET", True, 1, 0), zones.Row("GET", True), zones.Row("GET", False, 1)]
     cells = zones.run(rows, 0.3)

@@ -138,7 +138,9 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("release", "level"), [("0.4.0", "4"), ("0.5.0", "5")])
+@pytest.mark.parametrize(
+    ("release", "level"), [pytest.param("0.4.0", "4", marks=pytest.mark.extra), ("0.5.0", "5")]
+)
 def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path, release, level):
     def ask(*command):
         for node_id in cluster.nodes:

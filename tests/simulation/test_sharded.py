@@ -8,22 +8,24 @@ from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, run_seed
 
 
-def test_simulated_groups_pass_all_checks() -> None:
-    results = [run_seed(seed, ticks=200, kind=ShardedSimulation) for seed in range(4)]
+@pytest.mark.parametrize("seeds", [2, pytest.param(4, marks=pytest.mark.extra)])
+def test_simulated_groups_pass_all_checks(seeds: int) -> None:
+    results = [run_seed(seed, ticks=200, kind=ShardedSimulation) for seed in range(seeds)]
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
     # If too few commands succeed, the checkers cannot find errors.
-    assert sum(result.commands for result in results) > 120
+    assert sum(result.commands for result in results) > 30 * seeds
 
 
 @pytest.mark.slow
-def test_moves_with_faults_at_their_steps_pass_all_checks() -> None:
-    results = [run_seed(seed, kind=MovingSimulation) for seed in range(20)]
+@pytest.mark.parametrize("seeds", [8, pytest.param(20, marks=pytest.mark.extra)])
+def test_moves_with_faults_at_their_steps_pass_all_checks(seeds: int) -> None:
+    results = [run_seed(seed, kind=MovingSimulation) for seed in range(seeds)]
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
-    assert sum(result.moves["given"] for result in results) > 20
-    assert sum(result.moves["cancelled"] for result in results) > 5
-    assert sum(result.move_crashes.total() for result in results) > 10
+    assert sum(result.moves["given"] for result in results) > seeds
+    assert sum(result.moves["cancelled"] for result in results) > seeds / 4
+    assert sum(result.move_crashes.total() for result in results) > seeds / 2
 
 
 @pytest.mark.slow

@@ -13,12 +13,19 @@ FOUND_BUGS = (12, 208, 278, 1039, 1974)
 
 
 def test_each_listed_point_is_restored() -> None:
-    results = [run_seed(seed, kind=RestoreSimulation) for seed in (*range(6), *FOUND_BUGS)]
+    results = [run_seed(seed, kind=RestoreSimulation) for seed in (0, 1, 278)]
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
     ran = sum([result.restores for result in results], Counter[str]())
     assert ran.keys() >= {"restores", "advised points", "deletions", "presumed quiet", "restored clusters"}
     assert run_seed(0, kind=RestoreSimulation).trace_digest == results[0].trace_digest
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [*range(2, 6), *FOUND_BUGS])
+def test_a_further_seed_passes(seed: int) -> None:
+    result = run_seed(seed, kind=RestoreSimulation)
+    assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
 
 
 @pytest.mark.slow

@@ -270,6 +270,7 @@ def of_content(content):
     blank=st.text(" \t", min_size=1, max_size=3),
     case=st.sampled_from([str.lower, str.upper, str.title]),
 )
+@pytest.mark.slow
 def test_the_form_of_a_file_changes_no_setting(password, encoding, end, blank, case):
     lines = ["# café's", "bind ::1", "appendonly yes", " proto-max-bulk-len 2mb", "requirepass "]
     quoted = quote([password.encode()]).decode()

@@ -244,6 +244,7 @@ def test_the_rows_of_a_word_need_a_worker_by_their_own_number_and_not_by_that_of
     ("kind", "source", "names", "size"),
     [("JSON", "$.a", 1, 20_000), ("HASH", "b", 300, 1), ("HASH", "a", 300, 1)],
 )
+@pytest.mark.slow
 def test_groupby_keeps_few_large_rows_in_memory(kind, source, names, size):
     keyspace = created(f"ON {kind} SCHEMA {'a' if kind == 'HASH' else '$.n'} TAG")
     for number in range(512):

@@ -68,6 +68,7 @@ def test_few_large_elements_stay_in_rows_although_their_bytes_are_underestimated
     assert keyspace("LRANGE list 0 -1") == [large] * 3
 
 
+@pytest.mark.slow
 def test_xtrim_of_a_long_stream_is_little_work() -> None:
     keyspace = at_level(3)
     assert keyspace.apply([b"CONFIG", b"SET", b"stream-node-max-entries", b"1"]) == OK

@@ -371,6 +371,7 @@ def test_what_needs_little_memory_is_not_refused(node, lines, last):
     assert node.transaction(*lines)[-1] == last
 
 
+@pytest.mark.slow
 def test_the_scripts_of_a_transaction_share_the_copies_of_a_row(node):
     script = [b"EVAL", b"for i = 1, 3 do redis.call('BITFIELD', 'wide', 'INCRBY', 'u16', 32752, 1) end", b"0"]
     node.apply([script])

@@ -42,6 +42,7 @@ def first_try(keyspace, args):
 
 
 @pytest.mark.parametrize("hole", HOLES)
+@pytest.mark.slow
 def test_a_script_with_many_steps_moves_to_a_worker_from_level_4(hole):
     lines, call = HOLES[hole]
     assert isinstance(first_try(keyspace_with(lines, 4), repeating(call, 150)), TooLong)
