@@ -105,7 +105,7 @@ def check_wheel(wheel: Path, scratch: Path) -> None:
     """Check that the server of a wheel can be imported, and that it is of the kind that its name says."""
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(home := str(scratch / wheel.stem))
-    run_module("respraft.server.server", PYTHONPATH=home)
+    run(sys.executable, "-P", "-c", "import respraft.server.server", PYTHONPATH=home)
     run_module("respraft", "docs", "install", PYTHONPATH=home)
     version = run_module("respraft", "--version", PYTHONPATH=home)
     assert ("(compiled)" in version) == ("manylinux" in wheel.name), f"{wheel.name} is {version}"
