@@ -169,6 +169,7 @@ def distance(metric, one, other):
 
 
 @pytest.mark.parametrize("metric", ["L2", "IP", "COSINE"])
+@pytest.mark.slow
 def test_neighbours_are_the_nearest_and_no_cache_changes_a_byte(metric, monkeypatch):
     monkeypatch.setattr(matching, "CACHED_MIN", 2)
     excluded, survivors = [], Matrix.survivors

@@ -150,6 +150,7 @@ def documents(keyspace, kind):
 
 @pytest.mark.parametrize("kind", SCHEMAS)
 @pytest.mark.parametrize(("seed", "level"), [(0, 4), (1, 4), (2, 5), (3, 5)])
+@pytest.mark.slow
 def test_queries_agree_with_a_filter_under_churn(keyspace, kind, seed, level, monkeypatch):
     keyspace.machine.use_level(level)
     if level == 5:  # Many documents become stale.

@@ -82,6 +82,7 @@ def test_xtrim_of_a_long_stream_is_little_work() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.slow
 def test_trimming_by_spans_gives_the_replies_of_level_2(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (streams, stream_spans):
         monkeypatch.setattr(module, "SPAN_NODES_MIN", 2)

@@ -310,6 +310,7 @@ def name_of(case):
 
 
 @pytest.mark.parametrize("case", CASES, ids=name_of)
+@pytest.mark.slow
 def test_a_pipeline_stays_within_the_limits(node, case):
     assert peak_of(node.read if is_read(case) else node.apply, repeated(case)) < PEAK_MAX
 

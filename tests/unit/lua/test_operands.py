@@ -103,6 +103,7 @@ def test_what_is_charged_has_the_replies_and_errors_of_redis() -> None:
     ],
     ids=["a long chain of jumps", "no room for the charges", "many long strings"],
 )
+@pytest.mark.slow
 def test_a_worker_compiles_what_the_event_loop_cannot(code: str) -> None:
     assert Node(level=3).first_try(script(code)) == 1
     node = Node(level=4)

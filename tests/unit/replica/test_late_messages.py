@@ -57,6 +57,7 @@ def fail_over_after_a_stall(cluster, stall_ms, *, first=""):
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("first", ["", "after a start", "of a term"])
 @pytest.mark.parametrize("old_leader_stays", [False, True])
+@pytest.mark.slow
 def test_a_lock_that_is_taken_after_late_heartbeats_lasts_its_ttl(stall_ms, size, first, old_leader_stays):
     cluster = current(size)
     old, new = fail_over_after_a_stall(cluster, stall_ms, first=first)
