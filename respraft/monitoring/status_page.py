@@ -73,7 +73,7 @@ class Row(msgspec.Struct):
     behind: int | None
     """Entries that it has not applied. None: it does not answer."""
     disk_ms: float | None
-    """None: it does not answer, or has not written lately."""
+    """0: it has not written lately. None: it does not answer."""
     disk_free_bytes: int | None
 
 
@@ -262,7 +262,7 @@ class StatusPage:
                     version=node.version,
                     works=node.is_ready,
                     behind=max(0, last_index - node.applied_index) if node.answers else None,
-                    disk_ms=round(node.fsync_ms, 3) if node.answers and node.fsync_ms else None,
+                    disk_ms=round(node.fsync_ms, 3) if node.answers else None,
                     disk_free_bytes=node.disk_free_bytes if node.answers else None,
                 )
                 for node in nodes

@@ -204,8 +204,8 @@ def test_a_user_without_the_right_to_run_the_command_sees_no_events() -> None:
     assert not visitors("secret")("127.0.0.1", login("reader", "secret"))
 
 
-@pytest.mark.parametrize(("fsync_ms", "shown"), [(0.0, None), (0.02, 0.02)])
-def test_only_a_disk_without_writes_has_no_write_time(fsync_ms: float, shown: float | None) -> None:
+@pytest.mark.parametrize("fsync_ms", [0.0, 0.02])
+def test_the_write_time_of_a_node_that_answers_is_a_number_and_0_only_without_writes(fsync_ms: float) -> None:
     page = Page()
     page.fsync_ms = fsync_ms
-    assert page.figures()["nodes"][0]["disk_ms"] == shown
+    assert page.figures()["nodes"][0]["disk_ms"] == fsync_ms
