@@ -1,4 +1,4 @@
-"""A sharded cluster of 0.4.0 is upgraded under load, in the middle of a rebalance."""
+"""A sharded cluster of an earlier release is upgraded under load, in the middle of a rebalance."""
 
 from collections import Counter
 from contextlib import suppress
@@ -23,7 +23,8 @@ PLAN = Plan(tuple(SlotRange(first, first + 127, 2) for first in range(0, SLOTS, 
 
 
 @pytest.mark.slow
-def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path):
+@pytest.mark.parametrize("release", [pytest.param("0.4.0", marks=pytest.mark.extra), "0.5.0"])
+def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path, release):
     def server(number, node_id):
         return Server(host=LOOPBACK, port=groups.port(number, node_id))
 
@@ -62,7 +63,7 @@ def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path):
         groups[number].nodes[node_id].code = REPOSITORY
         groups[number].start(node_id)
 
-    old, counts = code_of(COMMITS["0.4.0"], tmp_path), Counter()
+    old, counts = code_of(COMMITS[release], tmp_path), Counter()
     with Sharded(tmp_path, nodes=1) as groups:
         groups.groups[1] = Cluster(tmp_path / "two", nodes=2, settings=PATIENT)
         for node in (*groups[1].nodes.values(), groups[2].nodes[1]):

@@ -137,10 +137,13 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
             )
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
+held_releases = pytest.mark.parametrize(
     ("release", "level"), [pytest.param("0.4.0", "4", marks=pytest.mark.extra), ("0.5.0", "5")]
 )
+
+
+@pytest.mark.slow
+@held_releases
 def test_a_held_upgrade_is_taken_back_repeated_and_confirmed_under_load(tmp_path, release, level):
     def ask(*command):
         for node_id in cluster.nodes:
@@ -202,15 +205,17 @@ with respraft.Node(Counter(), configuration) as node:
 """
 
 
-def test_a_node_of_the_library_can_go_back_while_it_holds_the_level(tmp_path):
+@held_releases
+def test_a_node_of_the_library_can_go_back_while_it_holds_the_level(tmp_path, release, level):
     def count(code, **options):
         words = [sys.executable, "-c", COUNTING, json.dumps([peer, str(tmp_path / "data"), options])]
         ended = subprocess.run(words, cwd=code, capture_output=True, text=True, check=False)
         return ended.stderr if ended.returncode else int(ended.stdout)
 
     old, peer = (
-        code_of(COMMITS["0.4.0"], tmp_path, ("respraft", "examples")),
+        code_of(COMMITS[release], tmp_path, ("respraft", "examples")),
         f"{LOOPBACK}:{free_ports(1)[0]}",
     )
-    assert [count(old), count(REPOSITORY, feature_level_max=4), count(old), count(REPOSITORY)] == [1, 2, 3, 4]
-    assert "supports levels up to 4" in count(old)
+    held = {"feature_level_max": int(level)}
+    assert [count(old), count(REPOSITORY, **held), count(old), count(REPOSITORY)] == [1, 2, 3, 4]
+    assert f"supports levels up to {level}" in count(old)
