@@ -12,8 +12,16 @@ import pytest
 import redis
 
 from respraft.config.loader import load
+from respraft.version import VERSION
 from tests.fixtures.record import WRITTEN, run_library, run_respraft, shown, unpacked
-from tests.fixtures.release import MOVED_KEY, flushes_in, shown_groups, shown_with_scores
+from tests.fixtures.release import (
+    MOVED_KEY,
+    flushes_in,
+    record_proxied,
+    shown_groups,
+    shown_with_records,
+    shown_with_scores,
+)
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.groups import Sharded
 from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
@@ -98,6 +106,17 @@ def test_archived_entries_are_found_and_replayed(name: str, tmp_path: Path) -> N
         options = "--before", flush["before"], "--config", cluster.nodes[1].directory / "respraft.toml"
         run_respraft(REPOSITORY, "restore", archive / "place", *options)
         assert shown_with_scores(cluster.start()) == json.loads((archive / "data.json").read_text())
+
+
+@pytest.mark.parametrize("name", sorted({*VERSIONS, VERSION} - {"0.4.0", "0.5.0"}))
+def test_the_writes_and_records_of_proxied_connections_are_kept(name: str, tmp_path: Path) -> None:
+    if name in VERSIONS:
+        archive = unpacked(name, tmp_path) / "proxied"
+    else:  # Until its release, this version has no archive.
+        record_proxied(archive := tmp_path / "proxied", tmp_path / "proxying")
+    with Cluster(tmp_path, nodes=1) as cluster:
+        shutil.copytree(archive / "data", cluster.nodes[1].data)
+        assert shown_with_records(cluster.start()) == json.loads((archive / "data.json").read_text())
 
 
 def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) -> None:
