@@ -202,7 +202,7 @@ class Dialer(Generic[M]):
                 self._begin_link, self._address, self._tls, self._connect_timeout_ms, self._resolver
             )
         except OSError as failure:  # Also TimeoutError.
-            error = failure
+            error = failure.with_traceback(None)  # Or it would form a reference cycle with this frame.
         finally:
             self._attempt = None
             self.port_closed = isinstance(error, ConnectionRefusedError)
@@ -282,5 +282,6 @@ async def connect_to_any(
             resolver.try_last(host, numeric)
             raise
         except OSError as error:
-            errors.append(error)
-    raise min(errors, key=lambda error: isinstance(error, ConnectionRefusedError))
+            errors.append(error.with_traceback(None))
+    errors.sort(key=lambda error: isinstance(error, ConnectionRefusedError))
+    raise errors.pop(0)  # An error that stays in this frame must have no traceback, or they form a cycle.

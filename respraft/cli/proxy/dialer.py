@@ -158,7 +158,10 @@ class Dialer:
                 self._resolver.try_last(host, numeric)
                 failure = failure if isinstance(failure, ServerFailed) else error
         assert failure is not None, "a name has an address, or its lookup fails"
-        raise failure
+        try:
+            raise failure
+        finally:
+            del failure  # Its traceback refers to this frame. A quiet proxy would keep that cycle for hours.
 
     async def _try_names(self, tls: Tls, server: Server, numeric: str, protocol: asyncio.Protocol) -> None:
         errors: list[Exception] = []

@@ -15,6 +15,8 @@ from respraft.net.tls import Outgoing
 from respraft.peer.dialer import Backoff, Dialer, connect_to_any
 from respraft.peer.handshake import Dialing
 from respraft.peer.link import SendingLink, Traffic
+from tests.integration.ports import free_ports
+from tests.support.garbage import no_cycles_with
 from tests.unit.peer.support import (
     SECRET,
     AnyMessage,
@@ -98,6 +100,30 @@ def test_a_connection_that_is_made_too_late_is_replaced() -> None:
         await owner.until_event("up", 2)
         assert (dialer.attempts, dialer.errors) == (2, 1)
         await dialer.close("the test ends", 1.0)
+
+    run_with_nodes(whole)
+
+
+def test_refused_attempts_are_freed_without_the_garbage_collector() -> None:
+    async def whole(_nodes: Nodes) -> None:
+        owner = Owner()
+        dialer = Dialer(
+            peer=2,
+            address=("node.test", *free_ports(1)),
+            new_link=lambda _: SendingLink(
+                handshake=None, owner=dialer, config=peer_config(), codec=codec(), traffic=Traffic()
+            ),
+            receiver=owner,
+            limited_log=LimitedLog(asyncio.get_running_loop().time),
+            backoff=Backoff(rng=random.Random(1), pause_ms_max=1),
+            connect_timeout_ms=60_000,
+            tls=Outgoing(),
+            resolver=Resolver(lambda _: ["127.0.0.1", "127.0.0.2"]),
+        )
+        with no_cycles_with(OSError):
+            dialer.dial()
+            await owner.until_event("dial refused", 2)
+            await dialer.close("the test ends", 1.0)
 
     run_with_nodes(whole)
 

@@ -11,7 +11,8 @@ import uvloop
 from respraft.cli.connection_options import add_tls_options
 from respraft.cli.proxy.dialer import HANDSHAKES_MAX, Dialer, Tls
 from respraft.net.resolver import Resolver
-from tests.integration.ports import LOOPBACK
+from tests.integration.ports import LOOPBACK, free_ports
+from tests.support.garbage import no_cycles_with
 
 
 class Outcome(asyncio.Protocol):
@@ -64,6 +65,12 @@ def test_a_name_may_come_late_and_have_a_dead_address(port: int) -> None:
     assert "DNS lookup of node.test has failed" in dialled(f"node.test:{port}", resolver=resolver)
     known += ["127.0.0.2", LOOPBACK]
     assert dialled(f"node.test:{port}", resolver=resolver) == "connected [1, 1]"
+
+
+def test_a_refused_attempt_is_freed_without_the_garbage_collector() -> None:
+    resolver = Resolver(lambda _: [LOOPBACK, "127.0.0.2"])
+    with no_cycles_with(OSError):
+        assert dialled(f"node.test:{free_ports(1)[0]}", resolver=resolver) == "connection refused"
 
 
 def test_a_silent_host_times_out(port: int) -> None:
