@@ -203,11 +203,22 @@ def _unloaded(config: Config, files: RedisFiles) -> list[str]:
         [*data_dir.glob("*.rdb"), *data_dir.glob("appendonly*")]
     )[:1]
     return [
-        f"this node neither loads {path} nor keeps it current. `respraft import` gets its data, and "
-        "`respraft export` writes current files for Redis"
+        f"{path} has the data from before the swap, and this node does not keep it current. Do not import it "
+        "or use it as a backup. The way back to Redis is in docs/back-to-redis.md"
+        if _predates_swap(data_dir, files, path)
+        else f"this node neither loads {path} nor keeps it current. `respraft import` gets its data, but "
+        "overwrites keys with the same names. `respraft export` writes current files for Redis"
         for path in found
         if path != files.rdb or not DumpFile(config).is_own()
     ]
+
+
+def _predates_swap(data_dir: Path, files: RedisFiles, path: Path) -> bool:
+    """Tell whether the RDB file or the AOF is as the first start has found it."""
+    if not (noted := _noted(data_dir)):
+        return False
+    stamps, parts = files.stamps(), files.aof_parts() if path == files.aof else [path]
+    return all(each.name in noted and stamps.get(each.name) == noted[each.name] for each in parts)
 
 
 def _is_own(path: Path) -> bool:

@@ -186,6 +186,16 @@ def test_a_node_that_has_run_only_warns(tmp_path):
     assert "respraft import" in decide(config_for(tmp_path)).warnings[0]
 
 
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_a_restart_does_not_advise_importing_the_files_from_before_the_swap(tmp_path, appendonly):
+    settings = f'[storage]\nappendonly = "{appendonly}"'
+    put(tmp_path, RDB | AOF)
+    started(tmp_path, settings)
+    warnings = decide(config_for(tmp_path, settings)).warnings
+    assert len(warnings) == 2
+    assert all("before the swap" in each and "respraft import" not in each for each in warnings)
+
+
 def test_a_node_that_has_lost_its_data_does_not_load_the_old_files_again(tmp_path):
     put(tmp_path, RDB)
     started(tmp_path)
