@@ -37,6 +37,7 @@ from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.server.cluster.archiver import Archiver, Confirmed
 from respraft.server.stats import metrics
+from respraft.server.stats.memory import release_free_memory
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin
 from respraft.server.stats.status import DETAIL_CHARACTERS_MAX
@@ -90,6 +91,10 @@ class Host:
 
     async def point_of(self, snapshot: Path, history: str, confirmed_ms: int) -> Point:
         return await asyncio.to_thread(point_of, partial(read_row, snapshot), history, confirmed_ms)
+
+    def release_memory(self) -> None:
+        """Follow a backup, on its thread. Otherwise the process stays as large as in its busiest backup."""
+        release_free_memory()
 
 
 class BackupSchedule:
@@ -297,6 +302,7 @@ class BackupSchedule:
             def write() -> Place:
                 with (place := own.new_file(taken)).create(manifest.size) as file:
                     pack(file, manifest, self._reader(files, stopped))
+                self._host.release_memory()
                 return place
 
             return Saved(await self._unless_aborted(files, write), point)

@@ -88,6 +88,7 @@ class SimulatedHost(Host):
 
     def __init__(self, cluster: "Cluster", node: SimulatedNode) -> None:
         self._cluster, self._node = cluster, node
+        self.releases = 0
         self.loop = _Loop(node)
         consensus: Any = SimpleNamespace(
             config=cluster.config_of(node),
@@ -104,6 +105,9 @@ class SimulatedHost(Host):
         with self.loop.running():
             self.backups = BackupSchedule(consensus, self)
             self._start(self.backups.run())
+
+    def release_memory(self) -> None:
+        self.releases += 1
 
     def stop(self) -> None:
         """Do what SIGTERM does."""

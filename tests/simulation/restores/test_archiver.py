@@ -92,6 +92,12 @@ def test_writes_arrive_each_interval_and_the_first_after_a_quiet_time_within_two
     assert requests["PUT"] == 2
 
 
+def test_free_memory_is_released_after_each_backup_and_not_in_between(world):
+    world.start(interval_s=20)
+    world.wait(30)
+    assert world.cluster.hosts[1].releases == len(world.backups()) == 2
+
+
 def test_a_quiet_node_that_stops_writes_a_last_proof_also_without_a_quorum(world):
     world.start(3)
     world.wait(40)
