@@ -5,6 +5,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pytest
+import redis
+
 from tests.integration.certificates import Files
 from tests.integration.cluster import STEADY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
@@ -72,6 +75,23 @@ def test_the_cluster_follows_the_addresses_that_a_member_announces(steady_cluste
     assert run(cluster, leader, "RAFT.LEADER") == of_leader
     cluster.newcomer(4)
     assert run(cluster, leader, "RAFT.NODE", "ADD", 0, address(cluster, 4)) == [4, "test"]
+
+
+def test_a_node_adds_no_member_before_its_new_addresses_are_stored(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster(nodes=2).start()
+    eventually((cluster.nodes[1].data / "announced.json").exists, what="it has noted its addresses")
+    for node_id in (1, 2):
+        cluster.stop(node_id)
+    path, [port] = cluster.nodes[1].directory / "respraft.toml", free_ports(1)
+    path.write_text(path.read_text().replace("[client]", f'[client]\nannounce = "127.0.0.1:{port}"'))
+    cluster.launch(1)  # Without a quorum, the old addresses stay.
+    eventually(lambda: cluster.log_text(1).count("serves clients on") == 2, what="it listens")
+    add = "RAFT.NODE", "ADD", 3, *[f"127.0.0.1:{each}" for each in free_ports(2)], "INCARNATION", "1"
+    with cluster.client(1) as client, pytest.raises(redis.ResponseError, match=r"INPROG .* new addresses"):
+        client.execute_command(*add)
+    cluster.start(2).wait_ready(1)
+    cluster.newcomer(3)
+    assert run(cluster, 2, "RAFT.NODE", "ADD", 0, address(cluster, 3)) == [3, "test"]
 
 
 def test_a_copy_of_a_member_does_not_take_its_place(make_cluster: ClusterFactory, tmp_path: Path) -> None:

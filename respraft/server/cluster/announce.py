@@ -81,6 +81,7 @@ class Announcer(BusReceiver):
         self._done = self._changed == Addresses()
         self._moving: set[NodeId] = set()  # The peers for which this leader has asked.
         self._logged: dict[NodeId, str] = {}
+        cluster.is_announcing = self._is_announcing
 
     @property
     def unready(self) -> str:
@@ -112,6 +113,9 @@ class Announcer(BusReceiver):
         return own is not None and not (
             self._changed.peer in ("", own.peer) and self._changed.client in ("", own.client)
         )
+
+    def _is_announcing(self) -> bool:
+        return bool(self.unready) and self._differs(self._node.replica.status().raft.configuration)
 
     def _is_stored(self) -> bool:
         applied = self._node.replica.status().applied_configuration

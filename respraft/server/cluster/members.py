@@ -18,7 +18,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.conf_change import Action, MoveMember
+from respraft.replica.conf_change import Action, AddMember, MoveMember
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
@@ -97,6 +97,8 @@ class Cluster:
         self._login = partial(login_of, node)
         self._tasks: set[asyncio.Task[None]] = set()
         self._joining = False
+        self.is_announcing: Callable[[], bool] = lambda: False
+        """Whether this node's new addresses are about to be stored (`announce.py`)."""
 
     def found(self, cluster_id: str) -> Reply:
         """Create a cluster that has only this node. Its default id is `cluster.id`, or a random one."""
@@ -124,6 +126,9 @@ class Cluster:
         """Ask the leader to change the members. `then` makes the reply when it is done."""
         if isinstance(action, MoveMember):
             return self._later(self._move(action, then, identifies=True))
+        if isinstance(action, AddMember) and self.is_announcing():
+            # The new member would wait for this node at its old address, and so block the move for ever.
+            raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
         return self._change(action, then)
 
     def announce(self, action: MoveMember) -> Deferred:
