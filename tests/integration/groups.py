@@ -1,6 +1,7 @@
 """A sharded cluster of real processes: a `Cluster` for each group."""
 
-from contextlib import ExitStack
+import json
+from contextlib import ExitStack, closing
 from itertools import count
 
 import redis
@@ -8,6 +9,7 @@ import redis
 from respraft.cli.shard.groups import create
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Server
+from tests.chaos.proxy import Proxy, Rule
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
@@ -84,3 +86,32 @@ class Sharded:
             raise AssertionError(f"group {by} serves a key of group {number}")
 
         eventually(lambda: all(map(is_known, self[by].living())))
+
+
+class Stoppable(Sharded):
+    """Two groups of one node, of which a test can pause one in the middle of a move."""
+
+    def __init__(self, directory, **options):
+        self._network = network = Proxy(0)
+        super().__init__(directory, nodes=1, between=lambda node: network.open(node.peer_port), **options)
+
+    def __exit__(self, *_):
+        with closing(self._network):
+            super().__exit__()
+
+    def pause_in_move(self, number, plan):
+        """Let group 1 begin a plan, and pause a group when group 2 has the first of many pieces.
+
+        Each piece takes a round trip. So on a slow network, the move stays open for many seconds.
+        """
+        self._network.set([(0, 0)], Rule(delay_s=0.1))  # Links between groups name no nodes.
+        with self[1].client(1) as source, self[2].client(1) as target:
+
+            def move():
+                return json.loads(target.execute_command("RAFT.SHARD", "STATUS"))["map"]["move"]
+
+            source.execute_command("RAFT.SHARD", "PLAN", plan)
+            began = eventually(move)
+            self[number].pause(1)
+        assert began["phase"] == "staged"
+        self._network.heal(reset=False)

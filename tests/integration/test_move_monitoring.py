@@ -7,7 +7,7 @@ import redis
 
 from respraft.keyspace.slots import slot_of
 from tests.integration.eventually import eventually
-from tests.integration.groups import Sharded
+from tests.integration.groups import Stoppable
 from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import prometheus
 from tests.integration.test_alerts import has_data
@@ -23,14 +23,12 @@ PLAN = f'{{"ranges": [{{"first": {SLOT}, "last": {SLOT + 999}, "group": 2}}], "s
 def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
     of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
     with (
-        Sharded(tmp_path, nodes=1, settings={"client": {"park_ms": 200}}) as groups,
+        Stoppable(tmp_path, settings={"client": {"park_ms": 200}}) as groups,
         prometheus(groups.start().create(), tmp_path / "prometheus") as monitor,
         groups[1].client(1) as client,
     ):
         client.sadd(KEY, *range(40_000))  # Many pieces, so that the target can stop between two.
-        client.execute_command("RAFT.SHARD", "PLAN", PLAN)
-        eventually(lambda: 'phase="staged"' in groups[2].http(1, "/metrics")[1])
-        groups[2].pause(1)
+        groups.pause_in_move(2, PLAN)
         with pytest.raises(redis.exceptions.TryAgainError):
             client.sadd(KEY, "late")
         with pytest.raises(redis.exceptions.MovedError):
@@ -55,7 +53,7 @@ def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
         assert "Group 1 8,192 Group 2 8,192 0 16,383" in text
         assert f"Slot {SLOT} moves from group 1 to group 2: cancelled" in text
         assert "Group 1 gives slots to group 2: 1,000 of 1,000 left." in text
-        assert f"The moves wait: group 2: {LOOPBACK}:{groups[2].nodes[1].peer_port}" in text
+        assert f"The moves wait: group 2: {LOOPBACK}:{groups[2].nodes[1].advertised_port}" in text
         assert "--max-pause : 77." in text
 
         client.unlink(KEY)

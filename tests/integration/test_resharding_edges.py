@@ -16,10 +16,11 @@ from respraft.sharding import membership
 from tests.integration import wire
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
-from tests.integration.groups import Sharded
+from tests.integration.groups import Sharded, Stoppable
 from tests.integration.ports import LOOPBACK
 
 SLOT = slot_of(b"a")
+PLAN = json.dumps({"ranges": [{"first": SLOT, "last": SLOT, "group": 2}]})
 
 
 @pytest.fixture
@@ -42,26 +43,21 @@ def map_of(client):
 
 
 def plan_move(source):
-    plan = json.dumps({"ranges": [{"first": SLOT, "last": SLOT, "group": 2}]})
-    assert ask(source, f"RAFT.SHARD PLAN '{plan}'") == [b"OK"]
+    assert ask(source, f"RAFT.SHARD PLAN '{PLAN}'") == [b"OK"]
 
 
-def stall_move(groups, connect):
+def stall_move(groups):
     """Stop the source while it sends its pieces. The target holds all commands for the slot."""
     with groups[1].client(1) as client:
         client.set("{a}key", "old")
         client.rpush("a", *[b"x" * 100] * 50_000)
-    target = connect(groups.port(2))
-    plan_move(connect(groups.port(1)))
-    while map_of(target)["move"] is None:
-        pass
-    groups[1].pause(1)
-    assert map_of(target)["move"]["phase"] == "staged"
+    groups.pause_in_move(1, PLAN)
+    assert 'phase="staged"' in groups[2].http(1, "/metrics")[1]
 
 
 def test_each_pipeline_waits_for_a_stalled_move_and_then_gets_tryagain(tmp_path, connect):
-    with Sharded(tmp_path, nodes=1, settings={"client": {"park_ms": 200}}) as groups:
-        stall_move(groups.start().create("0-16383", "none"), connect)
+    with Stoppable(tmp_path, settings={"client": {"park_ms": 200}}) as groups:
+        stall_move(groups.start().create("0-16383", "none"))
         client = connect(groups.port(2))
         for text in ("SET {a}1 1 | SET {a}2 2", "GET {a}1 | GET {a}2", "MULTI | INCR {a}1 | EXEC"):
             began_s = time.monotonic()
@@ -70,8 +66,8 @@ def test_each_pipeline_waits_for_a_stalled_move_and_then_gets_tryagain(tmp_path,
 
 
 def test_client_caching_concerns_a_read_that_has_waited_for_a_move(tmp_path, connect):
-    with Sharded(tmp_path, nodes=1) as groups:
-        stall_move(groups.start().create("0-16383", "none"), connect)
+    with Stoppable(tmp_path) as groups:
+        stall_move(groups.start().create("0-16383", "none"))
         caching, other = connect(groups.port(2)), connect(groups.port(2))
         ask(caching, "HELLO 3 | CLIENT TRACKING ON OPTIN")
         caching.send("CLIENT CACHING YES | GET {a}key")
