@@ -328,6 +328,10 @@ class Cluster:
         pages = int(Path(f"/proc/{self.pid(node_id)}/statm").read_text().split()[1])
         return pages * os.sysconf("SC_PAGE_SIZE")
 
+    def anonymous_bytes(self, node_id: int) -> int:
+        """Return the part of it that the node has allocated."""
+        return anonymous_bytes(self.pid(node_id))
+
     def client(self, node_id: int, **options: Any) -> redis.Redis:
         """Return a redis-py client of one node that sends each command once and repeats nothing."""
         port = self.nodes[node_id].client_port
@@ -434,6 +438,12 @@ class Cluster:
             f'client = "{LOOPBACK}:{node.client_port}" }},\n'
             for node in map(self.nodes.__getitem__, self._listed)
         )
+
+
+def anonymous_bytes(pid: int) -> int:
+    """Return the memory of a process without the pages of files, which the kernel takes back at any time."""
+    _, resident, of_files, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
+    return (resident - of_files) * os.sysconf("SC_PAGE_SIZE")
 
 
 def merged(*several: Settings) -> Settings:

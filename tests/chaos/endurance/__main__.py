@@ -16,11 +16,11 @@ from pathlib import Path
 from benchmarks.machine import end_servers_on_sigterm
 from benchmarks.soak import MIB, disk_bytes
 from benchmarks.table import markdown
-from respraft.config.memory import resident_bytes
 from tests.chaos import endurance
 from tests.chaos.check import divergences, ugly_lines
 from tests.chaos.endurance.sharded import ShardedRun
 from tests.chaos.endurance.unsharded import UnshardedRun
+from tests.integration.cluster import anonymous_bytes
 
 FAULT_GAP_S = 20
 SAMPLE_S = 5
@@ -60,14 +60,14 @@ def sample(run, backups):
     """Return figures of `GROWTH_MAX`. The first three are means for one node."""
     nodes = [node for group in run.groups for node in group.nodes.values()]
     figures = {
-        "memory MiB": statistics.mean(group.rss_bytes(1) for group in run.groups) / MIB,
+        "memory MiB": statistics.mean(group.anonymous_bytes(1) for group in run.groups) / MIB,
         "descriptors": statistics.mean(descriptors(group.pid(1)) for group in run.groups),
         "disk MiB": statistics.mean(disk_bytes(node.data) for node in nodes) / MIB,
         "backups MiB": disk_bytes(backups) / MIB,
     }
     if run.proxy:
         pid = run.proxy.process.pid
-        figures |= {"proxy MiB": resident_bytes(pid) / MIB, "proxy descriptors": descriptors(pid)}
+        figures |= {"proxy MiB": anonymous_bytes(pid) / MIB, "proxy descriptors": descriptors(pid)}
     return figures
 
 
