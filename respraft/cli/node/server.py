@@ -64,7 +64,7 @@ from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
 from respraft.server.stats.events import EventLog
-from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
+from respraft.server.stats.memory import keep_releasing, limit_allocator, quiet_garbage_collector
 from respraft.server.stats.pins import Pin, make_room
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import Rejoin, set_aside_removed
@@ -424,6 +424,7 @@ async def _start(
         undo.callback(comparing.cancel)
     if server.fingerprint_check is not None:
         undo.callback(asyncio.create_task(server.fingerprint_check.run()).cancel)
+    _in_background(keep_releasing(), undo)
     quiet_garbage_collector()
     metrics.watch_garbage_collector()
     return server, configured

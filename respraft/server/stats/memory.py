@@ -1,10 +1,12 @@
 """The memory of this process: how much there is, and settings for Python's garbage collector and the C
 allocator in a process that is only a server."""
 
+import asyncio
 import ctypes
 import gc
 import os
 import resource
+import time
 from typing import Final
 
 from respraft.config.memory import resident_bytes
@@ -26,6 +28,17 @@ ARENAS: Final = 2
 """Each arena keeps up to `TRIM_BYTES` that its threads have freed, and glibc allows eight for each core. Each
 backup runs on a new thread, so a node would grow until all arenas have had one. Few threads allocate at a
 time, because most need the GIL."""
+
+RELEASE_S: Final = 10.0
+"""How often a node returns free memory to the kernel. By itself, glibc returns only the end of the heap. So a
+process would stay as large as at its busiest moment, and would grow with each busier one."""
+
+RELEASE_BYTES_MAX: Final = 512 << 20
+"""A larger process does not do that by the clock. No thread can allocate meanwhile, and a fragmented heap of
+2 GB takes 150 ms."""
+
+RELEASE_REST: Final = 10_000
+"""The pause after a release is at least this multiple of its processor time."""
 
 _M_TRIM_THRESHOLD: Final = -1  # malloc.h
 _M_MMAP_THRESHOLD: Final = -3
@@ -58,6 +71,17 @@ def release_free_memory() -> None:
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
+
+
+async def keep_releasing() -> None:
+    """Return free memory regularly, until the task is cancelled."""
+    took_s = 0.0
+    while True:
+        await asyncio.sleep(max(RELEASE_S, RELEASE_REST * took_s))
+        began_s = time.thread_time()
+        if resident_bytes() <= RELEASE_BYTES_MAX:
+            release_free_memory()
+        took_s = time.thread_time() - began_s
 
 
 def peak_bytes() -> int:
