@@ -6,6 +6,7 @@ import ctypes
 import gc
 import os
 import resource
+import sys
 import time
 from typing import Final
 
@@ -37,9 +38,14 @@ RELEASE_BYTES_MAX: Final = 512 << 20
 """A larger process does not do that by the clock. No thread can allocate meanwhile, and a fragmented heap of
 2 GB takes 150 ms."""
 
+COLLECTED_OBJECTS_MAX: Final = 1_000_000
+"""With at most this many objects, a garbage collection comes before each release. Closed connections have
+reference cycles, and a quiet node would otherwise gather them for hours, until `GC_THRESHOLDS` is reached."""
+
 RELEASE_REST: Final = 10_000
 """The pause after a release is at least this multiple of its processor time."""
 
+_LIBC: Final = ctypes.CDLL(None)
 _M_TRIM_THRESHOLD: Final = -1  # malloc.h
 _M_MMAP_THRESHOLD: Final = -3
 _M_ARENA_MAX: Final = -8
@@ -51,7 +57,7 @@ def limit_allocator() -> bool:
     Returns:
         False if the C library has no such settings, for example musl.
     """
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    mallopt = getattr(_LIBC, "mallopt", None)
     if mallopt is None:
         return False
     done: int = mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES) & mallopt(_M_TRIM_THRESHOLD, TRIM_BYTES)
@@ -62,13 +68,13 @@ def limit_arenas() -> bool:
     """Set only `ARENAS`, unless the operator has chosen a number. Call this before threads start."""
     if os.environ.get("MALLOC_ARENA_MAX") or "arena_max=" in os.environ.get("GLIBC_TUNABLES", ""):
         return True
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    mallopt = getattr(_LIBC, "mallopt", None)
     return mallopt is not None and bool(mallopt(_M_ARENA_MAX, ARENAS))
 
 
 def release_free_memory() -> None:
     """Return free memory of the C allocator to the kernel."""
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    trim = getattr(_LIBC, "malloc_trim", None)
     if trim is not None:
         trim(0)
 
@@ -80,6 +86,8 @@ async def keep_releasing() -> None:
         await asyncio.sleep(max(RELEASE_S, RELEASE_REST * took_s))
         began_s = time.thread_time()
         if resident_bytes() <= RELEASE_BYTES_MAX:
+            if sys.getallocatedblocks() <= COLLECTED_OBJECTS_MAX:
+                gc.collect()
             release_free_memory()
         took_s = time.thread_time() - began_s
 

@@ -1,5 +1,6 @@
 """Freed memory is used again, or returns to the kernel. By default, glibc would keep it."""
 
+import gc
 import os
 import subprocess
 import sys
@@ -7,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from respraft.server.stats.memory import MMAP_BYTES
+from respraft.server.stats.memory import COLLECTED_OBJECTS_MAX, MMAP_BYTES, release_free_memory
 
 INHERITED: Final = {
     name: value for name, value in os.environ.items() if not name.startswith(("MALLOC_", "GLIBC_"))
@@ -86,3 +87,37 @@ def test_threads_share_their_freed_memory_unless_the_operator_wants_more_arenas(
     assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, MALLOC_ARENA_MAX="") < total // 2
     tunables = "glibc.malloc.arena_max=8"
     assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, GLIBC_TUNABLES=tunables) > total * 3 // 4
+
+
+GARBAGE: Final = """
+import asyncio, gc, weakref
+from respraft.server.stats import memory
+
+class Connection:
+    pass
+
+async def main():
+    memory.RELEASE_S = memory.RELEASE_REST = 0
+    memory.quiet_garbage_collector()
+    kept, closed = [object() for _ in range({objects})], Connection()
+    closed.cycle, alive = closed, weakref.ref(closed)
+    del closed
+    releasing = asyncio.create_task(memory.keep_releasing())
+    for _ in range(3):
+        await asyncio.sleep(0)
+    print(int(alive() is not None))
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_a_few_cycles_are_collected_unless_so_many_objects_live_that_clients_would_wait() -> None:
+    assert kept(GARBAGE.format(objects=0), limit=True) == 0
+    assert kept(GARBAGE.format(objects=COLLECTED_OBJECTS_MAX), limit=True) == 1
+
+
+def test_a_release_leaves_no_garbage() -> None:
+    gc.collect()
+    release_free_memory()
+    assert gc.collect() == 0
