@@ -1,6 +1,5 @@
 """Freed memory is used again, or returns to the kernel. By default, glibc would keep it."""
 
-import gc
 import os
 import subprocess
 import sys
@@ -8,7 +7,7 @@ from typing import Final
 
 import pytest
 
-from respraft.server.stats.memory import COLLECTED_OBJECTS_MAX, MMAP_BYTES, release_free_memory
+from respraft.server.stats.memory import COLLECTED_OBJECTS_MAX, MMAP_BYTES
 
 INHERITED: Final = {
     name: value for name, value in os.environ.items() if not name.startswith(("MALLOC_", "GLIBC_"))
@@ -117,7 +116,15 @@ def test_a_few_cycles_are_collected_unless_so_many_objects_live_that_clients_wou
     assert kept(GARBAGE.format(objects=COLLECTED_OBJECTS_MAX), limit=True) == 1
 
 
+ONE_RELEASE: Final = """
+import gc
+from respraft.server.stats.memory import release_free_memory
+
+gc.collect()
+release_free_memory()
+print(gc.collect())
+"""
+
+
 def test_a_release_leaves_no_garbage() -> None:
-    gc.collect()
-    release_free_memory()
-    assert gc.collect() == 0
+    assert kept(ONE_RELEASE, limit=False) == 0
