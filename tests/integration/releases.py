@@ -26,6 +26,7 @@ COMMITS: Final = {
     "0.3.0": "98a28ed8",
     "0.4.0": "ee27dcd4",
     "0.5.0": "8a5b4b62",
+    "0.6.0": "651b4ae9",
 }
 """The commits of the other releases."""
 
