@@ -66,8 +66,6 @@ def pytest_configure() -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Add the markers that follow from a test's path, and apply --quick."""
     for item in items:
-        if item.get_closest_marker("extra"):
-            item.add_marker("slow")
         if item.nodeid.startswith(PROCESS):
             item.add_marker("process")
             if not item.get_closest_marker("quick"):

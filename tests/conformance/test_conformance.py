@@ -29,7 +29,7 @@ BROKEN_RULES: Final = {
 """Some of the simulator's mutations, and the rule that the model names."""
 
 
-@pytest.mark.parametrize("block", [0, pytest.param(1, marks=pytest.mark.extra)])
+@pytest.mark.parametrize("block", [0, pytest.param(1, marks=pytest.mark.slow)])
 def test_each_step_of_simulated_clusters_is_one_that_raft_allows(block: int) -> None:
     results = [run_seed(seed, ticks=TICKS, kind=RecordedSimulation) for seed in SEEDS[block::BLOCKS]]
     assert [f"seed {each.seed}: {each.failure}" for each in results if each.failure] == []

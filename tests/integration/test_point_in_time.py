@@ -425,8 +425,7 @@ def lasting(client):
 
 
 @pytest.mark.requires_tool("rclone")
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=pytest.mark.extra)])
-def test_seeded_points_have_the_rows_that_the_cluster_had_there(tmp_path, store, step):
+def test_seeded_points_have_the_rows_that_the_cluster_had_there(tmp_path, store):
     """With killed leaders, and a store that is away. At the end come FLUSHALL and the loss of all disks."""
     place, rng, points = f"{BUCKET}/saved", random.Random(56), []
     snapshots = StateDirectories(tmp_path / "snapshots")
@@ -452,8 +451,6 @@ def test_seeded_points_have_the_rows_that_the_cluster_had_there(tmp_path, store,
                     client.config_set("long-command-timeout", 200)
                     with pytest.raises(redis.ResponseError):
                         client.eval("redis.call('INCR', 'long') while true do end", 0)
-            if number % step:
-                continue
             with download.opened(Server(host=LOOPBACK, port=cluster.nodes[node_id].client_port)) as snapshot:
                 points.append(state_in(snapshots.path(snapshot.save(snapshots, int))))
         with cluster.client(1) as client:

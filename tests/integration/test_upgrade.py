@@ -19,8 +19,6 @@ from tests.integration.cluster import PATIENT, REPOSITORY, Cluster, ClusterFacto
 from tests.integration.eventually import eventually
 from tests.integration.releases import COMMITS, FIRST, code_of, contents, open_cluster, plain_client
 
-OLDEST, *BETWEEN, NEWEST = COMMITS
-
 
 def replace_code(cluster: Cluster, code: Path, clients: list[Incrementer], *, kept: int = 0) -> None:
     """Restart each node with other code, the leader last. Clients of a node first go to another one.
@@ -75,9 +73,7 @@ def test_each_release_has_a_commit() -> None:
     assert {path.name for path in FIXTURES.iterdir() if path.name[0].isdigit()} == {*COMMITS, VERSION}
 
 
-@pytest.mark.parametrize(
-    "release", [OLDEST, *(pytest.param(each, marks=pytest.mark.extra) for each in BETWEEN), NEWEST]
-)
+@pytest.mark.parametrize("release", COMMITS)
 def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     release: str, make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:

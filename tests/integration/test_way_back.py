@@ -137,9 +137,7 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
             )
 
 
-held_releases = pytest.mark.parametrize(
-    ("release", "level"), [pytest.param("0.4.0", "4", marks=pytest.mark.extra), ("0.5.0", "5")]
-)
+held_releases = pytest.mark.parametrize(("release", "level"), [("0.4.0", "4"), ("0.5.0", "5")])
 
 
 @pytest.mark.slow

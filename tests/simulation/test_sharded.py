@@ -8,7 +8,7 @@ from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, run_seed
 
 
-@pytest.mark.parametrize("seeds", [2, pytest.param(4, marks=pytest.mark.extra)])
+@pytest.mark.parametrize("seeds", [2, pytest.param(4, marks=pytest.mark.slow)])
 def test_simulated_groups_pass_all_checks(seeds: int) -> None:
     results = [run_seed(seed, ticks=200, kind=ShardedSimulation) for seed in range(seeds)]
     for result in results:
@@ -18,8 +18,8 @@ def test_simulated_groups_pass_all_checks(seeds: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [8, pytest.param(20, marks=pytest.mark.extra)])
-def test_moves_with_faults_at_their_steps_pass_all_checks(seeds: int) -> None:
+def test_moves_with_faults_at_their_steps_pass_all_checks() -> None:
+    seeds = 20
     results = [run_seed(seed, kind=MovingSimulation) for seed in range(seeds)]
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])

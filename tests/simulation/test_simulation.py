@@ -19,8 +19,8 @@ from tests.simulation.simulation import Simulation, run_seed
 
 SEEDS: Final = (
     range(3),
-    pytest.param(range(3, 16), marks=pytest.mark.extra),
-    pytest.param(range(16, 28), marks=pytest.mark.extra),
+    pytest.param(range(3, 16), marks=pytest.mark.slow),
+    pytest.param(range(16, 28), marks=pytest.mark.slow),
 )
 
 SEEDS_THAT_FAILED: Final = (
@@ -28,7 +28,7 @@ SEEDS_THAT_FAILED: Final = (
     2149,  # A follower kept an earlier leader's time, so the log's time jumped when it became leader.
     2420,  # Many unknown outcomes made the search too long. The order of the log now guides it.
     # A new member got 1,400 entries, one or two at a time. The time limit was too short.
-    pytest.param(106603, marks=pytest.mark.extra),
+    pytest.param(106603, marks=pytest.mark.slow),
     300183,  # Three learners had the same problem, with one append of 200 bytes in flight and 8 ms of delay.
     300102,  # A removal was committed after the simulator had listed the members that must answer.
     76,  # The log was compacted while a snapshot was installed, and the leader waited for its receiver.

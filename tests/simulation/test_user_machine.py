@@ -140,7 +140,7 @@ def new_machine(store: StateStore, **_: object) -> UserMachine:
     return WithDatabases(store, machine, fresh=list(pieces_of(machine)), journal_bytes_min=JOURNAL_BYTES)
 
 
-@pytest.mark.parametrize("block", [0, *(pytest.param(block, marks=pytest.mark.extra) for block in (1, 2, 3))])
+@pytest.mark.parametrize("block", [0, *(pytest.param(block, marks=pytest.mark.slow) for block in (1, 2, 3))])
 def test_clusters_with_a_users_state_machine_pass_all_checks(
     block: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,7 +19,7 @@ def assert_ended(cluster, node_id, positions):
     assert all(is_compacted(cluster, node_id, each) for each in positions)
 
 
-@pytest.mark.parametrize("release", [None, pytest.param("0.4.0", marks=pytest.mark.extra), "0.5.0"])
+@pytest.mark.parametrize("release", [None, "0.4.0", "0.5.0"])
 def test_recover_ends_the_positions_that_the_survivor_has_and_lacks(make_cluster, tmp_path, release):
     cluster = make_cluster()
     present = cluster.nodes[1].code
