@@ -6,12 +6,16 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 import redis
 
 from respraft.exit_codes import EXIT_FAILED, EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
 from respraft.net.client import packed
+from respraft.raft.message import KIND_NORMAL, Entry
+from respraft.replica.payload import level_payload
+from respraft.storage.log import open_log
 from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import respraft
 from tests.integration.defects import plant
@@ -143,7 +147,6 @@ def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
         ((int(index) + 1000, term), "it ends at entry"),
         ((index, int(term) + 1), f"has term {term}"),
         ((0, term), "has applied entry 0"),
-        ((int(index) - 2, term), "no commands of clients"),
     ]:
         done = skip(cluster, 1, "--index", wrong[0], "--term", wrong[1], "--yes")
         assert (done.returncode, text in done.stderr) == (EXIT_WRONG, True), done.stderr
@@ -159,6 +162,23 @@ def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
     with cluster.client(1) as client, cluster.client(1, db=3) as other:
         assert client.get("kept") == b"1"
         assert other.mget("text", "harmless") == [b'a "b"\n\xff', b"x"]
+
+
+def test_an_entry_without_commands_of_clients_is_not_skipped(start):
+    """The test appends the entries. A node flushes its state by the clock, so its own may be applied."""
+    cluster = start(1)
+    assert cluster.stop(1) == 0
+    with closing(open_log(cluster.nodes[1].data, 0, "")) as log:
+        last = log.last_index()
+        term = log.term(last)
+        entries = [
+            Entry(last + 1, term, 0, KIND_NORMAL, level_payload(1)),
+            Entry(last + 2, term, 0, KIND_NORMAL, b""),
+        ]
+        log.append(log.hard_state(), entries)
+    for entry, text in zip(entries, ["no commands of clients", "it is empty"], strict=True):
+        done = skip(cluster, 1, "--index", entry.index, "--term", term, "--yes")
+        assert (done.returncode, text in done.stderr) == (EXIT_WRONG, True), done.stderr
 
 
 def test_a_fatal_exception_names_its_entry(start):
