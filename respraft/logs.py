@@ -13,6 +13,8 @@ import traceback
 from collections.abc import Iterator
 from typing import Final
 
+from respraft import output_buffer
+
 LINES: Final = "lines"
 
 _INDENT: Final = "\n    "
@@ -65,8 +67,22 @@ def _lines_of(record: logging.LogRecord) -> Iterator[str]:
             yield from part.strip("\n").split("\n") if part[:1].isspace() else [part.removesuffix("\n")]
 
 
+def buffer_output() -> None:
+    """From now on, neither stdout nor stderr can block this process. The library must not call this."""
+    output_buffer.install(_dropped_notice)
+
+
+def _dropped_notice(count: int) -> str:
+    text = (
+        f"dropped {plural(count, 'line')} here, because this output was blocked or could not be written. "
+        "Check the program or the disk that receives it"
+    )
+    return LineFormat().format(logging.LogRecord("respraft.output", logging.WARNING, "", 0, text, None, None))
+
+
 def log_to_stderr(level: int = logging.INFO) -> None:
     """Write the log to stderr, unless this process has a log already."""
+    buffer_output()
     root = logging.getLogger()
     if not root.hasHandlers():
         stream = logging.StreamHandler(sys.stderr)

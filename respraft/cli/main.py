@@ -43,7 +43,7 @@ from respraft.config.open_files import raise_limit
 from respraft.config.printing import effective, example
 from respraft.config.secrets import others_can_read
 from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
-from respraft.logs import log_to_stderr
+from respraft.logs import buffer_output, log_to_stderr
 from respraft.net.certificates import certificates_of
 from respraft.node.preflight import (
     AddressMissing,
@@ -390,6 +390,11 @@ def _server(arguments: argparse.Namespace) -> int:
         with printing():
             print(example(), end="")
         return 0
+    if not arguments.check:
+        from respraft.server.stats.memory import limit_arenas
+
+        limit_arenas()  # The first line starts a thread.
+        buffer_output()
     config = settings.configuration(arguments)
     with naming_origins(config.origins, config.file):
         check_data_dir(config)
@@ -449,6 +454,7 @@ def _idle(config: Config) -> str:
 def _proxy(arguments: argparse.Namespace) -> int:
     from respraft.cli.proxy.process import serve
 
+    buffer_output()
     return serve(arguments)
 
 

@@ -14,6 +14,7 @@ from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.keyspace.shard_map import Phase, ShardMap
 from respraft.monitoring.large_keys import LargeKeyMonitor
+from respraft.output_buffer import dropped_lines
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NOBODY, NodeId
@@ -109,6 +110,7 @@ class Collector:
         server = self._server
         state = server.replica.status()
         metrics.IS_READY.set(server.check_serving()[0])
+        self._raise(metrics.STDERR_DROPPED_LINES, dropped_lines())
         self._set_raft(state)
         self._set_replica(state)
         self._set_long_commands(state)

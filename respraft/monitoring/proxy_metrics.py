@@ -10,6 +10,7 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Metric, ProcessCollector, generate_latest
 from prometheus_client.registry import Collector
 
+from respraft.output_buffer import dropped_lines
 from respraft.proxy.host import Limits
 from respraft.proxy.proxy import Proxy
 from respraft.proxy.wire import Cause
@@ -99,6 +100,11 @@ FIGURES: Final = (
         "Round trip to each usable node.",
         lambda proxy, _: {node.address: node.round_trip_s for node in proxy.nodes if node.is_usable},
         "address",
+    ),
+    Figure(
+        "respraft_proxy_stderr_dropped_lines_total",
+        "Lines of the log that were dropped, because stderr was blocked or could not be written.",
+        lambda *_: dropped_lines(),
     ),
     Figure(
         "respraft_proxy_build_info", "Always 1. The label is the version.", lambda *_: {VERSION: 1}, "version"

@@ -7,6 +7,7 @@ import os
 import sys
 from typing import Any, Final, NoReturn
 
+from respraft import output_buffer
 from respraft.config.open_files import REMEDY, shares
 from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.replica.feature_level import UnsupportedLevel
@@ -26,6 +27,7 @@ def die(status: int, reason: str) -> NoReturn:
     else:
         _log.critical(reason, exc_info=True)
     logging.shutdown()
+    output_buffer.drain()
     os._exit(status)
 
 

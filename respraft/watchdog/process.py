@@ -28,6 +28,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from respraft import output_buffer
 from respraft.exit_codes import EXIT_STUCK
 from respraft.logs import log_to_stderr
 from respraft.watchdog.activity import RunningStep, step_in
@@ -105,13 +106,10 @@ def sample_of(pid: int, record: Path) -> Sample:
 
 def sample_of_process(pid: int, step: RunningStep | None = None) -> Sample:
     """Return what the main thread of a process does. Raises OSError if the process has ended."""
-    threads: dict[str, list[str]] = {}
-    for path in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(OSError):  # The thread has ended.
-            threads[path.name] = (path / "stat").read_text(errors="replace").rpartition(")")[2].split()
-    if str(pid) not in threads:
+    threads = output_buffer.other_threads(pid)  # Nothing waits for a log on a hung mount.
+    if pid not in threads:
         raise ProcessLookupError(pid)
-    loop = threads[str(pid)]  # The fields of proc(5), from the third one on.
+    loop = threads[pid]  # The fields of proc(5), from the third one on.
     processor_s = (int(loop[11]) + int(loop[12])) / os.sysconf("SC_CLK_TCK")
     return Sample(step, loop[0], processor_s, any(fields[0] in _HELD for fields in threads.values()))
 
@@ -132,9 +130,13 @@ class Reporter:
             self._sockets = listen(self._places)
             _log.warning("this node is %s. %s", stall, stall.advice())
         elif stall is None and before is not None:
-            while self._sockets:
-                self._sockets.pop().close()
+            self.close()
             _log.info("this node continues. It was %s", before)
+
+    def close(self) -> None:
+        """Stop listening."""
+        while self._sockets:
+            self._sockets.pop().close()
 
     def wait(self) -> bool:
         """Answer requests until the next sample is due. Return False if standard input has ended."""
@@ -151,24 +153,30 @@ class Reporter:
 
 def watch(pid: int, record: Path, limit_s: int, places: Sequence[Place]) -> None:
     """Watch a node until it ends. The node holds the other end of standard input. A limit of 0 is none."""
-    stopwatch, reporter = Stopwatch(), Reporter(places)
-    while reporter.wait():
-        sample = sample_of(pid, record)
-        step, stuck_s, stalled_s = sample.step, stopwatch.add(sample), stopwatch.stalled_s
-        reporter.note(Stall(step, int(stalled_s), limit_s) if step and stalled_s >= STALL_S else None)
-        if step is not None and 0 < limit_s <= stuck_s:
-            _end(pid, step, limit_s)
-            return
+    stopwatch = Stopwatch()
+    with contextlib.closing(Reporter(places)) as reporter:  # The exit may wait, but the next node must not.
+        while reporter.wait():
+            sample = sample_of(pid, record)
+            step, stuck_s, stalled_s = sample.step, stopwatch.add(sample), stopwatch.stalled_s
+            reporter.note(Stall(step, int(stalled_s), limit_s) if step and stalled_s >= STALL_S else None)
+            if step is not None and 0 < limit_s <= stuck_s and _end(pid, record, step, limit_s):
+                return
 
 
-def _end(pid: int, step: RunningStep, limit_s: float) -> None:
+def _end(pid: int, record: Path, step: RunningStep, limit_s: float) -> bool:
+    """End the node. False: it has left the step while the watchdog waited for a slow log."""
     _log.critical(
         "this node is stuck for %g s (node.watchdog_s) in %s. The node stops. %s",
         limit_s,
         step.place(),
         step.remedy(),
     )
+    output_buffer.drain()  # In a container, the watchdog ends with the node.
+    now = step_in(record.read_bytes())
+    if now is None or now.number != step.number:
+        return False
     os.kill(pid, EXIT_SIGNAL)
+    return True
 
 
 def main() -> None:

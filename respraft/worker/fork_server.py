@@ -30,6 +30,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from respraft import output_buffer
 from respraft.config.memory import resident_bytes
 from respraft.logs import log_to_stderr
 from respraft.worker.job import work
@@ -201,7 +202,10 @@ def _exit_after(function: Callable[[], None]) -> NoReturn:
     except BaseException:
         traceback.print_exc()
     finally:
-        os._exit(code)
+        try:
+            output_buffer.drain()
+        finally:
+            os._exit(code)
 
 
 def _close_files(*, keep: int) -> None:

@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from respraft.output_buffer import other_threads
 from respraft.worker import fork_server
 from respraft.worker.fork_server import OUT_OF_MEMORY, READY, Settings
 
@@ -65,7 +66,7 @@ class Launcher:
         self._closed = False
         self._stamps = _stamps(_program_files())
         self._pid = 0  # Of the fork server. 0: there is none.
-        if len(list(Path("/proc/self/task").glob("*"))) == 1:
+        if _has_one_thread():
             self._fork()
         else:  # Another thread could hold a lock, which the fork would never release.
             self._spawn()
@@ -172,6 +173,14 @@ class Launcher:
                 "the fork server of the workers has ended, and the files of respraft have changed since the "
                 "node's start. Restart the node"
             )
+
+
+def _has_one_thread() -> bool:
+    """The thread that writes the log does not count, because a fork gets a new lock for it."""
+    try:
+        return len(other_threads(os.getpid())) == 1
+    except OSError:
+        return False
 
 
 def _program_files() -> list[str]:

@@ -22,6 +22,7 @@ LAYERS: Final = (
     "costs",
     "checksum",
     "exit_codes",
+    "output_buffer",
     "logs",
     "watchdog",
     "config",

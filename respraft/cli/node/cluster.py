@@ -47,6 +47,7 @@ from respraft.config.environment import VARIABLES
 from respraft.config.groups import port_offset
 from respraft.config.memory import default_bytes, host_bytes
 from respraft.config.schema import GROUPS_MAX
+from respraft.logs import buffer_output
 from respraft.net.client import Server, ServerFailed, ServerRefused
 
 NODES_MAX: Final = 7
@@ -162,6 +163,7 @@ def run(plan: LaunchPlan, command: Sequence[str] = SERVER_COMMAND) -> int:
         ConfigError: A port is in use, nodes of an earlier start are still running, or the directory contains
             another cluster. Nothing was started.
     """
+    buffer_output()
     _refuse_if_running(plan)
     _refuse_other_groups(plan)
     _refuse_taken_ports(plan)
@@ -564,6 +566,5 @@ def _new_lines(node: _Node) -> list[str]:
 
 
 def _say(text: str) -> None:
-    """Print a line. Ignore a closed terminal, so that the launcher can still stop the nodes."""
-    with contextlib.suppress(OSError):
-        print(text, flush=True)
+    """Print a line. This neither blocks nor fails (`output_buffer.py`), so the nodes can still be stopped."""
+    print(text, flush=True)

@@ -22,7 +22,7 @@ from typing import Final
 
 import uvloop
 
-from respraft import version
+from respraft import output_buffer, version
 from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
@@ -96,6 +96,7 @@ def serve(config: Config) -> int:
     """Run a node until SIGTERM or SIGINT; return the process's exit status. Raises ConfigError."""
     status = _serve(config)
     if status == _AGAIN:
+        output_buffer.drain()
         os.execv(sys.executable, sys.orig_argv)
     return status
 
@@ -138,13 +139,18 @@ def _serve(config: Config) -> int:
 
 def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
     # A load may be ended at any moment. The first process of a container ignores signals without a handler.
-    usual = {number: signal.signal(number, lambda *_: os._exit(EXIT_OK)) for number in _STOP_SIGNALS}
+    usual = {number: signal.signal(number, _end_load) for number in _STOP_SIGNALS}
     try:
         load_if_due(config)
     finally:
         for number, action in usual.items():
             signal.signal(number, action)
     return ConsensusNode(config, partial(_keyspace, config, workers), arithmetic=fingerprint())
+
+
+def _end_load(*_signal: object) -> None:
+    output_buffer.drain()
+    os._exit(EXIT_OK)
 
 
 def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:

@@ -478,6 +478,10 @@ GC_PAUSE_SECONDS: Final = _histogram(
     "Pauses for Python's garbage collector. They should be rare and short.",
     buckets=_LOOP_BUCKETS,
 )
+STDERR_DROPPED_LINES: Final = _counter(
+    "respraft_stderr_dropped_lines_total",
+    "Lines of the log that were dropped, because stderr was blocked or could not be written.",
+)
 BUILD_INFO: Final = _gauge("respraft_build_info", "Always 1. The label is the version.", ["version"])
 BUILD_INFO.labels(VERSION).set(1)
 

@@ -5,12 +5,25 @@ import os
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from respraft.output_buffer import THREAD_NAME
 from respraft.watchdog.activity import Activity, RunningStep
-from respraft.watchdog.process import SAMPLE_S, SLOW_STEP_FACTOR, Reporter, Sample, Stopwatch, sample_of
+from respraft.watchdog.process import (
+    SAMPLE_S,
+    SLOW_STEP_FACTOR,
+    Reporter,
+    Sample,
+    Stopwatch,
+    sample_of,
+    sample_of_process,
+)
 from respraft.watchdog.stall import Stall, listen, place_of_file
+from tests.integration.eventually import eventually
+from tests.integration.forked import state_of
+from tests.support.processes import children_of
 
 STEP = RunningStep(1, 7, 2, "SET", "")
 
@@ -95,6 +108,31 @@ def test_a_paused_process_is_seen_as_held(tmp_path):
         sample = sample_of(process.pid, record)
         process.kill()
     assert (sample.step, sample.state, sample.held) == (STEP._replace(progress=1), "T", True)
+
+
+HUNG_THREAD = """
+import os, pathlib, sys, threading
+
+def hang():  # The parent of a vfork has the state of a wait for the disk.
+    pathlib.Path("/proc/thread-self/comm").write_text(sys.argv[1])
+    os.posix_spawn("/bin/true", ["true"], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 9, sys.argv[2], 0, 0)])
+
+threading.Thread(target=hang).start()
+"""
+
+
+@pytest.mark.parametrize(("name", "held"), [("rocksdb:low", True), (THREAD_NAME, False)])
+def test_a_log_on_a_hung_mount_is_no_excuse_for_a_stuck_node(tmp_path, name, held):
+    os.mkfifo(fifo := tmp_path / "fifo")
+    with subprocess.Popen([sys.executable, "-c", HUNG_THREAD, name, fifo]) as process:
+        try:
+            eventually(lambda: children_of(process.pid))
+            threads = {int(each.name) for each in Path(f"/proc/{process.pid}/task").iterdir()}
+            [thread] = threads - {process.pid}
+            eventually(lambda: (state_of(process.pid), state_of(thread)) == ("S", "D"))
+            assert sample_of_process(process.pid).held == held
+        finally:
+            fifo.write_bytes(b"")
 
 
 def test_the_record_follows_entries_commands_and_their_calls():
