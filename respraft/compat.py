@@ -225,6 +225,12 @@ class Compat:
         self.scripts_count_subscribers: Final = level >= 6
         """Batches can have counts for PUBLISH in scripts (`engine/scripts/subscriber_counts.py`)."""
 
+        # Level 7.
+
+        self.refuses_whole: Final = level >= 7
+        """A refusal that Redis does not have undoes and refuses the whole transaction or script
+        (`ReplyError.refuses_whole`)."""
+
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""
         return level <= max(self.level, 1)

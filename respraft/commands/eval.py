@@ -34,7 +34,7 @@ from respraft.engine.charges import charged_help, spend_on_code
 from respraft.engine.context import Context
 from respraft.engine.executor import CallingContext
 from respraft.engine.scripts.scripting import number_of_keys
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.resp.replies import OK, Reply
 
 _FLAGS: Final = NO_SCRIPT | STALE | SKIP_MONITOR | NO_MANDATORY_KEYS | MOVABLE_KEYS
@@ -116,7 +116,7 @@ def load(ctx: CallingContext, args: Args) -> Reply:
     ctx.executor.scripting.compile(text)
     name = _name_of(text)
     if not ctx.keyspace.scripts.load(name, text, ctx.revision):
-        raise ReplyError("ERR", "the scripts of SCRIPT LOAD take too much space. SCRIPT FLUSH deletes them")
+        raise over_limit("the scripts of SCRIPT LOAD take too much space. SCRIPT FLUSH deletes them")
     return name
 
 

@@ -41,7 +41,7 @@ from respraft.keyspace.system_tables import SystemTable
 from respraft.lua.functions import library_name, not_loadable
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.primitives import BadValue, Reader, encode_string
-from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
+from respraft.resp.errors import ReplyError, over_limit, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, SimpleString
 
 FUNCTIONS_MAX: Final = 200_000
@@ -266,7 +266,7 @@ def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:
     libraries.put(name, _encode(_Stored(code, functions)), ctx.revision)
     most = FUNCTIONS_MAX if ctx.compat.redis_7_4 else FEW_FUNCTIONS
     if len(libraries) > most:
-        raise ReplyError("ERR", f"too many functions: at most {most}. FUNCTION DELETE makes room")
+        raise over_limit(f"too many functions: at most {most}. FUNCTION DELETE makes room")
     return name
 
 

@@ -26,7 +26,7 @@ from respraft.engine.context import Context
 from respraft.engine.executor import CallingContext
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.imports import LEASE_MS
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.resp.replies import OK, Reply, SimpleString
 
 IMPORTS_MAX: Final = 100
@@ -64,7 +64,7 @@ def _subcommand(
 def begin(ctx: Context, _args: Args) -> int:
     """Begin an import, and return its id."""
     if len(ctx.imports.leases) >= IMPORTS_MAX:
-        raise ReplyError("ERR", f"{IMPORTS_MAX} imports are running. Wait until one of them has ended")
+        raise over_limit(f"{IMPORTS_MAX} imports are running. Wait until one of them has ended")
     ctx.imports.renew(ctx.revision, ctx.now_ms)
     return ctx.revision
 

@@ -48,7 +48,7 @@ def admit(
     """
     if database and slots is not None:
         text = "the cluster is sharded now, and has only database 0. Send SELECT 0"
-        return Rejection(ReplyError("ERR", text), None)
+        return Rejection(ReplyError("ERR", text, refuses_whole=True), None)
     if user is not None:
         denial = user.denial(definition, args)
         if denial is not None:

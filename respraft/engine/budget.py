@@ -208,6 +208,8 @@ class Budget:
         self.is_unlimited = False
         self.needs_worker = False
         """Whether the client's command has raised NeedsWorker."""
+        self.is_refused = False
+        """Whether a nested command has raised an error that refuses the client's whole command."""
         self._keyspace: Final = keyspace
         self._rows: Final = keyspace.budget
 
@@ -287,7 +289,7 @@ class Budget:
         """`work_max` is the limit of a command that may not be long."""
         self.is_first_try = self.may_be_long and not self.in_worker
         self.is_unlimited = self.may_be_long and self.in_worker
-        self.needs_worker = self.is_nested = False
+        self.needs_worker = self.is_refused = self.is_nested = False
         self._more_work = self._script_work = self._reserved = 0
         self._reply_bytes = self._nested_reply_bytes = 0
         self.counts_rows = self.compat.charges_rows or not self._is_write
@@ -347,8 +349,8 @@ class Budget:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether the client's command has reached a limit."""
-        return self._work_left < 0 or self._bytes_left < 0 or self.needs_worker
+        """Whether the client's command has reached a limit, or must fail for another reason."""
+        return self._work_left < 0 or self._bytes_left < 0 or self.needs_worker or self.is_refused
 
     def give_up(self) -> NeedsWorker:
         """End a first try. Return the exception for that."""
@@ -359,9 +361,9 @@ class Budget:
         """Return what to raise at a limit that a worker does not have. `error` is the refusal."""
         if self.is_first_try:
             return self.give_up()
-        if not self.compat.long_commands or self.is_unlimited:
-            return error
-        return ReplyError(error.code, f"{error.text}. {_REMEDY}")
+        has_remedy = self.compat.long_commands and not self.is_unlimited
+        text = f"{error.text}. {_REMEDY}" if has_remedy else error.text
+        return ReplyError(error.code, text, refuses_whole=True)
 
     def exhaust(self, limit: int) -> ReplyError:
         """Use up the bytes of the client's command, which has passed this limit. Return its error."""
@@ -543,4 +545,5 @@ class Budget:
         """Take back the charges since a script has begun, because it runs again on this node."""
         self._work_left, used, self._paid_until, self._keyspace.written_bytes, self._written_max, rows = mark
         self._bytes_left, self._calls_left = self._bytes_max - used, FIRST_TRY_CALLS_MAX
+        self.is_refused = False
         self._rows.rewind(rows)

@@ -10,7 +10,8 @@ alone (disk, memory, stack) is not caught, so the node stops before it commits t
 
 If a nested command fails, only its own changes are undone. If it reaches a limit (`budget.py`), the client's
 whole command is undone. It then fails, or leaves no trace and runs again in a worker. An entry stops at its
-budget, and the proposer resubmits the remaining commands.
+budget, and the proposer resubmits the remaining commands. Every other refusal that Redis does not have
+(`ReplyError.refuses_whole`), and a defect, fails the client's whole command too.
 
 The keyspace can change only while the writes of an entry run, and while expired keys are removed. At any
 other time a change raises ReadOnly before it happens.
@@ -152,6 +153,8 @@ class Executor(CommandRunner):
         self._has_held = False  # A write of this entry waits for a move.
         self._ledger: Ledger | None = None  # Of an entry with stamps.
         self._depth = 0  # Wrappers that have called a command, and wait for it.
+        self.in_transaction = False
+        """The commands of a transaction are running."""
         self._number_before = 0  # `Keyspace.number` before the client's command.
         self.on_forget: Callable[[], None] | None = None
         """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
@@ -372,6 +375,10 @@ class Executor(CommandRunner):
         budget, keyspace = self.budget, self._keyspace
         if isinstance(error, OverBudget):
             error = budget.over_rows(error.args[0])
+        if caller is not _CLIENT and self.context.compat.refuses_whole and not budget.is_exhausted:
+            if not isinstance(error, (ReplyError, NestedHeld)):
+                error = self._internal_error(definition, error)
+            budget.is_refused = isinstance(error, ReplyError) and error.refuses_whole
         if keyspace.marks[-1] == FORGOTTEN:
             if caller is not _CLIENT and (self._depth or not budget.is_exhausted):
                 raise CannotUndo(None)  # A caller may go on.
@@ -401,13 +408,15 @@ class Executor(CommandRunner):
             if caller is not _CLIENT:
                 raise error
             error = HELD
-        if isinstance(error, ReplyError):
-            reply = error.caught()
-        else:
-            self._meter.count_internal_error(f"the command {definition.name.decode()}", error)
-            reply = ReplyError("ERR", f"internal error ({type(error).__name__}); nothing was changed")
+        reply = error.caught() if isinstance(error, ReplyError) else self._internal_error(definition, error)
         self.budget.charge_error(reply)
         return reply
+
+    def _internal_error(self, definition: Definition, error: Exception) -> ReplyError:
+        """Count a defect, and return its reply."""
+        self._meter.count_internal_error(f"the command {definition.name.decode()}", error)
+        text = f"internal error ({type(error).__name__}); nothing was changed"
+        return ReplyError("ERR", text, refuses_whole=True)
 
     # The next commands of a list.
 
@@ -754,10 +763,14 @@ class Executor(CommandRunner):
         calls.prefetch(self._keyspace.databases)
         replies: list[Outcome] = []
         position, count = 0, len(commands)
-        while position < count:
-            if position >= calls.fetched:
-                calls.prefetch(self._keyspace.databases, position)
-            position = self._call_next(calls, position, count, _MULTI, replies)
+        self.in_transaction = True
+        try:
+            while position < count:
+                if position >= calls.fetched:
+                    calls.prefetch(self._keyspace.databases, position)
+                position = self._call_next(calls, position, count, _MULTI, replies)
+        finally:
+            self.in_transaction = False
         return replies
 
     def _check_size(self, args: Args) -> None:

@@ -53,7 +53,8 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
     """Return the stored reply of a request. If it is its client's next one, store what `run` returns first.
 
     Raises:
-        ReplyError: The request is malformed or out of order, or its reply is not kept. Nothing is stored.
+        ReplyError: The request is malformed or out of order, its reply is not kept, or its refusal is not
+            final. Nothing is stored.
     """
     client, sequence = args[1], parse_from(args[2], 1, "sequence must be an integer from 1 on")
     if not 1 <= len(client) <= CLIENT_ID_BYTES_MAX:
@@ -83,6 +84,9 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
     try:
         reply = run()
     except ReplyError as limit:
+        # A transaction must fail as a whole. And at TRYAGAIN, a client sends the same number again.
+        if executor.context.compat.refuses_whole and (executor.in_transaction or limit.code == "TRYAGAIN"):
+            raise
         reply = limit.caught()
     executed.add(client, sequence, _stored(reply), revision, slot)
     return reply

@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from respraft.json.text import Spend, parse
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 
 PATH_BYTES_MAX: Final = 16 << 10
 NESTING_MAX: Final = 16
@@ -80,7 +80,7 @@ ROOT: Final = Path((), is_legacy=True)
 def parse_path(text: bytes, spend: Spend) -> Path:
     """Return a path. The charge is the same if it was cached. Raises ReplyError."""
     if len(text) > PATH_BYTES_MAX:
-        raise ReplyError("ERR", f"a JSON path may have {PATH_BYTES_MAX} bytes at most")
+        raise over_limit(f"a JSON path may have {PATH_BYTES_MAX} bytes at most")
     spend(len(text))
     return _cached(text) if len(text) <= CACHED_BYTES_MAX else _parsed(text)
 
@@ -169,7 +169,7 @@ class _Parser:
     def _test(self) -> Condition:
         self._depth += 1
         if self._depth > NESTING_MAX:
-            raise ReplyError("ERR", f"JSON Path error: a filter may be nested {NESTING_MAX} levels deep")
+            raise over_limit(f"JSON Path error: a filter may be nested {NESTING_MAX} levels deep")
         test: Condition
         if self._token("!"):
             test = Logic("!", (self._test(),))

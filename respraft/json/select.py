@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 from respraft.costs import JSON_BYTES_PER_ELEMENT, JSON_VISITS_PER_ELEMENT
 from respraft.json.path import Comparison, Condition, Literal, Logic, Path, Selector
 from respraft.json.text import VALUES_MAX, Spend, is_number
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import over_limit
 
 Place: TypeAlias = tuple[Any, Any]
 """An object and a name, or an array and an index. The root's place is in a list of one value: its *box*."""
@@ -138,4 +138,4 @@ class _Selection:
 
 def _check_count(found: list[Any]) -> None:
     if len(found) > VALUES_MAX:
-        raise ReplyError("ERR", f"a JSON path may select {VALUES_MAX} values at most")
+        raise over_limit(f"a JSON path may select {VALUES_MAX} values at most")

@@ -20,7 +20,7 @@ from respraft.costs import (
     JSON_SLOW_NUMBER_ELEMENTS,
     JSON_VALUES_PER_ELEMENT,
 )
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 
 DOCUMENT_BYTES_MAX: Final = 64 << 20
 VALUES_MAX: Final = 4_000_000
@@ -152,7 +152,7 @@ def _check_size(size: int) -> None:
 
 
 def _too_large(limit: str) -> ReplyError:
-    return ReplyError("ERR", f"a JSON document may have {limit} at most. Divide it among several keys")
+    return over_limit(f"a JSON document may have {limit} at most. Divide it among several keys")
 
 
 def _check(text: bytes, classes: bytes, spend: Spend, compat: Compat) -> int:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from respraft.lua.interpreter import Interpreter
+from respraft.lua.interpreter import Interpreter, compile_error
 from respraft.lua.shebang import FLAGS
 from respraft.lua.state import LIST_AT, SIMPLE, Host
 from respraft.lua.values import to_error, to_reply
@@ -53,7 +53,7 @@ def load(interpreter: Interpreter, code: bytes, host: Host) -> Library:
     name = library_name(code)
     result = interpreter.run_library(code, None, [], 0, host, 0)
     if isinstance(result, bytes):
-        raise to_error(b"ERR Error compiling function: " + result)
+        raise compile_error(b"ERR Error compiling function: ", result)
     if len(result) > SIMPLE and result[1] is False:
         raise to_error(b"ERR Error registering functions: " + result[2])
     values: Any = to_reply(result[LIST_AT:])

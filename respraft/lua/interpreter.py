@@ -24,7 +24,7 @@ from respraft.lua.state import (
 )
 from respraft.lua.strings import LONG_BYTES
 from respraft.lua.values import to_error, to_integer, to_reply, up_to_zero
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.resp.replies import Reply
 
 WORK_MAX: Final = 1_000_000
@@ -59,6 +59,10 @@ KEPT_BYTES_MAX: Final = 6 << 20
 CODE_BYTES_MAX: Final = 1 << 20
 """Compiling takes about 0.2 s for this size."""
 
+_TOO_LONG: Final = b"the code is too long: at most %d bytes" % CODE_BYTES_MAX
+_TOO_COMPLEX: Final = b"function or expression too complex"
+"""Of `lua/sandbox/environment.lua`. Lua's own mistake of this kind begins with its line."""
+
 JUMPS_MAX: Final = 12_000
 """Compiling a chain of these words takes the square of its length (`luaK_concat` in lcode.c): about 0.2 s for
 so many. Code with more of them is too much work, so only a worker compiles it."""
@@ -92,8 +96,7 @@ def too_much_memory() -> ReplyError:
 
 def too_large() -> ReplyError:
     """The script was stopped in a worker, and has changed nothing."""
-    return ReplyError(
-        "ERR",
+    return over_limit(
         f"the script needs too much memory for one string (at most {STRING_BYTES_MAX >> 20} MiB) or for "
         f"its reply ({REPLY_BYTES_MAX >> 20} MiB). It was stopped, and nothing was changed",
     )
@@ -308,7 +311,13 @@ def _is_slow_to_compile(code: bytes) -> bool:
 
 
 def _not_compiled(mistake: bytes) -> ReplyError:
-    return to_error(b"ERR Error compiling script (new function): " + mistake)
+    return compile_error(b"ERR Error compiling script (new function): ", mistake)
+
+
+def compile_error(title: bytes, mistake: bytes) -> ReplyError:
+    """Return the error for code that has a mistake, or that is beyond a limit."""
+    error = to_error(title + mistake)
+    return over_limit(error.text) if mistake in (_TOO_LONG, _TOO_COMPLEX) else error
 
 
 class _GivenUp(OutOfMemory):
@@ -431,7 +440,7 @@ class _Runner:
 
     def _compile(self, code: bytes, *, library: bool) -> Any:
         if len(code) > CODE_BYTES_MAX:
-            return b"the code is too long: at most %d bytes" % CODE_BYTES_MAX
+            return _TOO_LONG
         is_counted = self._compat.charges_lua_operands and not self._limits.is_unlimited
         if is_counted and _is_slow_to_compile(code):
             raise too_much_work()

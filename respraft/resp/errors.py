@@ -23,10 +23,13 @@ class ReplyError(Exception):
     people. Errors with the same code and text are equal.
     """
 
-    def __init__(self, code: str, text: str) -> None:
+    def __init__(self, code: str, text: str, *, refuses_whole: bool = False) -> None:
         super().__init__(f"{code} {text}")
         self.code: Final = code
         self.text: Final = text
+        self.refuses_whole: Final = refuses_whole
+        """Redis would have run the command, so no transaction or script expects this error. If a nested
+        command raises it, the client's whole command is undone, and fails with it."""
 
     def caught(self) -> "ReplyError":
         """Return an error that was raised as a reply to keep.
@@ -139,6 +142,11 @@ def wrong_arity(name: str) -> ReplyError:
     return ReplyError("ERR", f"wrong number of arguments for '{name}' command")
 
 
+def over_limit(text: str) -> ReplyError:
+    """The command is beyond a limit that Redis does not have."""
+    return ReplyError("ERR", text, refuses_whole=True)
+
+
 def too_many_arguments(name: str, most: int) -> ReplyError:
     """`name` is written as for `wrong_arity`."""
     text = f"too many arguments for '{name}' command: at most {most}. Split it into several commands"
@@ -147,7 +155,7 @@ def too_many_arguments(name: str, most: int) -> ReplyError:
 
 def too_big(most: int) -> ReplyError:
     """The command would look at more data, or build more, than a node can do at a time."""
-    return ReplyError("ERR", f"command needs too much data, more than {most >> 20} MiB. Use several commands")
+    return over_limit(f"command needs too much data, more than {most >> 20} MiB. Use several commands")
 
 
 def unknown_command(name: bytes, arguments: Sequence[bytes]) -> ReplyError:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, TypeAlias
 
 from respraft.costs import DECIMAL_ELEMENTS, QUERY_TOKEN_ELEMENTS, TEXT_BYTES_PER_ELEMENT
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.search import arithmetic
 from respraft.search.arguments import shown
 from respraft.search.functions import FUNCTIONS
@@ -76,7 +76,7 @@ def compiled(
 ) -> Expression:
     """Return a function of a row, which charges its work. `use` gets each property. Raises ReplyError."""
     if len(text) > EXPRESSION_BYTES_MAX:
-        raise ReplyError("ERR", f"an expression may have {EXPRESSION_BYTES_MAX} bytes at most")
+        raise over_limit(f"an expression may have {EXPRESSION_BYTES_MAX} bytes at most")
     work.spend(len(text) // TEXT_BYTES_PER_ELEMENT + text.count(b"\\") // 4)
     parser = _Parser(text, parameters, use, work)
     expression = parser.expression(_OR)
@@ -105,7 +105,7 @@ class _Parser:
         """Parse operands and the operators of at least this strength. Those apply from left to right."""
         self._depth += 1
         if self._depth > NESTING_MAX:
-            raise ReplyError("ERR", f"an expression may be nested {NESTING_MAX} levels deep")
+            raise over_limit(f"an expression may be nested {NESTING_MAX} levels deep")
         first, work = self._operand(), self._work
         rest: list[tuple[bytes, Expression]] = []
         while self._kind == "sign" and (strength := _STRENGTHS.get(self._token, -1)) >= weakest:

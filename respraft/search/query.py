@@ -30,7 +30,7 @@ from respraft.costs import (
     STEM_ELEMENTS,
     TEXT_BYTES_PER_ELEMENT,
 )
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.search import stems, vectors
 from respraft.search.arguments import as_count, as_number, shown, unknown
 from respraft.search.arithmetic import METRES, is_point
@@ -155,7 +155,7 @@ class QueryParser:
 
     def parse(self, text: bytes) -> Query:
         if len(text) > QUERY_BYTES_MAX:
-            raise ReplyError("ERR", f"a query may have {QUERY_BYTES_MAX} bytes at most. Use PARAMS")
+            raise over_limit(f"a query may have {QUERY_BYTES_MAX} bytes at most. Use PARAMS")
         self._spend(len(text) // TEXT_BYTES_PER_ELEMENT + text.count(b"\\") // 4)
         self._text, self._at = text, 0
         found = self._expression() if text.strip() else NOTHING
@@ -226,7 +226,7 @@ class QueryParser:
     def _operand(self) -> _Operand:
         self._depth += 1
         if self._depth > NESTING_MAX:
-            raise ReplyError("ERR", f"a query may be nested {NESTING_MAX} levels deep")
+            raise over_limit(f"a query may be nested {NESTING_MAX} levels deep")
         self._skip(self._noise)
         found: _Operand
         if not self._peek_number() and self._takes(b"-"):
@@ -329,7 +329,7 @@ class QueryParser:
         if self._is_whole and (fuzzy := self._match(_FUZZY)):
             word = as_term(self._term(fuzzy[2]), keeps_case=False)
             if len(word) > FUZZY_BYTES_MAX:
-                raise ReplyError("ERR", f"a fuzzy word may have {FUZZY_BYTES_MAX} bytes at most")
+                raise over_limit(f"a fuzzy word may have {FUZZY_BYTES_MAX} bytes at most")
             return self._as_text(joined(Or, [Fuzzy(field, word, len(fuzzy[1])) for field in fields]))
         found = self._peek_term()
         if found is None:

@@ -6,7 +6,7 @@ import msgspec
 
 from respraft.json.path import parse_path
 from respraft.json.text import Spend
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.search import vectors
 from respraft.search.arguments import Arguments, as_count, as_number, shown, unknown
 from respraft.search.words import STOP_WORDS, folded
@@ -106,7 +106,7 @@ class Schema(msgspec.Struct, omit_defaults=True):
 def parse_schema(args: list[bytes], spend: Spend, *, is_ranked: bool = True) -> Schema:
     """Parse what follows the name in FT.CREATE. Raises ReplyError."""
     if sum(map(len, args)) > SCHEMA_BYTES_MAX:
-        raise ReplyError("ERR", f"the definition of an index may have {SCHEMA_BYTES_MAX} bytes at most")
+        raise over_limit(f"the definition of an index may have {SCHEMA_BYTES_MAX} bytes at most")
     spend(4 * len(args))
     schema, rest = Schema(is_ranked=is_ranked), Arguments(args)
     while not rest.one_of(b"SCHEMA"):
@@ -122,7 +122,7 @@ def parse_schema(args: list[bytes], spend: Spend, *, is_ranked: bool = True) -> 
         names.add(field.name)
         schema.fields.append(field)
     if len(names) > FIELDS_MAX or len(schema.prefixes) > PREFIXES_MAX:
-        raise ReplyError("ERR", f"an index may have {FIELDS_MAX} fields and {PREFIXES_MAX} prefixes at most")
+        raise over_limit(f"an index may have {FIELDS_MAX} fields and {PREFIXES_MAX} prefixes at most")
     return schema
 
 

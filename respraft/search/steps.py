@@ -12,7 +12,7 @@ from itertools import product
 from math import prod
 from typing import Any, Final
 
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.search.arguments import Arguments, shown
 from respraft.search.expressions import Expression, compiled
 from respraft.search.reducers import Reducer, parse_reducer
@@ -160,7 +160,7 @@ class Steps:
             case _:
                 return False
         if len(self._plans) > STEPS_MAX:
-            raise ReplyError("ERR", f"a command may have {STEPS_MAX} steps at most")
+            raise over_limit(f"a command may have {STEPS_MAX} steps at most")
         return True
 
     def limit_by_default(self, count: int) -> None:

@@ -35,7 +35,7 @@ from respraft.json.path import ROOT, Path, parse_path
 from respraft.json.select import Place
 from respraft.json.text import Spend, Style, compact, is_number, load, normalized, parse, styled
 from respraft.keyspace.rows.record import JSON
-from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
+from respraft.resp.errors import ReplyError, over_limit, syntax_error, wrong_arity
 from respraft.resp.replies import OK, ByProtocol, Reply, SimpleString
 
 STYLE_BYTES_MAX: Final = 256
@@ -108,7 +108,7 @@ def get(ctx: Context, args: Args) -> bytes | None:
         word = arg.upper()
         if word in _STYLE_OPTIONS and (text := next(rest, None)) is not None:
             if len(text) > STYLE_BYTES_MAX:
-                raise ReplyError("ERR", f"{word.decode()} may have {STYLE_BYTES_MAX} bytes at most")
+                raise over_limit(f"{word.decode()} may have {STYLE_BYTES_MAX} bytes at most")
             style[word] = text
         elif word == b"FORMAT" and ctx.compat.json_of_redis_8_8 and (text := next(rest, None)) is not None:
             if text.upper() != b"STRING":

@@ -32,7 +32,7 @@ from respraft.keyspace.indexes import (
 )
 from respraft.keyspace.rows.budget import NO_STEPS_MAX
 from respraft.keyspace.rows.record import PLACES, place_of
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, over_limit
 from respraft.resp.replies import OK, ByProtocol, Reply, SetReply
 from respraft.search.arguments import shown, unknown
 from respraft.search.schema import TAG, TEXT, VECTOR, Field, Schema, parse_schema
@@ -147,14 +147,14 @@ def create(ctx: Context, args: Args) -> Reply:
     indexes = indexes_of(ctx.data)
     assert indexes is not None, "it has the new one"
     if len(indexes.by_name) > INDEXES_MAX:
-        raise ReplyError("ERR", f"a database may have {INDEXES_MAX} indexes at most. Drop some")
+        raise over_limit(f"a database may have {INDEXES_MAX} indexes at most. Drop some")
     ctx.budget.spend(len(indexes.by_prefix))
     work, own = work_of(ctx), tuple(schema.prefixes)
     for prefix in [each for each in indexes.by_prefix if each.startswith(own)]:
         work.spend_on_length(indexes.covering_steps(prefix) // STEPS_PER_ELEMENT)
         if len(indexes.covering(prefix)) > OVERLAPPING_MAX:
             text = f"a key may be in {OVERLAPPING_MAX} indexes at most. Give each index a PREFIX of its own"
-            raise ReplyError("ERR", text)
+            raise over_limit(text)
     if not is_complete:  # So a transaction or a script can search a small database at once.
         quarantine = cast(CallingContext, ctx).executor.quarantine
         has_bad_document = quarantine is not None and quarantine.has(DOCUMENT, ctx.now_ms)
@@ -242,7 +242,7 @@ def aliasadd(ctx: Context, args: Args) -> Reply:
         raise ReplyError("Alias", "already exists")
     aliases = (*index.definition.aliases, alias)
     if len(aliases) > ALIASES_MAX:
-        raise ReplyError("ERR", f"an index may have {ALIASES_MAX} aliases at most")
+        raise over_limit(f"an index may have {ALIASES_MAX} aliases at most")
     _set_aliases(ctx, index, aliases)
     return OK
 
@@ -352,7 +352,7 @@ def _may_use(ctx: Context, args: Args, schema: Schema) -> bool:
 
 def _new_name(name: bytes) -> bytes:
     if not 0 < len(name) <= NAME_BYTES_MAX:
-        raise ReplyError("ERR", f"the name of an index or alias must have 1 to {NAME_BYTES_MAX} bytes")
+        raise over_limit(f"the name of an index or alias must have 1 to {NAME_BYTES_MAX} bytes")
     return name
 
 

@@ -11,7 +11,7 @@ from respraft.costs import ARGUMENT_BYTES_PER_ELEMENT
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.context import Context
-from respraft.resp.errors import Held, ReplyError
+from respraft.resp.errors import Held, ReplyError, over_limit
 from respraft.search import stems
 from respraft.search.arguments import Arguments, shown, unknown
 from respraft.search.nodes import EVERYTHING
@@ -111,13 +111,15 @@ class Request:
         ctx, name = self.ctx, shown(self.index.name)
         if scores and not self.schema.is_ranked:
             text = f"the index {name} has no scores, because it is from before feature level 5"
-            raise ReplyError("ERR", f"{text}. Drop it with FT.DROPINDEX, without DD, and create it again")
+            raise over_limit(f"{text}. Drop it with FT.DROPINDEX, without DD, and create it again")
         if scores and self._scorer != SCORER:
-            raise ReplyError("ERR", f"SCORER {shown(self._scorer)} is refused: respraft has only BM25STD")
+            raise over_limit(f"SCORER {shown(self._scorer)} is refused: respraft has only BM25STD")
         if not self.index.definition.is_complete:
             # The connection sends a client's own read again for a while.
             text = f"the index {name} is being built. Wait until FT.INFO has 0 for indexing"
-            raise ReplyError("TRYAGAIN", text) if ctx.is_write or ctx.budget.is_nested else Held(False, text)
+            if ctx.is_write or ctx.budget.is_nested:
+                raise ReplyError("TRYAGAIN", text, refuses_whole=True)
+            raise Held(False, text)
         self.matcher = Matcher(ctx, self.index, self._args, self.work)
         self.matcher.scores = scores
 

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from typing import Final
 
 from respraft.costs import GLOB_STEPS_PER_ELEMENT, PATTERN_BYTES_PER_ELEMENT
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import over_limit
 
 PATTERN_BYTES_MAX: Final = 16 * 1024
 """Length of a pattern. To compile the longest one takes 20 ms."""
@@ -65,7 +65,7 @@ def compile_glob(
         if steps > GLOB_STEPS_PER_ELEMENT and spend is not None:
             spend(steps // GLOB_STEPS_PER_ELEMENT)
         if steps_left < 0 and has_limit:
-            raise ReplyError("ERR", "pattern takes too many steps on the keys of this database")
+            raise over_limit("pattern takes too many steps on the keys of this database")
         return matcher.matches(key)
 
     return matches
@@ -101,7 +101,7 @@ class PatternMatcher:
             ReplyError: The pattern is too long.
         """
         if len(pattern) > PATTERN_BYTES_MAX:
-            raise ReplyError("ERR", f"pattern is longer than {PATTERN_BYTES_MAX} bytes")
+            raise over_limit(f"pattern is longer than {PATTERN_BYTES_MAX} bytes")
         segments = _segments(pattern)
         self._fullmatch = re.compile(_to_expression(segments), re.DOTALL).fullmatch
         self._of_empty = not pattern

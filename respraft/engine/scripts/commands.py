@@ -48,9 +48,8 @@ def _time(ctx: Context, _args: Args) -> Reply:
 
 def _info(ctx: Context, args: Args) -> Reply:
     if any(section.lower() not in _WITH_SERVER for section in args[1:]):
-        raise ReplyError(
-            "ERR", "a script can call only INFO server, because the other sections differ between nodes"
-        )
+        text = "a script can call only INFO server, because the other sections differ between nodes"
+        return ReplyError("ERR", text, refuses_whole=True)  # It is not raised, so that a script can catch it.
     mode = b"standalone" if ctx.keyspace.slots is None else b"cluster"
     return Verbatim("txt", _SERVER % (ctx.compat.redis_version.encode(), mode))
 
@@ -72,7 +71,7 @@ _AT_ALL_LEVELS: Final = {
     b"TIME": Definition(name=b"TIME", arity=1, kind=Kind.LOCAL, flags=UNMETERED | DRAWS, function=_time),
 }
 
-_INFO: Final = Definition(name=b"INFO", arity=-1, kind=Kind.LOCAL, function=_info, work=1, work_each=1)
+INFO: Final = Definition(name=b"INFO", arity=-1, kind=Kind.LOCAL, function=_info, work=1, work_each=1)
 
 _OF_REDIS_7_4: Final = {
     b"WAIT": Definition(name=b"WAIT", arity=3, kind=Kind.LOCAL, flags=UNMETERED, function=_wait),
@@ -85,5 +84,5 @@ def own_command(name: bytes, compat: Compat) -> Definition | None:
     if name in _AT_ALL_LEVELS:
         return _AT_ALL_LEVELS[name]
     if name == b"INFO":
-        return _INFO if compat.scripts_call_info else None
+        return INFO if compat.scripts_call_info else None
     return _OF_REDIS_7_4.get(name) if compat.redis_7_4 else None

@@ -40,7 +40,7 @@ from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.effects import DENIALS, KEY_READS
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.resolver import CommandResolver
-from respraft.engine.scripts.commands import own_command
+from respraft.engine.scripts.commands import INFO, own_command
 from respraft.engine.scripts.observations import Observations
 from respraft.engine.slot_check import CROSSSLOT
 from respraft.keyspace.rows.ordered_map import FORGOTTEN
@@ -189,6 +189,7 @@ class Scripting:
         self._read_only = False
         self._is_speculative = False
         self._has_written = False
+        self._own_refusal: ReplyError | None = None  # The last one that it can catch, and that Redis lacks.
         self._one_slot: list[int] | None = None  # Gets the slot of its first key. None: it may use several.
         self._declared_slots = 0
 
@@ -324,7 +325,7 @@ class Scripting:
             self._keep_to_slot(script_flags(text), args[3 : 3 + keys])
         self._begin(read_only=must_read or script.read_only)
         try:
-            return self.interpreter.run(script, args[3:], keys, self, self._seed())
+            return self._whole(self.interpreter.run(script, args[3:], keys, self, self._seed()))
         except (ReplyError, _Exhausted) as error:
             raise self._failure(error) from None
         except (NeedsLogEntry, NeedsSeed):
@@ -341,7 +342,8 @@ class Scripting:
         self._begin(read_only="no-writes" in flags)
         try:
             seed = self._seed()
-            return functions.call(self.interpreter, code, name, args[3:], keys, self, seed, report=report)
+            reply = functions.call(self.interpreter, code, name, args[3:], keys, self, seed, report=report)
+            return self._whole(reply)
         except (ReplyError, _Exhausted) as error:
             raise self._failure(error) from None
         except (NeedsLogEntry, NeedsSeed):
@@ -381,6 +383,16 @@ class Scripting:
         self._read_only = read_only
         self._is_speculative = not read_only and not ctx.is_write
         self._has_written = False
+        self._own_refusal = None
+
+    def _whole(self, reply: Reply) -> Reply:
+        """Return the reply of a script. Raise a refusal that Redis lacks, which undoes the script."""
+        refusal = self._own_refusal
+        if refusal is None or not self._ctx.compat.refuses_whole:
+            return reply
+        if isinstance(reply, ReplyError) and str(reply).startswith(str(refusal)):
+            raise ReplyError(reply.code, reply.text, refuses_whole=True)
+        return reply
 
     def _failure(self, error: Exception, *, is_load: bool = False) -> Exception:
         """Return what to raise for a run that has failed."""
@@ -491,19 +503,24 @@ class Scripting:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
         definition = self._resolver.find(args) or own_command(name.upper(), ctx.compat)
         if definition is None:
-            return _refuse(args, ctx.compat)
+            refusal = _refuse(args, ctx.compat)
+            if refusal.refuses_whole:
+                self._own_refusal = refusal
+            return refusal
         if self._is_speculative and (definition.flags & DRAWS or (name.upper() == b"XREAD" and b"+" in args)):
             raise NeedsLogEntry  # Only reads know the id `+`.
         try:
             reply = self._executor.call_for_script(definition, args)
         except ReplyError as error:
-            if ctx.budget.may_be_long:
+            if ctx.budget.may_be_long or ctx.budget.is_refused:
                 raise _Exhausted(error) from None
             if self._is_speculative and ctx.budget.is_out_of_bytes and not ctx.compat.charges_rows:
                 raise NeedsLogEntry from None  # A log entry does not count all of these bytes.
             if ctx.compat.scripts_share_work and ctx.budget.is_exhausted:
                 self.interpreter.take_work(TOO_MANY_UNITS)  # So the script cannot go on, and changes nothing.
             raise
+        if definition is INFO and isinstance(reply, ReplyError) and reply.refuses_whole:
+            self._own_refusal = reply
         debt = ctx.budget.take_script_debt()
         if debt:
             self.interpreter.take_work(debt)
@@ -523,6 +540,7 @@ class Scripting:
         ctx.budget.rewind(start.charges)
         ctx.rewind_random(start.draws)
         self.writes_checksum = start.writes_checksum
+        self._own_refusal = None
         if self._one_slot is not None:
             del self._one_slot[self._declared_slots :]
 
@@ -606,7 +624,8 @@ def _refuse(args: Args, compat: Compat) -> ReplyError:
     arity = facts[name]["arity"]
     if as_redis and (len(args) < -arity or len(args) != arity > 0):
         return _wrong_number()
-    return not_allowed_inside()
+    refusal = not_allowed_inside()
+    return ReplyError(refusal.code, refusal.text, refuses_whole="noscript" not in facts[name]["flags"])
 
 
 def _wrong_number() -> ReplyError:
