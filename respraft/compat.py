@@ -230,6 +230,8 @@ class Compat:
         self.refuses_whole: Final = level >= 7
         """A refusal that Redis does not have undoes and refuses the whole transaction or script
         (`ReplyError.refuses_whole`)."""
+        self.reports_critical_disks: Final = level >= 7
+        """There is SHORTAGE CRITICAL (`engine/disk_full.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

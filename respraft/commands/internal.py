@@ -3,7 +3,7 @@
 * CONFIG SET changes replicated settings (`keyspace/settings.py`). A client's CONFIG SET is a local command,
   because it may also change settings of the node (`server/commands/config.py`). Both use the checks here.
 * ACL SETUSER, DELUSER and LOAD change the replicated users, on behalf of the local commands of those names.
-* SHORTAGE BEGIN and END record that the disk of a node is full (`engine/disk_full.py`).
+* SHORTAGE BEGIN, CRITICAL and END record that the disk of a node is full (`engine/disk_full.py`).
 * UPKEEP does the work on an index, or the expiry, that needs a worker (`engine/long/upkeep.py`).
 * SCRIPT KILL and FUNCTION KILL are local commands. But transactions of earlier releases may contain them.
 """
@@ -24,7 +24,7 @@ from respraft.engine.acl.rules import (
 from respraft.engine.acl.users import CONFIGURED_PASSWORD, DEFAULT
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.disk_full import LASTS_MS
+from respraft.engine.disk_full import report
 from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
 from respraft.engine.executor import CallingContext
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
@@ -177,7 +177,14 @@ def load_users(ctx: Context, args: Args) -> SimpleString:
 @command("SHORTAGE|BEGIN", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def begin(ctx: Context, args: Args) -> SimpleString:
     """Record that the disk of a node is nearly full: SHORTAGE BEGIN node."""
-    ctx.keyspace.shortages.put(args[2], b"%d" % (ctx.now_ms + LASTS_MS), ctx.revision)
+    ctx.keyspace.shortages.put(args[2], report(ctx.now_ms, is_critical=False), ctx.revision)
+    return OK
+
+
+@command("SHORTAGE|CRITICAL", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL, level=7)
+def critical(ctx: Context, args: Args) -> SimpleString:
+    """Record that a node has less than half of its reserve: SHORTAGE CRITICAL node."""
+    ctx.keyspace.shortages.put(args[2], report(ctx.now_ms, is_critical=True), ctx.revision)
     return OK
 
 

@@ -128,6 +128,7 @@ class Context:
         self.subscriber_counts: EntryCounts | None = None
         """Of the present entry, for its scripts."""
         self.in_script = False
+        self.in_transaction = False
         self.may_pause = False
         """The reads of a turn are running, which can continue in a later turn (`long/sliced_reads.py`)."""
         self.effects: Final = Effects()

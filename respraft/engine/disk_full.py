@@ -4,6 +4,17 @@ Every node executes every write, so one full disk would stop that node. A node w
 this through the log, repeatedly (`server/stats/disk.py`). Then all nodes refuse the same commands: those with
 the flag DENY_OOM, as Redis does at `maxmemory`. Reads and deletions go on.
 
+A transaction or script runs whole, or is refused whole (`Compat.refuses_whole`):
+
+    transaction                it is refused if any part of it is
+    script without flags       as in Redis, it may add data once it has called a write, such as LPOP.
+                               Before that, it gets an error that it can catch
+    script with `allow-oom`    it may add data
+    any other script           it is undone when it adds data. Redis would not even begin it
+
+So scripts can still fill the disk. Therefore a node with less than half of its reserve reports that its
+shortage is *critical*. Then each script that would go on to add data is undone.
+
 If that node is gone, the leader ends its report. Besides, a report expires by the log's time.
 """
 
@@ -18,14 +29,23 @@ from respraft.resp.replies import Reply
 LASTS_MS: Final = 60_000
 """How long a report lasts."""
 
+_CRITICAL: Final = b" critical"
 
-def full_node(shortages: SystemTable, log_time_ms: int) -> bytes | None:
-    """Return a node whose disk is nearly full, or None."""
+
+def report(now_ms: int, *, is_critical: bool) -> bytes:
+    """Return what the table of shortages has for a node."""
+    return b"%d%b" % (now_ms + LASTS_MS, _CRITICAL if is_critical else b"")
+
+
+def full_node(shortages: SystemTable, log_time_ms: int, *, critical: bool = False) -> bytes | None:
+    """Return a node whose disk is nearly full, or None. `critical`: only one that has reported that."""
     if not len(shortages):  # Each log entry asks, and an iteration would seek in RocksDB.
         return None
     for node in shortages.names():
-        until_ms = shortages.get(node)
-        if until_ms is not None and int(until_ms) > log_time_ms:
+        stored = shortages.get(node)
+        if stored is None or (critical and not stored.endswith(_CRITICAL)):
+            continue
+        if int(stored.removesuffix(_CRITICAL)) > log_time_ms:
             return node
     return None
 
@@ -35,13 +55,19 @@ def adds_data(definition: Definition) -> bool:
     return definition.flags & (DENY_OOM | CALLS) == DENY_OOM
 
 
-def _refuse(ctx: Context, _args: Args) -> Reply:
+def no_room(ctx: Context) -> ReplyError:
+    """Return the error for a command that adds data."""
     node = full_node(ctx.keyspace.shortages, ctx.log_time_ms) or b"?"
-    raise ReplyError(
+    return ReplyError(
         "OOM",
         f"command not allowed: the disk of node {node.decode()} is nearly full. Delete data, or give it more "
         "room",
+        refuses_whole=True,
     )
+
+
+def _refuse(ctx: Context, _args: Args) -> Reply:
+    raise no_room(ctx)
 
 
 NO_ROOM: Final = Definition(

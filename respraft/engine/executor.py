@@ -41,7 +41,7 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context, ExpiryAhead
-from respraft.engine.disk_full import NO_ROOM, full_node
+from respraft.engine.disk_full import NO_ROOM, full_node, no_room
 from respraft.engine.effects import DENIALS
 from respraft.engine.ledger import UNRUN, Ledger
 from respraft.engine.long.entry_reads import EntryReads
@@ -153,8 +153,6 @@ class Executor(CommandRunner):
         self._has_held = False  # A write of this entry waits for a move.
         self._ledger: Ledger | None = None  # Of an entry with stamps.
         self._depth = 0  # Wrappers that have called a command, and wait for it.
-        self.in_transaction = False
-        """The commands of a transaction are running."""
         self._number_before = 0  # `Keyspace.number` before the client's command.
         self.on_forget: Callable[[], None] | None = None
         """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
@@ -514,6 +512,9 @@ class Executor(CommandRunner):
         context.subscriber_counts = EntryCounts(counts) if counts else None
         first, self._has_held = keyspace.revisions.for_writes(index, time_ms, len(commands)), False
         resolver.is_disk_full = full_node(keyspace.shortages, time_ms) is not None
+        resolver.is_disk_critical = (
+            resolver.is_disk_full and full_node(keyspace.shortages, time_ms, critical=True) is not None
+        )
         self.budget.shared.begin_entry(context.compat)
         self.scripting.writes_checksum = 0
         writes = resolver.resolve(commands, databases)
@@ -763,15 +764,27 @@ class Executor(CommandRunner):
         calls.prefetch(self._keyspace.databases)
         replies: list[Outcome] = []
         position, count = 0, len(commands)
-        self.in_transaction = True
+        context.in_transaction = True
         try:
+            if self.resolver.is_disk_full and context.compat.refuses_whole:
+                self._check_room(calls)
             while position < count:
                 if position >= calls.fetched:
                     calls.prefetch(self._keyspace.databases, position)
                 position = self._call_next(calls, position, count, _MULTI, replies)
+        except ReplyError as error:
+            if error.code != "OOM":
+                raise
+            raise ReplyError("EXECABORT", f"Transaction discarded because of: {error}") from None
         finally:
-            self.in_transaction = False
+            context.in_transaction = False
         return replies
+
+    def _check_room(self, calls: Calls) -> None:
+        """Refuse a transaction that adds data before it does any work. Scripts and wrappers show it later."""
+        for definition in calls.definitions:
+            if definition is NO_ROOM:
+                raise no_room(self.context)
 
     def _check_size(self, args: Args) -> None:
         """Send a large transaction to a worker before it is decoded, or refuse it."""

@@ -85,7 +85,8 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
         reply = run()
     except ReplyError as limit:
         # A transaction must fail as a whole. And at TRYAGAIN, a client sends the same number again.
-        if executor.context.compat.refuses_whole and (executor.in_transaction or limit.code == "TRYAGAIN"):
+        context = executor.context
+        if context.compat.refuses_whole and (context.in_transaction or limit.code == "TRYAGAIN"):
             raise
         reply = limit.caught()
     executed.add(client, sequence, _stored(reply), revision, slot)

@@ -38,6 +38,8 @@ class CommandResolver:
         """Whose ACL rules hold for the running command. None: there are none to check."""
         self.is_disk_full = False
         """The disk of a node is nearly full, so commands that add data are refused."""
+        self.is_disk_critical = False
+        """Its shortage is critical, so no script may add data either."""
 
     def resolve(
         self, commands: Sequence[Args], databases: Sequence[int], *, in_transaction: bool = False

@@ -130,6 +130,8 @@ class Script:
     """Names it in errors."""
     read_only: bool
     """It says of itself that it does not write."""
+    flags: frozenset[str] | None = None
+    """Of its first line. None: it has no such line."""
 
 
 class Interpreter:
@@ -175,7 +177,8 @@ class Interpreter:
             if isinstance(compiled, bytes):
                 raise _not_compiled(compiled)
             sha = sha1(text, usedforsecurity=False).hexdigest().encode()
-            script = self._plain.scripts[text] = Script(text, sha, flags is not None and "no-writes" in flags)
+            read_only = flags is not None and "no-writes" in flags
+            script = self._plain.scripts[text] = Script(text, sha, read_only, flags)
         return script
 
     def run(self, script: Script, words: list[bytes], keys: int, host: Host, seed: int) -> Reply:

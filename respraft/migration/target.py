@@ -44,6 +44,8 @@ _PATIENCE_S: Final = {"BUSY": BUSY_S, "CLUSTERDOWN": ABSENT_S, "LOADING": ABSENT
 _ENDS: Final = frozenset({"MOVED", "NOAUTH", "NOCLUSTER", "NOIMPORT", "NOPERM", "OOM", "TIMEOUT", "READONLY"})
 """Errors that say something about the node and not about the command. The next command would fail, too."""
 
+_DISCARDED: Final = "EXECABORT Transaction discarded because of: "
+
 _MULTI: Final = packed([b"MULTI"])
 _EXEC: Final = packed([b"EXEC"])
 
@@ -286,7 +288,7 @@ class Target:
 
     def _is_passing(self, step: _Step, error: ServerError, began_s: float) -> bool:
         """Tell whether to repeat a command. False: the error is about the command."""
-        code = str(error).partition(" ")[0]
+        code = str(error).removeprefix(_DISCARDED).partition(" ")[0]
         if code in _ENDS or (code in _PATIENCE_S and time.monotonic() - began_s > _PATIENCE_S[code]):
             raise self._failure(step, error)
         return code in _PATIENCE_S

@@ -396,6 +396,7 @@ async def _start(
         config.storage,
         node_id=lambda: node.node_id,
         submit=node.submit,
+        compat=lambda: node.replica.compat,
         reported=node.machine.reported_disks,
         is_gone=partial(is_gone, node.replica),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,

@@ -63,6 +63,7 @@ class _Job:
     seed: int
     wanted_effects: int
     is_disk_full: bool
+    is_disk_critical: bool
     written_bytes: int
     counting: WorkerMeter
     quarantine: bytes | None
@@ -129,6 +130,7 @@ class LongReadStarter:
             self._rng.getrandbits(_SEED_BITS),
             context.effects.wanted & (KEY_READS | DENIALS),
             executor.resolver.is_disk_full,
+            executor.resolver.is_disk_critical,
             copy.written_bytes,
             WorkerMeter(self._meter),
             None if executor.quarantine is None else executor.quarantine.encode(),
@@ -268,4 +270,5 @@ def _executor(job: _Job, keyspace: Keyspace, meter: Meter) -> Executor:
     executor.use_compat(at_level(job.level))
     executor.context.now_ms, executor.context.log_time_ms = job.now_ms, job.log_time_ms
     executor.resolver.is_disk_full = job.is_disk_full
+    executor.resolver.is_disk_critical = job.is_disk_critical
     return executor

@@ -25,6 +25,7 @@ from respraft.engine.catalog.definition import (
     NO_SCRIPT,
     READONLY,
     UNMETERED,
+    WRITE,
     Args,
     Definition,
     KeyRange,
@@ -36,7 +37,7 @@ from respraft.engine.catalog.key_specs import counted_keys
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context
-from respraft.engine.disk_full import NO_ROOM
+from respraft.engine.disk_full import NO_ROOM, no_room
 from respraft.engine.effects import DENIALS, KEY_READS
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.resolver import CommandResolver
@@ -188,7 +189,9 @@ class Scripting:
         self._start = _Start(ctx, 0)
         self._read_only = False
         self._is_speculative = False
+        self._flags: Collection[str] | None = None
         self._has_written = False
+        self._is_dirty = False  # It has called a write on keys. PUBLISH is none.
         self._own_refusal: ReplyError | None = None  # The last one that it can catch, and that Redis lacks.
         self._one_slot: list[int] | None = None  # Gets the slot of its first key. None: it may use several.
         self._declared_slots = 0
@@ -322,8 +325,8 @@ class Scripting:
         if must_read and not script.read_only and text.startswith(b"#!") and self._ctx.compat.redis_7_4:
             raise may_write_error()
         if self._ctx.keyspace.slots is not None:
-            self._keep_to_slot(script_flags(text), args[3 : 3 + keys])
-        self._begin(read_only=must_read or script.read_only)
+            self._keep_to_slot(script.flags, args[3 : 3 + keys])
+        self._begin(script.flags, read_only=must_read or script.read_only)
         try:
             return self._whole(self.interpreter.run(script, args[3:], keys, self, self._seed()))
         except (ReplyError, _Exhausted) as error:
@@ -339,7 +342,7 @@ class Scripting:
         report = partial(self.report_unloadable, library)
         if self._ctx.keyspace.slots is not None:
             self._keep_to_slot(flags, args[3 : 3 + keys])
-        self._begin(read_only="no-writes" in flags)
+        self._begin(flags, read_only="no-writes" in flags)
         try:
             seed = self._seed()
             reply = functions.call(self.interpreter, code, name, args[3:], keys, self, seed, report=report)
@@ -354,7 +357,7 @@ class Scripting:
     def load_library(self, code: bytes) -> functions.Library:
         """Run the code of a library, which registers its functions."""
         ctx = self._ctx
-        self._begin(read_only=True, is_load=True)
+        self._begin(None, read_only=True, is_load=True)
         try:
             return functions.load(self.interpreter, code, self)
         except ReplyError as error:
@@ -372,7 +375,7 @@ class Scripting:
         self._one_slot = None if is_free else [slot_of(key) for key in keys[:1]]
         self._declared_slots = min(len(keys), 1)
 
-    def _begin(self, *, read_only: bool, is_load: bool = False) -> None:
+    def _begin(self, flags: Collection[str] | None, *, read_only: bool, is_load: bool = False) -> None:
         """Begin a script. With `read_only`, its writes are errors."""
         ctx, interpreter = self._ctx, self.interpreter
         interpreter.work_left = ctx.budget.begin_script()
@@ -382,7 +385,8 @@ class Scripting:
         self._scripts_begun += 1
         self._read_only = read_only
         self._is_speculative = not read_only and not ctx.is_write
-        self._has_written = False
+        self._flags = flags
+        self._has_written = self._is_dirty = False
         self._own_refusal = None
 
     def _whole(self, reply: Reply) -> Reply:
@@ -468,11 +472,29 @@ class Scripting:
                 raise NeedsLogEntry
             self._has_written = True
             self.writes_checksum = crc32(b" ".join(args), self.writes_checksum)
+            if flags & WRITE:
+                self._is_dirty = True
         if flags & READONLY and ctx.effects.wanted & KEY_READS:
             self.observe().read(keys_of(definition, args))
         if self.show is not None and not flags & UNMETERED:
             self.show(ctx.database, args)
+        if definition is NO_ROOM and self._may_catch_no_room():
+            refusal = self._own_refusal = no_room(ctx)
+            self._meter.count_script_call(self._resolver.named(args), refusal)
+            return refusal
         return self._forbid(definition) if flags & NO_SCRIPT else None
+
+    def _may_add_data(self) -> bool:
+        """Tell whether the script may add data although a disk is nearly full (`engine/disk_full.py`)."""
+        if not self._ctx.compat.refuses_whole or self._resolver.is_disk_critical:
+            return False
+        flags = self._flags
+        return self._is_dirty if flags is None else "allow-oom" in flags
+
+    def _may_catch_no_room(self) -> bool:
+        """Tell whether only the script's command is refused, and not the client's whole command."""
+        ctx = self._ctx
+        return ctx.compat.refuses_whole and self._flags is None and not (self._is_dirty or ctx.in_transaction)
 
     def _forbid(self, definition: Definition) -> ReplyError:
         refusal = not_allowed_inside()
@@ -507,6 +529,8 @@ class Scripting:
             if refusal.refuses_whole:
                 self._own_refusal = refusal
             return refusal
+        if definition is NO_ROOM and self._may_add_data():
+            definition = self._resolver.named(args)
         if self._is_speculative and (definition.flags & DRAWS or (name.upper() == b"XREAD" and b"+" in args)):
             raise NeedsLogEntry  # Only reads know the id `+`.
         try:
@@ -540,7 +564,7 @@ class Scripting:
         ctx.budget.rewind(start.charges)
         ctx.rewind_random(start.draws)
         self.writes_checksum = start.writes_checksum
-        self._own_refusal = None
+        self._is_dirty, self._own_refusal = False, None
         if self._one_slot is not None:
             del self._one_slot[self._declared_slots :]
 

@@ -1,8 +1,9 @@
 """Watches the disk of the data directory: its free space, and how long it takes for writes.
 
 Below `storage.free_bytes_warn`, the log has a warning. Below `storage.free_bytes_min`, the node tells all
-nodes that they must execute no more commands that add data (`engine/disk_full.py`). If the disk becomes slow
-or fast again, the log has a line. Backups and transfers give up the space that they pin first (`pins.py`).
+nodes that they must execute no more commands that add data (`engine/disk_full.py`). Below half of that, it
+reports that the shortage is critical. If the disk becomes slow or fast again, the log has a line. Backups and
+transfers give up the space that they pin first (`pins.py`).
 
 The leader ends the report of a node that has been gone for `GONE_S`. If that node returns with a full disk,
 it finds its report missing, and repeats it.
@@ -15,6 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from respraft.compat import Compat
 from respraft.config import StorageConfig
 from respraft.engine.disk_full import LASTS_MS
 from respraft.replica.answer import Answer, Refusal
@@ -32,7 +34,8 @@ GONE_S: Final = 2.0
 """A report outlasts a broken link and a quick restart."""
 
 ENOUGH: Final = 1.25
-"""A node has room again if its free space is `storage.free_bytes_min` times this."""
+"""A node has room again if its free space is `storage.free_bytes_min` times this. A critical shortage ends at
+half of that."""
 
 _log: Final = logging.getLogger("respraft.storage")
 
@@ -44,6 +47,7 @@ class DiskWatch:
         config: StorageConfig,
         *,
         node_id: Callable[[], int],
+        compat: Callable[[], Compat],
         reported: Callable[[], Sequence[int]],
         is_gone: Callable[[int], bool],
         submit: Callable[[Bundle], Refusal | None],
@@ -57,6 +61,7 @@ class DiskWatch:
             path: The data directory.
             config: The limits.
             node_id: Returns the id of this node.
+            compat: Returns the switches of the cluster's feature level.
             reported: Returns the nodes of which the state says that their disks are nearly full.
             is_gone: Returns whether this node leads, and a node takes no part in the cluster.
             submit: Brings a command into the log.
@@ -67,6 +72,7 @@ class DiskWatch:
         self._path = path
         self._config = config
         self._node_id = node_id
+        self._compat = compat
         self._reported = reported
         self._is_gone = is_gone
         self._gone_s: dict[int, float] = {}  # Reported nodes that are gone, and since when.
@@ -79,6 +85,7 @@ class DiskWatch:
         self._was_refused = False
         self._warned = False
         self._told_s = 0.0  # When this node last reported that its disk is full; 0: it has room.
+        self._told_critical = False
 
     async def run(self) -> None:
         """Watch until the task is cancelled."""
@@ -108,10 +115,15 @@ class DiskWatch:
         gone = [each for each, since_s in self._gone_s.items() if now_s - since_s >= GONE_S]
         if self._waits:
             return
+        is_critical = self._is_critical(free)
+        has_changed = is_critical != self._told_critical
+        is_short = free < least or (self._told_critical and free < ENOUGH * least)
         if gone:
             _log.info("the full disk of node %d no longer counts, because the node is gone", gone[0])
             self._tell(b"END", gone[0])
-        elif free < least and (self._was_refused or own not in reported or now_s - self._told_s >= RENEW_S):
+        elif is_short and (
+            has_changed or self._was_refused or own not in reported or now_s - self._told_s >= RENEW_S
+        ):
             if not self._told_s:
                 _log.error(
                     "the disk of %s is nearly full: the cluster refuses commands that add data until %d MiB "
@@ -119,11 +131,18 @@ class DiskWatch:
                     self._path,
                     int(ENOUGH * least) >> 20,
                 )
-            self._told_s = now_s
-            self._tell(b"BEGIN", own)
+            if is_critical and has_changed:
+                _log.error(
+                    "only %d MiB are free on the disk of %s: the cluster also refuses scripts that delete "
+                    "and then add data. Delete data, or give the disk more room",
+                    free >> 20,
+                    self._path,
+                )
+            self._told_s, self._told_critical = now_s, is_critical
+            self._tell(b"CRITICAL" if is_critical else b"BEGIN", own)
         elif free >= ENOUGH * least and own in reported:
             _log.info("the disk of %s has room again", self._path)
-            self._told_s = 0.0
+            self._told_s, self._told_critical = 0.0, False
             self._tell(b"END", own)
 
     def answer(self, answer: Answer) -> None:
@@ -132,6 +151,10 @@ class DiskWatch:
 
     def abort(self) -> None:
         """Do nothing: `answer` cannot fail."""
+
+    def _is_critical(self, free: int) -> bool:
+        least = self._config.free_bytes_min * (ENOUGH if self._told_critical else 1)
+        return 2 * free < least and self._compat().reports_critical_disks
 
     def _check_speed(self) -> None:
         took_ms = self._write_ms()

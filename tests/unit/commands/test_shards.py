@@ -94,6 +94,14 @@ def test_a_full_disk_does_not_hide_where_a_key_is():
     assert group("SET b v").code == group("RAFT.ONCE c 1 SET b v").code == "OOM"
 
 
+def test_on_a_full_disk_a_transaction_or_script_is_redirected_or_runs_whole():
+    group, text = Group(level=7), '\'redis.call("DEL", KEYS[1]) return redis.call("INCR", KEYS[1])\''
+    group("SHORTAGE BEGIN 1")
+    replies = group.all([encode_transaction([[b"DEL", key], [b"INCR", key]], [0, 0]) for key in (b"a", b"b")])
+    assert [reply.code for reply in replies] == ["MOVED", "EXECABORT"]
+    assert [group(f"EVAL {text} 1 {key}") for key in "ab"] == [MOVED, 1]
+
+
 def test_a_transaction_is_checked_as_a_whole():
     def run(keys, watched=()):
         commands = [[b"INCR", key] for key in keys]

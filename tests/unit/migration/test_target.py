@@ -79,3 +79,9 @@ def test_an_argument_above_the_limit_of_the_node_is_not_sent() -> None:
 def test_a_write_whose_outcome_is_unknown_ends_the_import() -> None:
     with pytest.raises(ServerFailed, match="node:1 refuses DEL: TIMEOUT"):
         sent(Scripted(ServerError("TIMEOUT outcome unknown")), (0, b"a"), ordered=True)
+
+
+def test_a_transaction_that_a_full_disk_refuses_ends_the_import_and_is_not_split() -> None:
+    refusal = ServerError("EXECABORT Transaction discarded because of: OOM command not allowed")
+    with pytest.raises(ServerFailed, match="OOM command not allowed"):
+        sent(Scripted(b"OK", b"QUEUED", b"QUEUED", refusal), (0, b"a"), (0, b"b"), ordered=True)

@@ -756,6 +756,17 @@ def test_a_move_does_not_block_while_a_disk_is_nearly_full() -> None:
     assert not node.wait("BLPOP a 0").resolved
 
 
+def test_a_move_that_a_full_disk_refuses_does_not_keep_another_client_from_its_element() -> None:
+    node = Node()
+    node.keyspace.machine.use_level(7)
+    node("RPUSH source x y", "RPUSH other z")
+    move, pop = node.wait("BLMOVE b target LEFT LEFT 0"), node.wait("BLPOP a b 0")
+    node("SHORTAGE BEGIN 1")
+    node("RENAME source b", "RENAME other a")
+    assert code_of(move) == "OOM" and pop.resolved and not isinstance(pop.reply, ReplyError)
+    assert node.keyspace("LLEN a") + node.keyspace("LLEN b") == 2
+
+
 # -- First come, first served ----------------------------------------------------------------------------
 
 

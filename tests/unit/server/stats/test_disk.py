@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
@@ -16,6 +17,7 @@ class Node:
     def __init__(self) -> None:
         self.free = 10 * LEAST
         self.write_ms = 1.0
+        self.level = FEATURE_LEVEL
         self.said: list[bytes] = []
         self.refusal: Refusal | None = None
         self.reported: set[int] = set()
@@ -24,6 +26,7 @@ class Node:
             Path("/data"),
             StorageConfig(free_bytes_min=LEAST, free_bytes_warn=2 * LEAST),
             node_id=lambda: 7,
+            compat=lambda: at_level(self.level),
             reported=lambda: sorted(self.reported),
             is_gone=self.gone.__contains__,
             submit=self.submit,
@@ -34,7 +37,7 @@ class Node:
     def submit(self, bundle: Bundle) -> Refusal | None:
         self.said += [b" ".join(command) for command in bundle.writes]
         [(_, subcommand, node_id)] = bundle.writes
-        (self.reported.add if subcommand == b"BEGIN" else self.reported.discard)(int(node_id))
+        (self.reported.discard if subcommand == b"END" else self.reported.add)(int(node_id))
         return self.refusal
 
     def check(self, now_s: float, free: int) -> list[bytes]:
@@ -56,6 +59,28 @@ def test_a_node_with_little_room_repeats_it_until_there_is_enough() -> None:
     assert node.check(132, 2 * LEAST) == []
 
 
+def test_below_half_the_reserve_the_shortage_is_critical_at_once() -> None:
+    node = Node()
+    assert node.check(100, LEAST // 2) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(101, LEAST // 2 - 1) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(102, LEAST // 2 + 1) == []
+    assert node.check(101 + RENEW_S, LEAST // 2 + 1) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(130, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(131, 0) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(132, LEAST + 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(133, 0) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(134, 2 * LEAST) == [b"SHORTAGE END 7"]
+    assert node.check(135, LEAST + 1) == []
+
+
+def test_below_level_7_a_node_logs_only_what_older_nodes_can_apply() -> None:
+    node = Node()
+    node.level = 6
+    assert node.check(100, 0) == [b"SHORTAGE BEGIN 7"]
+    node.level = 7
+    assert node.check(101, 0) == [b"SHORTAGE CRITICAL 7"]
+
+
 def test_the_leader_ends_the_report_of_a_node_that_stays_away() -> None:
     node = Node()
     node.reported.update((2, 3))
@@ -71,14 +96,14 @@ def test_the_leader_ends_the_report_of_a_node_that_stays_away() -> None:
 
 def test_a_node_repeats_a_report_that_the_leader_has_ended() -> None:
     node = Node()
-    assert node.check(100, 0) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(100, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
     node.reported.clear()
-    assert node.check(101, 0) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(101, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
 
 
 def test_it_waits_for_the_answer() -> None:
     node = Node()
-    node.free = 0
+    node.free = LEAST - 1
     node.watch.check(100)
     node.watch.check(100 + 10 * RENEW_S)
     assert node.said == [b"SHORTAGE BEGIN 7"]
@@ -97,8 +122,8 @@ def test_a_slow_disk_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
 
 def test_a_report_that_was_refused_is_repeated_at_once() -> None:
     node = Node()
-    node.free = 0
+    node.free = LEAST - 1
     node.watch.check(100)
     node.watch.answer(Answer(node, 1, (), Refusal.LONG_WRITE))
-    assert node.check(105, 0) == [b"SHORTAGE BEGIN 7"]
-    assert node.check(106, 0) == []
+    assert node.check(105, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(106, LEAST - 1) == []
