@@ -17,11 +17,13 @@ from typing import Final
 
 from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.bad_entries import BadEntrySimulation
+from tests.simulation.full_disks import FullDiskSimulation
 from tests.simulation.move_faults import CRASHES
 from tests.simulation.mutations import MUTATIONS, SEEDS_FILE
 from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
+from tests.simulation.mutations_full_disks import FULL_DISK_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
@@ -57,9 +59,11 @@ ALL_MUTATIONS: Final = (
     *PROCEDURE_MUTATIONS,
     *PROXY_MUTATIONS,
     *RESTORE_MUTATIONS,
+    *FULL_DISK_MUTATIONS,
 )
 SHARDED_EVERY: Final = 10
-"""Without an option, one in so many seeds also runs as a sharded cluster, and with bad entries."""
+"""Without an option, one in so many seeds also runs as a sharded cluster, with bad entries, and with
+full disks."""
 
 
 def main() -> int:
@@ -79,6 +83,7 @@ def main() -> int:
     kinds.add_argument("--procedures", action="store_true", help="run `respraft shard` among lost groups")
     kinds.add_argument("--proxied", action="store_true", help="run applications behind `respraft proxy`")
     kinds.add_argument("--restores", action="store_true", help="run backups, archives and restores")
+    kinds.add_argument("--full-disks", action="store_true", help="run transactions on nearly full disks")
     kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
@@ -95,6 +100,8 @@ def main() -> int:
         kind = ProxiedSimulation
     if arguments.restores:
         kind = RestoreSimulation
+    if arguments.full_disks:
+        kind = FullDiskSimulation
     if arguments.bad_entries:
         kind = BadEntrySimulation
     if arguments.refresh_seeds:
@@ -106,7 +113,11 @@ def main() -> int:
     seeds = range(arguments.first, arguments.first + arguments.seeds)
     verdicts = [_all(seeds, arguments.ticks, arguments.jobs, kind)]
     if kind is Simulation:
-        for title, other in (("sharded:", ShardedSimulation), ("with bad entries:", BadEntrySimulation)):
+        for title, other in (
+            ("sharded:", ShardedSimulation),
+            ("with bad entries:", BadEntrySimulation),
+            ("with full disks:", FullDiskSimulation),
+        ):
             print(title)
             verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, other))
     return max(verdicts)
@@ -144,6 +155,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     procedures: Counter[str] = Counter()
     proxied: Counter[str] = Counter()
     restores: Counter[str] = Counter()
+    full_disks: Counter[str] = Counter()
     suspects: Counter[str] = Counter()
     crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
@@ -165,6 +177,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         procedures += result.procedures
         proxied += result.proxied
         restores += result.restores
+        full_disks += result.full_disks
         moves += result.moves
         crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
@@ -182,6 +195,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         ("procedures", procedures),
         ("proxies", proxied),
         ("backups", restores),
+        ("on nearly full disks", full_disks),
     ):
         if counts:
             print(f"{title}:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))

@@ -128,6 +128,7 @@ class Result:
     procedures: Counter[str] = field(default_factory=Counter)  # Of `respraft shard`, and disasters.
     proxied: Counter[str] = field(default_factory=Counter)  # Replies, resumes, and closes by their cause.
     restores: Counter[str] = field(default_factory=Counter)  # Restores, refusals and deletions.
+    full_disks: Counter[str] = field(default_factory=Counter)  # Operations during a shortage, by their end.
 
     @property
     def passed(self) -> bool:
