@@ -341,12 +341,12 @@ def _repair(config: Config, arguments: argparse.Namespace) -> int:
 
 def _recover(config: Config, arguments: argparse.Namespace) -> int:
     from respraft.cli.node.recover import look, recover
-    from respraft.cli.node.running_cluster import refuse_if_running
+    from respraft.server.belonging.running_cluster import refuse_if_running
 
     check_data_dir(config)
     survivor = look(config)
     if not arguments.even_if_running:
-        refuse_if_running([config], survivor.members if survivor.is_at_home(config) else ())
+        refuse_if_running([config], warn, survivor.members if survivor.is_at_home(config) else ())
         if not survivor.is_at_home(config):
             warn("warning: the node had other addresses, so the members in its log were not asked")
     print(survivor.report())

@@ -23,7 +23,6 @@ from typing import Final
 import msgspec
 
 from respraft import version as build
-from respraft.backup.empty_start import note_name
 from respraft.engine.catalog.definition import Definition
 from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
@@ -31,6 +30,7 @@ from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.diagnosis import Diagnosis, Weight, end_of_log, judge, level_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
+from respraft.server.belonging.empty_start import note_name
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.login_check import LoginCheck, host_of
 from respraft.server.cluster.groups import REPLACED

@@ -35,6 +35,7 @@ from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import Encoded
 from respraft.search.schema import Schema
+from respraft.server.belonging.members import Cluster, voters_of
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.blocking import BlockedClients
@@ -58,7 +59,6 @@ from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
-from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.older_history import OlderHistory
 from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts

@@ -46,6 +46,7 @@ LAYERS: Final = (
     "backup",
     "migration",
     "server.runtime",
+    "server.belonging",
     "server.stats",
     "server.pubsub",
     "server.clients",

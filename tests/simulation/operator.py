@@ -132,7 +132,7 @@ class Operator:
         return member is None or not member.voter or configuration.member(node.replaces) is not None
 
     def _ask_to_rejoin(self, node: SimulatedNode) -> None:
-        """Ask random members until the node's own log says that it is a member (`server/cluster/join.py`)."""
+        """Ask random members until its own log says that the node is a member, as `Joining` does."""
         world = self._world
         assert world.configuration is not None, "there must be a committed configuration"
         if not self._on_its_way(node):

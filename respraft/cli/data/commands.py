@@ -375,8 +375,8 @@ def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
 def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.restore import check_empty, restore
     from respraft.cli.data.sources import Source, backup_in, source_of
-    from respraft.cli.node.running_cluster import refuse_if_running
     from respraft.node.preflight import check_data_dir
+    from respraft.server.belonging.running_cluster import refuse_if_running
 
     config: Config = arguments.node_config
     for warning in config.warnings:
@@ -399,7 +399,7 @@ def _restore(arguments: argparse.Namespace) -> None:
         )
     check_data_dir(config)
     if not arguments.even_if_running:  # First: nobody should empty a directory only to be refused.
-        refuse_if_running([config])
+        refuse_if_running([config], warn)
     check_empty(config.node.data_dir)
     with backup_in(arguments.file, f"Restoring into {config.node.data_dir}") as (backup, advance):
         node = restore(backup, config, advance)

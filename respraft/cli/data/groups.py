@@ -21,13 +21,13 @@ from respraft.cli import settings
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.sources import backup_in
 from respraft.cli.node import cluster
-from respraft.cli.node.running_cluster import refuse_if_running
-from respraft.cli.output import plural, print_json, say
+from respraft.cli.output import plural, print_json, say, warn
 from respraft.cli.progress import shown
 from respraft.config import Config, ConfigError
 from respraft.config.keys import PORT, Given
 from respraft.net.client import Server
 from respraft.node.preflight import check_data_dir
+from respraft.server.belonging.running_cluster import refuse_if_running
 
 
 def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int) -> None:
@@ -126,7 +126,7 @@ def _restore_each(
     arguments: argparse.Namespace, found: Callable[[int, Config], Founder], configs: dict[int, Config]
 ) -> dict[int, Founder]:
     if not arguments.even_if_running:
-        refuse_if_running(configs.values())
+        refuse_if_running(configs.values(), warn)
     for config in configs.values():
         check_data_dir(config)
         check_empty(config.node.data_dir)

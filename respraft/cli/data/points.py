@@ -11,12 +11,12 @@ from respraft.backup.points import time_text
 from respraft.backup.restore import check_empty, restore_state, scratch_in
 from respraft.cli.data.groups import found_groups
 from respraft.cli.data.sources import planned, reader_of, replayed, target_of
-from respraft.cli.node.running_cluster import refuse_if_running
 from respraft.cli.output import plural, print_json, say, warn
 from respraft.config import Config, ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.node.preflight import check_data_dir
+from respraft.server.belonging.running_cluster import refuse_if_running
 
 
 def restore_point(arguments: argparse.Namespace) -> Founder | None:
@@ -29,7 +29,7 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
     founder(config)
     # Before the replay, which tells only at its end which groups there are.
     if not arguments.even_if_running:
-        refuse_if_running([config])
+        refuse_if_running([config], warn)
     point = planned(arguments.file, target)
     if point.group or not point.plan.steps[0].history.group:
         check_empty(config.node.data_dir)

@@ -47,13 +47,13 @@ from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
 from respraft.search import vectors
 from respraft.search.processor import numpy_obstacle
-from respraft.server.cluster import join
-from respraft.server.cluster.after_restore import regroup
+from respraft.server.belonging import joining as join
+from respraft.server.belonging.after_restore import regroup
+from respraft.server.belonging.auto_join import AutoJoin
+from respraft.server.belonging.founding import found_if_new
+from respraft.server.belonging.twins import refuse_twin, watch_for_twin
 from respraft.server.cluster.announce import Announcer
-from respraft.server.cluster.auto_join import AutoJoin
 from respraft.server.cluster.backup_schedule import BackupSchedule
-from respraft.server.cluster.founding import found_if_new
-from respraft.server.cluster.twins import refuse_twin, watch_for_twin
 from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
 from respraft.server.configured_state import ConfiguredState

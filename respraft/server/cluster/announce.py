@@ -26,8 +26,8 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.conf_change import MoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.join import PASSING
-from respraft.server.cluster.members import Cluster, reply_of
+from respraft.server.belonging.joining import PASSING
+from respraft.server.belonging.members import Cluster, reply_of
 from respraft.server.runtime.bus import Send, decoded
 from respraft.storage.directory import new_file
 

@@ -25,7 +25,6 @@ from msgspec.structs import replace
 from respraft import version
 from respraft.backup.archive import FORMAT, BadBackup, Manifest, opened, pack
 from respraft.backup.catalog import Saved
-from respraft.backup.empty_start import EmptyStart, began_empty
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
 from respraft.backup.places import Place, place_of
 from respraft.backup.points import Point, Share, history_of, point_of
@@ -35,6 +34,7 @@ from respraft.config.outside import OutsidePath
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
+from respraft.server.belonging.empty_start import EmptyStart, began_empty
 from respraft.server.cluster.archiver import Archiver, Confirmed
 from respraft.server.stats import metrics
 from respraft.server.stats.memory import release_free_memory

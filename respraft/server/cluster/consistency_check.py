@@ -44,7 +44,7 @@ from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY, Index, NodeId
-from respraft.server.cluster.members import voters_of
+from respraft.server.belonging.members import voters_of
 from respraft.server.runtime.bus import Send, decoded
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of

@@ -22,8 +22,8 @@ from msgspec import Meta
 from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Count, Index, NodeId
+from respraft.server.belonging.members import voters_of
 from respraft.server.cluster.consistency_check import VERSION_CHARACTERS_MAX, judge
-from respraft.server.cluster.members import voters_of
 from respraft.server.runtime.bus import Send, decoded
 from respraft.server.stats import metrics
 

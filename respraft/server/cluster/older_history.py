@@ -19,7 +19,7 @@ from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.node_client import NoAnswer, ask, fields_of, login_of, sent
+from respraft.server.belonging.node_client import NoAnswer, ask, fields_of, login_of, sent
 from respraft.server.pubsub.change_feed import SETTING, Change, ChangeFeed, Piece, change_of
 from respraft.server.pubsub.history_fetch import HistoryFetch
 

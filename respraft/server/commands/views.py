@@ -17,6 +17,7 @@ from respraft.keyspace.slots import Slots
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply
 from respraft.search.schema import Schema
+from respraft.server.belonging.members import Cluster
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
@@ -28,7 +29,6 @@ from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills
-from respraft.server.cluster.members import Cluster
 from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.skipping import Skipping

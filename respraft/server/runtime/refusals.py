@@ -1,5 +1,5 @@
 """The error replies for refusals of the replica. Programs use the codes to decide what to do, as
-`server/cluster/join.py` does."""
+`server/belonging/joining.py` does."""
 
 from typing import Final
 

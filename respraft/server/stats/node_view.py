@@ -79,7 +79,7 @@ class BackupStatus:
     failure: str = ""
     """Why its last backup or segment has failed."""
     empty_start: str = ""
-    """The name of the note about an older history (`backup/empty_start.py`)."""
+    """The name of the note about an older history (`server/belonging/empty_start.py`)."""
 
 
 @dataclass(frozen=True, slots=True)

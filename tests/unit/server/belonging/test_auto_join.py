@@ -11,10 +11,11 @@ from respraft.config.loader import parse
 from respraft.net.resolver import Resolver
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster import auto_join, join
+from respraft.server.belonging import auto_join
+from respraft.server.belonging import joining as join
+from respraft.server.belonging.auto_join import Dropped, NoCluster, SelfJoining
+from respraft.server.belonging.node_client import CannotConnect, NoAnswer
 from respraft.server.cluster.announce import Addresses, changed_addresses
-from respraft.server.cluster.auto_join import Dropped, NoCluster, SelfJoining
-from respraft.server.cluster.node_client import CannotConnect, NoAnswer
 
 PEER, CLIENT = "127.0.0.1:7102", "127.0.0.1:7002"
 SETTINGS = f"""

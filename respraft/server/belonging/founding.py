@@ -4,7 +4,7 @@ from typing import Any
 
 from respraft.node.node import ConsensusNode
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.join import found
+from respraft.server.belonging.joining import found
 from respraft.storage.interface import StartRefused
 from respraft.storage.rejoin import read_rejoin
 

@@ -37,7 +37,7 @@ from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, fields_of, login_of
+from respraft.server.belonging.node_client import CannotConnect, NoAnswer, ask, fields_of, login_of
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.rejoin import Rejoin, check_rejoin, read_rejoin, remove_rejoin
 

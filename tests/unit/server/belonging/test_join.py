@@ -8,8 +8,8 @@ import pytest
 
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster import join as joining
-from respraft.server.cluster.join import Joining, is_listed
+from respraft.server.belonging import joining
+from respraft.server.belonging.joining import Joining, is_listed
 
 US, THEM = Member(4, "127.0.0.1:2", "127.0.0.1:1", 44, voter=True), Member(1, "a:1", "a:2", 11, voter=True)
 BEFORE, AFTER = Configuration(members=(THEM,)), Configuration(members=(THEM, US))

@@ -8,11 +8,10 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from respraft.cli.output import warn
 from respraft.config import NO_ADDRESS, Config, ConfigError, parse_address
 from respraft.net.certificates import certificates_of
 from respraft.net.resolver import RESOLVER, LookupFailed
@@ -22,8 +21,8 @@ from respraft.peer.identify import NodeNotFound, identify
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.join import members_in
-from respraft.server.cluster.node_client import LoginRefused, NoAnswer, ask, fields_of
+from respraft.server.belonging.joining import members_in
+from respraft.server.belonging.node_client import LoginRefused, NoAnswer, ask, fields_of
 
 ANSWER_S: Final = 3.0
 """How long one port may take, with its DNS lookup."""
@@ -46,7 +45,9 @@ class _Status(NamedTuple):
     members: list[_Node]
 
 
-def refuse_if_running(configs: Iterable[Config], logged: Sequence[Member] = ()) -> None:
+def refuse_if_running(
+    configs: Iterable[Config], warn: Callable[[str], None], logged: Sequence[Member] = ()
+) -> None:
     """Raise ConfigError if the other members of one of these nodes serve, or may do so.
 
     `logged` are the members that the node's own log has.

@@ -16,7 +16,7 @@ from respraft.raft.configuration import Member
 from respraft.replica.conf_change import AddMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
-from respraft.server.cluster.members import Cluster, reply_of
+from respraft.server.belonging.members import Cluster, reply_of
 
 RETRY_S: Final = 1.0
 

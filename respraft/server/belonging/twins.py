@@ -12,8 +12,8 @@ from respraft.config import parse_address
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.node.node import ConsensusNode
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.join import members_in
-from respraft.server.cluster.node_client import NoAnswer, ask, fields_of, login_of
+from respraft.server.belonging.joining import members_in
+from respraft.server.belonging.node_client import NoAnswer, ask, fields_of, login_of
 from respraft.storage.interface import StartRefused
 
 ANSWER_S: Final = 2.0

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.node_client import BULK_BYTES_MAX, ELEMENTS_MAX, CannotConnect, NoAnswer, ask
+from respraft.server.belonging.node_client import BULK_BYTES_MAX, ELEMENTS_MAX, CannotConnect, NoAnswer, ask
 from tests.integration.ports import free_ports
 
 Answer = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

@@ -34,8 +34,8 @@ from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.join import ASK_S, Joining, Status, is_listed, members_in
-from respraft.server.cluster.node_client import NoAnswer, ask
+from respraft.server.belonging.joining import ASK_S, Joining, Status, is_listed, members_in
+from respraft.server.belonging.node_client import NoAnswer, ask
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.directory import sync_directory
 from respraft.storage.rejoin import mark_removed

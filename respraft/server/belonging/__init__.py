@@ -1,0 +1,1 @@
+"""Which cluster a node belongs to."""
