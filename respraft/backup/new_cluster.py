@@ -70,6 +70,12 @@ def founder(config: Config) -> Founder:
     return Founder(config.node.id or 1, *config.announced)
 
 
+def configuration_in(store: StateStore) -> Configuration:
+    """Return the members that a state has. The data of a Redis has none."""
+    stored = store.get(META_PREFIX + META_CONFIGURATION)
+    return Configuration.decode(stored) if stored else Configuration(())
+
+
 def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> None:
     """Make a state the beginning of a new cluster.
 
@@ -91,10 +97,11 @@ def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> Non
     point = SnapshotPoint(index + GAP_MIN, FIRST_TERM, time_ms)
     incarnation = log.identity().incarnation
     member = Member(node.id, node.peer, node.client, incarnation, voter=True)
+    first = Configuration((member,), origin=incarnation, ancestors=configuration_in(store).lineage())
     store.write(
         {
             META_PREFIX + META_APPLIED: encode_applied(*msgspec.structs.astuple(point)),
-            META_PREFIX + META_CONFIGURATION: Configuration((member,), origin=incarnation).encode(),
+            META_PREFIX + META_CONFIGURATION: first.encode(),
             META_PREFIX + META_REVISIONS: revisions.encode(),
             # The lost cluster may have been upgraded since, and have had revisions that follow the time.
             META_PREFIX + META_ABANDONS_UNTIL: None if revisions.last else b"%d" % OPEN_END,

@@ -37,6 +37,9 @@ CHANGES_KEPT: Final = 8
 """How many changes a configuration remembers for each asking node. Only one change is in progress at a time,
 so a node rarely waits for more than one or two."""
 
+ANCESTORS_MAX: Final = 8
+"""A cluster remembers so many of those that it descends from."""
+
 ChangeId: TypeAlias = tuple[NodeId, int, int]
 """Names a request for a change: the asking node, the start counter of its process, and a number in that
 process. Later requests of a node have higher numbers."""
@@ -74,6 +77,8 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
     origin: int = 0
     # Changes that led here. The last one is the newest, and may be in progress.
     changes: tuple[Change, ...] = ()
+    # The origin of the cluster that this one was restored or recovered from, and the ancestors of that.
+    ancestors: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
         ids = [member.id for member in self.members]
@@ -90,6 +95,10 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
     def ids(self) -> frozenset[NodeId]:
         """The ids of all members."""
         return frozenset([member.id for member in self.members])
+
+    def lineage(self) -> tuple[int, ...]:
+        """The ancestors of a cluster that is restored or recovered from this one."""
+        return tuple(filter(None, (self.origin, *self.ancestors)))[:ANCESTORS_MAX]
 
     def change(self, change_id: ChangeId) -> Change | None:
         """The change that this request led to, or None if it is not remembered."""
@@ -144,8 +153,8 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
         return tuple(sorted(ids - {node_id}))
 
     def encode(self) -> bytes:
-        """Return the payload of a configuration entry."""
-        return msgspec.msgpack.encode(self)
+        """Return the payload of a configuration entry. Releases before 0.7.0 ignore the ancestors."""
+        return msgspec.msgpack.encode(self if self.ancestors else msgspec.structs.astuple(self)[:-1])
 
     @staticmethod
     def decode(payload: bytes) -> "Configuration":

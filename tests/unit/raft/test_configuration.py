@@ -57,3 +57,11 @@ def test_only_the_change_in_progress_is_marked_as_withdrawn() -> None:
     assert planned.changes_with((1, 1, 1)) == (Change(2, 1, 1), Change(1, 1, 1))
     planned = replace(planned, removed_ids=())
     assert planned.changes_with(None) == (Change(2, 1, 1), Change(9, 1, 1, withdrawn=True))
+
+
+def test_ancestors_are_stored_only_if_there_are_some_and_the_nearest_are_kept() -> None:
+    plain = Configuration((), origin=20)
+    assert len(msgspec.msgpack.decode(plain.encode())) == 7
+    heir = Configuration((), origin=21, ancestors=tuple(range(20, 0, -1)))
+    assert Configuration.decode(heir.encode()) == heir
+    assert (plain.lineage(), heir.lineage()) == ((20,), tuple(range(21, 13, -1)))
