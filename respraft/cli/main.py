@@ -346,7 +346,9 @@ def _recover(config: Config, arguments: argparse.Namespace) -> int:
     check_data_dir(config)
     survivor = look(config)
     if not arguments.even_if_running:
-        refuse_if_running([config], warn, survivor.members if survivor.is_at_home(config) else ())
+        refuse_if_running(
+            [config], warn, survivor.members if survivor.is_at_home(config) else (), survivor.disk
+        )
         if not survivor.is_at_home(config):
             warn("warning: the node had other addresses, so the members in its log were not asked")
     print(survivor.report())

@@ -225,6 +225,9 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
     broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(cluster, voters))
     if not cluster.has_formed:
         [node] = cluster.nodes
+        if node.state == "refused" and node.last_index:  # It has yielded to another cluster.
+            yield f"Node {node.id} is {node.unready}."
+            return
         peers = [failure.peer for failure in node.link_failures]
         lacks = f", and it cannot connect to {named(peers)}" if peers else ""
         yield f"Node {node.id} belongs to no cluster yet. A first start needs all members{lacks}."
@@ -419,8 +422,9 @@ def _refusing_nodes(cluster: Cluster) -> Iterator[str]:
 def _split_brain(cluster: Cluster) -> Iterator[str]:
     if rivals := {peer for node in cluster.nodes for peer in node.rivals}:
         yield (
-            f"Another cluster with the same name runs on {named(rivals)}, as after `restore` or `recover`. "
-            "Both may accept writes, which is a split brain. Decide which one has the right data, and stop "
+            f"Another cluster with the same name or addresses runs on {named(rivals)}, as after `restore`, "
+            "`recover` or the loss of a disk. Both may accept writes, which is a split brain. Decide which "
+            "one has the right data, and stop "
             'the other at once: see "End a split brain" in docs/recovery.md.'
         )
 

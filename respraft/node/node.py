@@ -22,9 +22,10 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final, Generic, NoReturn, TypeVar
 
-from respraft.config import SECRETS_MAX, Config
+from respraft.config import SECRETS_MAX, Config, is_wildcard
 from respraft.config.file_watch import Poll
 from respraft.config.memory import index_bytes
 from respraft.config.open_files import shares
@@ -38,15 +39,15 @@ from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
 from respraft.node.retention_log import RetentionLog
-from respraft.node.rivals import Rivals
 from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread
 from respraft.node.startup import check_format, check_state, start_replica
 from respraft.node.status_log import StatusLog
+from respraft.peer.callers import Callers
 from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.group_link import GroupLink
+from respraft.peer.interface import Caller, Introduction, Objection
 from respraft.peer.interface import Identity as PeerSelf
-from respraft.peer.interface import Introduction, Objection
 from respraft.peer.network import PeerNetwork, refuse_group
 from respraft.raft.message import NOBODY, HeartbeatRequest, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
@@ -137,7 +138,8 @@ class ConsensusNode(Generic[M]):
         self._has_driver = False  # `listen` has created driver, network and states.
         self._watching: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
-        self.rivals: Final = Rivals(time.monotonic)
+        self.callers: Final = Callers(time.monotonic)
+        self._needs_login: Callable[[], bool] = lambda: False
         self._announcer = StatusLog(config, clock=time.monotonic)
         self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
         self._retention_log = RetentionLog(config.raft)
@@ -213,6 +215,7 @@ class ConsensusNode(Generic[M]):
         bus: BusReceiver,
         serve_group: Callable[[GroupLink], None],
         unready: Callable[[], str],
+        needs_login: Callable[[], bool],
     ) -> None:
         """Take the server that was built on this node, and begin to check whether it can serve.
 
@@ -220,13 +223,15 @@ class ConsensusNode(Generic[M]):
             give: Gives the answers of a turn to the clients.
             effects: Gets the effects of applied commands.
             bus: Gets the bus messages of other nodes.
-            serve_group: Gets the links that other groups of a sharded cluster have dialled.
+            serve_group: Gets the links that other groups of a sharded cluster have dialled, and inquiries.
             unready: See `Readiness.start`.
+            needs_login: Tells whether clients need a password.
         """
         self._give = give
         self._effects = effects
         self._bus = bus
         self._serve_group = serve_group
+        self._needs_login = needs_login
         self.replica.readiness.start(unready)
 
     def start(self, collect: Callable[[], None] | None = None) -> None:
@@ -326,6 +331,16 @@ class ConsensusNode(Generic[M]):
         """The name of this node's cluster, or "" if it has none yet."""
         return self.log_store.identity().cluster_id
 
+    @property
+    def secret(self) -> bytes | None:
+        """The cluster secret in use."""
+        return self.network.secret if self._has_driver else self.config.cluster.secret.encode() or None
+
+    def needs_names(self) -> bool:
+        """Tell whether anybody who lacks the clients' password can pass a handshake on the peer port."""
+        cluster = self.config.cluster
+        return (not cluster.secret or cluster.secret_optional) and self._needs_login()
+
     def adopt(self, node_id: NodeId, cluster_id: str, *, replaces: NodeId = NOBODY) -> None:
         """Set id and cluster of this node, durably. Only for a node that was never in a cluster."""
         adopt_log(self.log_store, node_id, cluster_id, replaces)
@@ -361,7 +376,6 @@ class ConsensusNode(Generic[M]):
         objection = self.replica.check_peer(_identity_of(peer))
         if objection is None:
             return None
-        self.rivals.note(peer.node_id, objection.text)
         return Objection(objection.text, removed=objection.removed, older_copy=objection.older_copy)
 
     def origin(self) -> int:
@@ -398,7 +412,7 @@ class ConsensusNode(Generic[M]):
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_up(_identity_of(peer))
-        self.rivals.forget(peer.node_id)
+        self.callers.forget(peer.node_id)
         self._announcer.compare_arithmetic(self._arithmetic, peer)
         if self._bus is not None:
             self._bus.link_up(peer.node_id)
@@ -413,7 +427,6 @@ class ConsensusNode(Generic[M]):
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
         self.driver.wake()
-        self.rivals.note(peer, objection.text)
         if objection.older_copy:
             self.replica.membership.give_up_vote()
             give_up_copy(self.config.node.data_dir, objection.text)
@@ -475,13 +488,14 @@ class ConsensusNode(Generic[M]):
             rng=random.Random(secrets.randbits(64)),
             snapshots=self.states,
             serve_group=self._take_group_link,
+            refused=self._note_caller,
             secret=self.config.cluster.secret.encode() or None,
             secret_optional=self.config.cluster.secret_optional,
             certificates=self.certificates,
         )
 
     def _peer_self(self) -> PeerSelf:
-        identity = self.log_store.identity()
+        identity, client = self.log_store.identity(), self.config.announced[1]
         return PeerSelf(
             cluster_id=identity.cluster_id,
             node_id=identity.node_id,
@@ -491,6 +505,7 @@ class ConsensusNode(Generic[M]):
             level=self.replica.identity.level,
             arithmetic=self._arithmetic,
             held_level=self.config.cluster.feature_level_max,
+            client="" if client and is_wildcard(client) else client,
         )
 
     def _new_states(self) -> StateThread:
@@ -522,6 +537,9 @@ class ConsensusNode(Generic[M]):
 
     def _take_group_link(self, link: GroupLink) -> None:
         self._serve_group(link)
+
+    def _note_caller(self, caller: Caller) -> None:
+        self.callers.note(caller if self.needs_names() else replace(caller, is_trusted=True))
 
     def _report(self, effects: Sequence[Effect], missed: bool) -> None:
         if self._effects is None:

@@ -44,7 +44,7 @@ acceptor's refusal has a digest too, so that only a node with the secret can tel
 removed.
 
 **Groups** of a sharded cluster check only the secret. They introduce themselves as `ANONYMOUS`: without a
-secret, neither has a reason to trust the other yet.
+secret, neither has a reason to trust the other yet. So does an **inquiry**, which needs the secret.
 
 This module does no I/O. Random nonces are passed to the constructors. Invalid bytes from the peer raise
 `PeerProtocolError` and nothing else.
@@ -60,7 +60,7 @@ import msgspec
 
 from respraft.config import SECRETS_MAX, ConfigError, parse_address
 from respraft.peer.codec import HANDSHAKE, Buffer, Codec, FrameReader, PeerProtocolError, encode_frame
-from respraft.peer.interface import Introduction, Objection
+from respraft.peer.interface import Caller, Introduction, Objection
 from respraft.raft.message import NOBODY, NodeId
 
 PROTOCOL_VERSION: Final = 1
@@ -86,6 +86,9 @@ FOR_IDENTIFICATION: Final = 2
 """The connection ends after the handshake (`identify.py`)."""
 FOR_GROUP: Final = 3
 """The nodes are in different groups of a sharded cluster (`group_link.py`)."""
+FOR_INQUIRY: Final = 4
+"""The dialer asks for the status, or to join (`server/belonging/peer_port.py`). From release 0.7.0 on."""
+_OF_ANY_CLUSTER: Final = (FOR_GROUP, FOR_INQUIRY)
 
 ANONYMOUS: Final = Introduction("", NOBODY, 0, 0, empty=False)
 
@@ -207,6 +210,8 @@ class Handshake:
         """Why the handshake has failed, if one side has refused the other."""
         self.claimed_id = NOBODY
         """The id that the dialer has told the acceptor. It is not proved."""
+        self.caller: Caller | None = None
+        """The dialer, if it is a member of any cluster and has passed the check of the secret."""
         self.purpose = FOR_MESSAGES
         """What the connection is for."""
         self.own = own
@@ -289,6 +294,8 @@ class Handshake:
             return None
         if self.purpose == FOR_GROUP:
             return f"the cluster secrets of the two groups differ. {_SAME_SECRET}"
+        if self.purpose == FOR_INQUIRY:
+            return _TEXT_OF_CODE[WRONG_SECRET]
         own = self.own.node_id
         if not self._secrets:
             return f"node {peer} has a cluster secret, but node {own} has none. {_SAME_SECRET}. {_STEPS}"
@@ -360,7 +367,7 @@ class Dialing(Handshake):
         expected = self._digest(_ACCEPTOR, self._hello, self._challenge, bytes(welcome.introduction))
         if text := self._secret_text(peer.node_id, welcome.digest, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
-        if self.purpose == FOR_GROUP:
+        if self.purpose in _OF_ANY_CLUSTER:
             self.peer = peer
             return b""
         if text := self._cluster_text(peer):
@@ -414,7 +421,7 @@ class Accepting(Handshake):
         if isinstance(message, Hello) and self._claimed is None:
             if (fields := _fields(_FIRST_HELLO, body)) and len(fields[1]) == _FIRST_INTRODUCTION_FIELDS:
                 return self._refuse_first_release(message)
-            if message.purpose not in (FOR_MESSAGES, FOR_SNAPSHOT, FOR_IDENTIFICATION, FOR_GROUP):
+            if message.purpose not in (FOR_MESSAGES, FOR_SNAPSHOT, FOR_IDENTIFICATION, *_OF_ANY_CLUSTER):
                 raise PeerProtocolError(f"connection with the unknown purpose {message.purpose}")
             _check_address(message.introduction)
             self._hello = body
@@ -442,7 +449,14 @@ class Accepting(Handshake):
         expected = self._digest(_DIALER, self._hello, self._challenge)
         if text := self._secret_text(peer.node_id, given, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
-        if self.purpose == FOR_GROUP:
+        if self.purpose == FOR_INQUIRY and not self._secrets:
+            return self._refuse(WRONG_SECRET, "an inquiry needs the cluster secret", Refused(WRONG_SECRET))
+        if self.purpose == FOR_MESSAGES and peer.origin:
+            is_proved = bool(self._secrets)
+            self.caller = Caller(
+                peer.node_id, peer.cluster_id, peer.origin, peer.address, peer.client, hello.to, is_proved
+            )
+        if self.purpose in _OF_ANY_CLUSTER:
             self.own = ANONYMOUS
         elif text := self._cluster_text(peer):
             return self._refuse_known(WRONG_CLUSTER, text, peer)

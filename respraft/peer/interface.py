@@ -42,6 +42,8 @@ class Identity:
     """Shows whether floating point functions give the same results on two nodes. 0: not known."""
     held_level: int = 0
     """`cluster.feature_level_max`."""
+    client: str = ""
+    """The client address that it announces."""
 
 
 class Introduction(msgspec.Struct, array_like=True, frozen=True):
@@ -60,6 +62,21 @@ class Introduction(msgspec.Struct, array_like=True, frozen=True):
     level: Count = 1  # `Identity.level`.
     arithmetic: Bits64 = 0  # `Identity.arithmetic`.
     held_level: Count = 0  # `Identity.held_level`.
+    client: str = ""  # `Identity.client`.
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """A member of a cluster that has sought another member at this node's address, and was refused."""
+
+    node_id: NodeId
+    cluster_id: str
+    origin: int
+    peer: str
+    client: str
+    sought: NodeId
+    is_trusted: bool
+    """It has proved the secret, or this node has nothing that the caller would have to prove."""
 
 
 @dataclass(frozen=True, slots=True)

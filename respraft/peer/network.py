@@ -29,20 +29,21 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, Generic
 
-from respraft.config import OFF, ConfigError, PeerConfig, parse_address
+from respraft.config import OFF, PeerConfig
 from respraft.config.open_files import shares
 from respraft.net.certificates import Certificates
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import Listener
 from respraft.net.tls import Incoming, Outgoing
 from respraft.peer.codec import Codec
-from respraft.peer.dialer import Backoff, Dialer, connect_to_any
+from respraft.peer.dialer import Backoff, Dialer
 from respraft.peer.failure import Cause, cause_of_refusal
-from respraft.peer.group_link import GroupLink
+from respraft.peer.group_link import GroupLink, dial
 from respraft.peer.handshake import (
     ANONYMOUS,
     FOR_GROUP,
     FOR_IDENTIFICATION,
+    FOR_INQUIRY,
     FOR_MESSAGES,
     FOR_SNAPSHOT,
     NONCE_BYTES,
@@ -51,11 +52,10 @@ from respraft.peer.handshake import (
     objection_of,
 )
 from respraft.peer.identify import identify
-from respraft.peer.interface import Gatekeeper, Identity, Introduction, M, PeerStatus, Receiver
+from respraft.peer.interface import Caller, Gatekeeper, Identity, Introduction, M, PeerStatus, Receiver
 from respraft.peer.link import ReceivingLink, SendingLink, Traffic
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, SnapshotOwner
 from respraft.peer.snapshot_transfer import Offer
-from respraft.peer.task_link import LinkLost
 from respraft.raft.message import NOBODY, NodeId
 
 _CLOSE_S: Final = 1.0
@@ -95,6 +95,7 @@ class PeerNetwork(Generic[M]):
         rng: random.Random,
         snapshots: SnapshotOwner | None = None,
         serve_group: Callable[[GroupLink], None] = refuse_group,
+        refused: Callable[[Caller], None] = lambda _caller: None,
         secret: bytes | None = None,
         secret_optional: bool = False,
         certificates: Certificates | None = None,
@@ -109,7 +110,8 @@ class PeerNetwork(Generic[M]):
             receiver: Gets messages and events.
             rng: For the pauses between attempts. Never used for secrets.
             snapshots: Gets snapshots from peers; None: this node accepts no snapshots.
-            serve_group: Gets the links that other groups of a sharded cluster have dialled.
+            serve_group: Gets the links that other groups of a sharded cluster have dialled, and inquiries.
+            refused: Gets each member of any cluster that has dialled this node in vain.
             secret: The cluster secret; None if the cluster has none.
             secret_optional: Whether to accept peers that have no secret.
             certificates: Needed if `config.tls` is not OFF.
@@ -138,6 +140,7 @@ class PeerNetwork(Generic[M]):
             else None
         )
         self._serve_group = serve_group
+        self._refused = refused
         self._peers: dict[NodeId, _Peer[M]] = {}
         self._unknown_peers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
         self._unknown_peers_max = shares().strangers
@@ -251,22 +254,7 @@ class PeerNetwork(Generic[M]):
 
     async def dial_group(self, address: str) -> GroupLink:
         """Return a link to a node of another group, after its handshake. Raises LinkLost."""
-        link = GroupLink(handshake=self._new_dialing(NOBODY, FOR_GROUP), config=self._config)
-        timeout_ms = self._config.handshake_timeout_ms
-        try:
-            await connect_to_any(lambda: link, parse_address(address), self._tls, timeout_ms)
-            while link.peer is None and not link.ended:
-                await link.wait(timeout_ms / 1000)
-        except (OSError, ConfigError) as error:
-            raise LinkLost(str(error) or "no answer") from None
-        finally:
-            if link.peer is None:
-                link.end("the connection has failed")
-        if link.ended:
-            raise LinkLost(
-                f"{link.reason}. Check that peer.tls and [tls] agree" if link.dropped else link.reason
-            )
-        return link
+        return await dial(address, self._new_dialing(NOBODY, FOR_GROUP), self._config, self._tls)
 
     def flush(self) -> None:
         """Send queued messages, with one write per link. Call it once per turn."""
@@ -326,7 +314,7 @@ class PeerNetwork(Generic[M]):
         if link.purpose == FOR_SNAPSHOT:
             self._serve_snapshot(link)
             return
-        if link.purpose == FOR_GROUP:
+        if link.purpose in (FOR_GROUP, FOR_INQUIRY):
             self._hand_over_group(link)
             return
         if link.purpose == FOR_IDENTIFICATION:
@@ -350,6 +338,8 @@ class PeerNetwork(Generic[M]):
             return
         if link.peer is None:
             self._log_unknown_peer(link)
+            if link.handshake.caller is not None:
+                self._refused(link.handshake.caller)
             claimed = self._peers.get(link.handshake.claimed_id)
             if claimed is not None and link.refusal is not None:
                 claimed.refused_for = cause_of_refusal(link.refusal)
@@ -478,6 +468,7 @@ class PeerNetwork(Generic[M]):
             level=self._identity.level,
             arithmetic=self._identity.arithmetic,
             held_level=self._identity.held_level,
+            client=self._identity.client,
         )
 
     def _log_unknown_peer(self, link: ReceivingLink[M]) -> None:

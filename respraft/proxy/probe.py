@@ -61,7 +61,7 @@ class Node:
         self.health_since_s = host.now_s()
         self.links = 0
         self._host = host
-        self._question = wire.TO_NODE.pack(wire.PROBE, len(proxy_id), 0, 0, 0) + proxy_id
+        self._question = wire.probe_of(proxy_id)
         self._heard = heard
         self._stream: Stream | None = None
         self._asked_s = -math.inf

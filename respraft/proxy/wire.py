@@ -137,6 +137,18 @@ class Status(msgspec.Struct, frozen=True):
     """Why this cluster takes no proxies."""
     members: list[str]
     """Their client addresses. Empty if a login is needed, until a client of this proxy has logged in."""
+    ancestors: tuple[int, ...] | None = None
+    """`Configuration.ancestors`. None: the node runs 0.6.0."""
+    is_lone_founder: bool = False
+    """The node has founded its cluster without data, and never had another member. So does one that has lost
+    its disk."""
+    peer_port: int = 0
+    """If the node has a cluster secret. Other nodes ask there, when they know only the client address."""
+
+
+def probe_of(proxy: bytes) -> bytes:
+    """Return the frame that asks for a `Status`."""
+    return TO_NODE.pack(PROBE, len(proxy), 0, 0, 0) + proxy
 
 
 encode: Final = msgspec.msgpack.Encoder().encode

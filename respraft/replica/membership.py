@@ -148,6 +148,11 @@ class Membership:
         return self._has_joined and not self._has_left
 
     @property
+    def newest(self) -> Configuration | None:
+        """Return the newest configuration in the log, which need not be committed."""
+        return self._core.configuration
+
+    @property
     def origin(self) -> int:
         """Return the number that identifies this node's cluster (`Configuration.origin`); 0: none.
 
@@ -264,7 +269,12 @@ class Membership:
             return None
         invited = {member.id: member.incarnation for member in self._reconfigurator.invited.values()}
         return check_peer(
-            self._core.configurations, self._contacts, self.founders, invited, peer, newest_life
+            self._core.configurations,
+            self._contacts,
+            self.founders,
+            invited,
+            peer,
+            newest_life
         )
 
     def heeds(self, sender: NodeId, incarnation: int, message: ReplicaMessage) -> bool:

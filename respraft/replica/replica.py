@@ -512,6 +512,11 @@ class Replica:
         if self.membership.link_refused(peer, text, removed=removed):
             self._serve_nobody(Refusal.OUTCOME_UNKNOWN)
 
+    def stop_serving(self, text: str) -> None:
+        """Refuse all clients from now on, because they belong to another cluster."""
+        self.membership.refused = text
+        self._serve_nobody(Refusal.OUTCOME_UNKNOWN)
+
     def check_peer(self, peer: PeerIdentity) -> Objection | None:
         """Return why `peer` must be refused, or None."""
         level = self._applier.level

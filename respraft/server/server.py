@@ -27,6 +27,8 @@ from respraft.net.listener import HANDLES, Listener
 from respraft.net.tls import Incoming
 from respraft.node.node import ConsensusNode
 from respraft.node.replies import give
+from respraft.peer.group_link import GroupLink
+from respraft.peer.handshake import FOR_INQUIRY
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.bundle import Bundle, Client
@@ -36,6 +38,9 @@ from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import Encoded
 from respraft.search.schema import Schema
 from respraft.server.belonging.members import Cluster, voters_of
+from respraft.server.belonging.own import founded_alone
+from respraft.server.belonging.peer_port import PeerPort
+from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.blocking import BlockedClients
@@ -67,6 +72,7 @@ from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
+from respraft.server.commands.raft import run_for_node
 from respraft.server.commands.sentinel import SwitchMasterEvents
 from respraft.server.commands.standalone import standalone_table
 from respraft.server.commands.views import ClientView
@@ -113,6 +119,7 @@ class Server:
         backups: Callable[[], BackupStatus] | None = None,
         joining: Callable[[], str] = lambda: "",
         workers: ProcessWorkers | None = None,
+        place: Place | None = None,
     ) -> None:
         """Prepare to serve clients, on the running event loop.
 
@@ -126,8 +133,10 @@ class Server:
             backups: Returns how much can be restored. None: this node makes no backups.
             joining: Returns what this node has to do before clients use it, or "".
             workers: They write RDB files. None: this node writes none.
+            place: Looks for other clusters. None: the node knows only those that dial it.
         """
         self.node = node
+        self.place = place or Place(node)
         self.replica = node.replica
         self.config = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
@@ -165,6 +174,7 @@ class Server:
             pause_s=self.pause.remaining_s,
             data_differs=self._data_differs,
             standing=self.standing,
+            rivals=self.place.rivals,
             overridden=self.overrides.find if keyspace else tuple,
             backups=backups,
             reports=self.reports if keyspace else None,
@@ -180,8 +190,9 @@ class Server:
             give=self._give,
             effects=self.effects,
             bus=self.bus,
-            serve_group=self.groups.accept,
+            serve_group=self._accept_link,
             unready=self._unready,
+            needs_login=self._needs_login,
         )
         loop.call_later(TICK_S, self._tick)
 
@@ -260,6 +271,8 @@ class Server:
             self._keyspace,
             self.subscriptions,
             node_id=lambda: self.node.node_id,
+            is_lone_founder=partial(founded_alone, self.node),
+            peer_port=parse_address(self.config.announced[0])[1] if self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
             call_soon=self._loop.call_soon,
         )
@@ -268,7 +281,9 @@ class Server:
         self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
         self.waiting = WaitingClients(
             cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
-            is_stalled=lambda: self.replica.health.refuses_reads or self._has_lost_slots(),
+            is_stalled=lambda: (
+                self.replica.health.refuses_reads or self._has_lost_slots() or self.place.has_yielded
+            ),
         )
         self.watches = WatchedKeys(
             self.effects,
@@ -293,6 +308,7 @@ class Server:
     def _create_cluster_work(self) -> None:
         node, bus = self.node, self.bus
         self.cluster = Cluster(node)
+        self._peer_port = PeerPort(partial(run_for_node, self))
         self.backups = BackupSource(node.states)
         self.replica_waits = ReplicaWaits(
             self._loop,
@@ -398,6 +414,7 @@ class Server:
 
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and close each one when it has its replies (`ConnectionRegistry.drain`)."""
+        self._peer_port.close()
         await self.cluster.close()
         for listener in self._listeners:
             listener.close()
@@ -620,6 +637,20 @@ class Server:
     def _unready(self) -> str:
         standing = self.standing()
         return standing.value if standing.has_left else self._joining() or self.history_fetch.unready
+
+    def _needs_login(self) -> bool:
+        """The users of a redis.conf count before they are stored."""
+        config = self.node.config
+        has_logins = (
+            bool(config.client.requirepass) or config.redis.users is not None or not self.accounts.is_open
+        )
+        return self._keyspace is not None and has_logins
+
+    def _accept_link(self, link: GroupLink) -> None:
+        if link.purpose == FOR_INQUIRY:
+            self._peer_port.accept(link)
+        else:
+            self.groups.accept(link)
 
     def _is_asking(self) -> bool:
         return self.standing() is Standing.ASKING

@@ -15,6 +15,7 @@
         suspects.json the entries that it runs only in a worker (`node/marks.py`)
         skipped-N.txt the commands of a log entry that RAFT.SKIP or `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
+        yielded.json  another cluster lists this node, which therefore serves nobody (`rejoin.py`)
         torn-write-T/ the incomplete last write that was cut off the log at that time (`log_tail.py`)
         log-check/    copies of the write-ahead logs, while a start checks such a cut
         reset-user.*  a request of `respraft reset-user` (`server/cluster/user_reset.py`)

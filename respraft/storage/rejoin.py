@@ -8,6 +8,7 @@ the next start:
 
     DIR/older-copy             exists if peers have refused this directory as an older copy of the node's data
     DIR/rolled-back            exists while the node regains lost entries (`node/rollback_note.py`)
+    DIR/yielded.json           exists if the node serves nobody, because another cluster lists its address
     DIR/removed                exists if the next start has to set the data of a removed node aside
 
 A crash may interrupt these steps. Then `respraft repair --rejoin` must run again; a start before that is
@@ -28,6 +29,7 @@ from respraft.storage.directory import (
     UNDERWAY,
     DataDirectory,
     dated_directory,
+    new_file,
     sync_directory,
 )
 from respraft.storage.interface import NodeIdentity, StartRefused
@@ -40,6 +42,8 @@ _OLDER_COPY: Final = "older-copy"
 ROLLED_BACK: Final = "rolled-back"
 
 _REMOVED: Final = "removed"
+
+_YIELDED: Final = "yielded.json"
 
 _DATA: Final = (
     ACTIVITY,
@@ -72,6 +76,45 @@ class Rejoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Client addresses of members, which the node asks for a new id, one after the other."""
     set_aside: str
     """Where the old data is. Empty: there was none."""
+
+
+class Yielded(msgspec.Struct, frozen=True):
+    """The content of `yielded.json`. `respraft repair` and `respraft recover` remove it."""
+
+    reason: str
+    listed_as: int
+    """The member that the other cluster has at this node's address."""
+    peer: str
+    """That address, as it spells it."""
+    contacts: list[str]
+    """Client addresses of its other members."""
+    rejoins: bool = False
+    """The node has taken no write, so its next start repairs it."""
+
+
+def write_yielded(data_dir: Path, note: Yielded) -> None:
+    """Write `yielded.json`, durably. Raises OSError."""
+    with new_file(data_dir / _YIELDED) as file:
+        file.write(msgspec.json.format(msgspec.json.encode(note)) + b"\n")
+
+
+def read_yielded(data_dir: Path) -> Yielded | None:
+    """Return the content of `yielded.json`, if there is such a file. Raises StartRefused and OSError."""
+    path = data_dir / _YIELDED
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Yielded)
+    except FileNotFoundError:
+        return None
+    except msgspec.DecodeError as error:
+        raise StartRefused(
+            f"{path} is damaged: {error}. Delete it. The node then asks the others again"
+        ) from error
+
+
+def remove_yielded(data_dir: Path) -> None:
+    """Remove `yielded.json`, because the operator or the node has chosen. Raises OSError."""
+    (data_dir / _YIELDED).unlink(missing_ok=True)
+    sync_directory(data_dir)
 
 
 def give_up_copy(data_dir: Path, text: str) -> None:

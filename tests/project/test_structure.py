@@ -66,7 +66,12 @@ LAYERS: Final = (
 # What a part that is said to do no I/O, and to know no clock, must not even be able to reach. The replica
 # logs what an operator must hear of; the core says nothing at all.
 SANS_IO: Final = ("raft", "replica", "resp", "sharding")
-SANS_IO_MODULES: Final = ("node/driver.py",)  # The simulator runs it.
+SANS_IO_MODULES: Final = (  # The simulator runs them.
+    "node/driver.py",
+    "proxy/histories.py",
+    "server/belonging/decision.py",
+    "server/belonging/facts.py",
+)
 OUTSIDE_WORLD: Final = {
     "asyncio",
     "concurrent",

@@ -22,16 +22,18 @@ from typing import Final
 from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_at
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
-from respraft.config import NO_ADDRESS, Config, ConfigError
+from respraft.config import Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry
 from respraft.raft.ready import HardState
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
+from respraft.server.belonging.decision import Act, decide
+from respraft.server.belonging.facts import Disk, Heard, Program, Settings, is_at_home
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
-from respraft.storage.rejoin import forget_rollback
+from respraft.storage.rejoin import forget_rollback, read_yielded, remove_yielded
 from respraft.storage.state_files import read_stopped
 
 _SHARDED: Final = (
@@ -56,15 +58,22 @@ class Survivor:
     """The time of its last log entry."""
     members: tuple[Member, ...]
     written_at: str
+    disk: Disk
 
     def is_at_home(self, config: Config) -> bool:
         """Tell whether the settings have an address of this member. If not, its data is a copy elsewhere."""
-        peer, client = config.announced
-        own = [member for member in self.members if member.id == self.node_id]
-        return any(member.peer == peer or member.client == client != NO_ADDRESS for member in own)
+        return is_at_home(config.announced, [each for each in self.members if each.id == self.node_id])
 
     def report(self) -> str:
         """Return what an operator must know to decide."""
+        if self.disk.yielded is not None:
+            return (
+                f"Node {self.node_id} of cluster {self.cluster_id} serves nobody: "
+                f"{self.disk.yielded.reason}.\n"
+                f"Its last write is from {self.written_at}.\n"
+                "\n"
+                "It will go on alone, with only its own data, as a SECOND cluster beside that one."
+            )
         others = ", ".join([str(member.id) for member in self.members if member.id != self.node_id])
         return (
             f"Node {self.node_id} of cluster {self.cluster_id}. The other members are: {others or 'none'}.\n"
@@ -122,6 +131,7 @@ def recover(config: Config) -> str:
             HardState(term=term, commit=log.hard_state().commit), [entry, *_abandoning(config, log, entry)]
         )
         forget_rollback(config.node.data_dir)  # No leader is left from which it could regain anything.
+        remove_yielded(config.node.data_dir)
     return (
         f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
         "Next: start it with `respraft server` and the same settings, and look at the data. Then add nodes: "
@@ -147,24 +157,24 @@ def _abandoning(config: Config, log: LogStore, before: Entry) -> list[Entry]:
 def _look(config: Config, log: LogStore) -> Survivor:
     identity, last = log.identity(), log.last_index()
     configuration = _newest(config, log)
-    if not configuration.members:
-        raise RecoverRefused(f"the node in {config.node.data_dir} belongs to no cluster yet")
-    if identity.node_id in configuration.removed_ids:
-        raise RecoverRefused(
-            f"node {identity.node_id} was removed from its cluster. Recover a member, or restore a backup"
-        )
-    # `skip` needs a recovery if the log has a move, also in a group of one node.
-    if configuration.ids() == {identity.node_id} and not logged_moves(config, log).last_index:
-        raise RecoverRefused(
-            f"node {identity.node_id} is the only member of its cluster. Start it with `respraft server`"
-        )
+    disk = Disk(
+        path=str(config.node.data_dir),
+        node_id=identity.node_id,
+        configuration=configuration if configuration.members else None,
+        yielded=read_yielded(config.node.data_dir),
+        has_moves=len(configuration.members) == 1 and bool(logged_moves(config, log).last_index),
+    )
+    if (decision := decide(Program.RECOVER, disk, Settings(), Heard())).act is Act.REFUSE:
+        raise RecoverRefused(decision.reason)
     point = log.base()
     term, time_ms = point.term, point.time_ms
     if last >= log.first_index():
         [entry] = log.entries(last, last + 1, 0)
         term, time_ms = entry.term, entry.time_ms
     moment = written_at(config, log, last, time_ms)
-    return Survivor(identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment)
+    return Survivor(
+        identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment, disk
+    )
 
 
 def _newest(config: Config, log: LogStore) -> Configuration:

@@ -26,13 +26,24 @@ from respraft.node.startup import check_state
 from respraft.raft.configuration import Configuration, Member
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
+from respraft.server.belonging.decision import Act, decide
+from respraft.server.belonging.facts import Disk, Heard, Program, Settings
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogDamaged, StartRefused, StorageFailed, WrongDirectory
 from respraft.storage.log import open_log
 from respraft.storage.log_check import check_log, is_new
 from respraft.storage.log_head import identity_at_start
 from respraft.storage.log_options import log_options
-from respraft.storage.rejoin import Rejoin, is_given_up, read_rejoin, set_aside, write_rejoin
+from respraft.storage.rejoin import (
+    Rejoin,
+    Yielded,
+    is_given_up,
+    read_rejoin,
+    read_yielded,
+    remove_yielded,
+    set_aside,
+    write_rejoin,
+)
 from respraft.storage.rocksdb import is_damaged
 from respraft.storage.state import RocksStateStore, state_options
 from respraft.storage.state_directory import STATES
@@ -60,18 +71,20 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         StorageFailed, OSError: The disk failed. Run the repair again; it continues.
     """
     data_dir = config.node.data_dir
-    if not data_dir.exists():
-        _note(config, contacts, None)  # A refusal creates no directory.
+    if not data_dir.exists():  # A refusal creates no directory.
+        _check(Disk(), _note(config, contacts, None, None), insist)
     directory = DataDirectory(data_dir)
     try:
-        note = read_rejoin(data_dir)
-        prepared = note is not None and _is_prepared(directory, config)
-        if note is None and not insist and not _is_unusable(directory, config):
-            raise RepairRefused(
-                f"the data in {data_dir} is intact: start this node with `respraft server`. To replace the "
-                "data nevertheless, add --even-if-whole"
-            )
-        note = _note(config, contacts, note)
+        before, yielded = read_rejoin(data_dir), read_yielded(data_dir)
+        prepared = before is not None and _is_prepared(directory, config)
+        disk = Disk(
+            path=str(data_dir),
+            is_repaired=before is not None,
+            yielded=yielded,
+            is_intact=before is None and not insist and not _is_unusable(directory, config),
+        )
+        note = _note(config, contacts, before, yielded)
+        _check(disk, note, insist)
         write_rejoin(data_dir, note)
         if not prepared and (moved := set_aside(data_dir)) is not None:
             note = msgspec.structs.replace(note, set_aside=str(moved))
@@ -80,7 +93,16 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         directory.close()
     if not prepared:
         open_log(data_dir, 0, config.cluster.id, replaces=config.node.id).close()
+    remove_yielded(data_dir)
     return _report(config, note)
+
+
+def _check(disk: Disk, note: Rejoin, insist: bool) -> None:
+    decision = decide(
+        Program.REPAIR, disk, Settings(has_contacts=bool(note.contacts), insists=insist), Heard()
+    )
+    if decision.act is Act.REFUSE:
+        raise RepairRefused(decision.reason)
 
 
 def _is_prepared(directory: DataDirectory, config: Config) -> bool:
@@ -126,8 +148,8 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
     return is_damaged(state, state_options(_READ_BYTES, _READ_BYTES))
 
 
-def _note(config: Config, contacts: Sequence[str], before: Rejoin | None) -> Rejoin:
-    """Return the instructions for the next start. Raises RepairRefused if no other member is known."""
+def _note(config: Config, contacts: Sequence[str], before: Rejoin | None, yielded: Yielded | None) -> Rejoin:
+    """Return the instructions for the next start."""
     old_members = _old_members(config.node.data_dir)
     known = [(member.id, member.peer, member.client) for member in config.cluster.members]
     known += [(member.id, member.peer, member.client) for member in old_members]
@@ -137,15 +159,13 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None) -> Rej
             peer, client = config.peer.announce or its_peer, config.client.announce or its_client
             break
     found = [*contacts, *config.cluster.join]
+    if yielded is not None:  # Its own data knows nothing of the cluster that it joins.
+        known, peer, client = [], yielded.peer or peer, config.announced[1]
+        found += yielded.contacts
     found += [its_client for _, its_peer, its_client in known if its_peer != peer]
     if before is not None:
         found += before.contacts
     found = [address for address in dict.fromkeys(found) if address and address != client]
-    if not found:
-        raise RepairRefused(
-            "no other member of the cluster is known: neither cluster.members in the configuration nor the "
-            "old data names one. Name a running member with --contact HOST:PORT, where it serves clients"
-        )
     return Rejoin(config.node.id, peer, client, found, before.set_aside if before is not None else "")
 
 

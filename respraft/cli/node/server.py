@@ -3,7 +3,7 @@
 Start: load a Redis's files once, open and check the data directory, then listen for peers, clients and HTTP.
 Stop: transfer leadership, turn unready, serve for `node.drain_ms`, accept no new clients, answer the commands
 that have arrived, flush the state, close the log.
-A removed node with `cluster.rejoin_after_removal` stops likewise, and the process executes itself again.
+A node that gives its data up to join anew stops likewise, and the process executes itself again.
 """
 
 import asyncio
@@ -24,6 +24,7 @@ import uvloop
 
 from respraft import output_buffer, version
 from respraft.backup.new_cluster import noted
+from respraft.cli.node import repair
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import MIB, Config, ConfigError
@@ -47,11 +48,10 @@ from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
 from respraft.search import vectors
 from respraft.search.processor import numpy_obstacle
-from respraft.server.belonging import joining as join
-from respraft.server.belonging.after_restore import regroup
-from respraft.server.belonging.auto_join import AutoJoin
-from respraft.server.belonging.founding import found_if_new
-from respraft.server.belonging.twins import refuse_twin, watch_for_twin
+from respraft.server.belonging import arrival
+from respraft.server.belonging.arrival import AutoJoin, regroup
+from respraft.server.belonging.own import own_addresses
+from respraft.server.belonging.place import Place
 from respraft.server.cluster.announce import Announcer
 from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.cluster.user_reset import UserReset
@@ -67,7 +67,7 @@ from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import keep_releasing, limit_allocator, quiet_garbage_collector
 from respraft.server.stats.pins import Pin, make_room
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.rejoin import Rejoin, set_aside_removed
+from respraft.storage.rejoin import Rejoin, read_yielded, set_aside_removed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import Workers
@@ -116,7 +116,9 @@ def _serve(config: Config) -> int:
             _log.warning(
                 "this node was removed, and its data is in %s. Delete that when it has joined", moved
             )
-        own = _fit_to_host(join.configured(config))
+        if (yielded := read_yielded(config.node.data_dir)) is not None and yielded.rejoins:
+            repair.rejoin(config)
+        own = _fit_to_host(arrival.configured(config))
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
             contextlib.closing(workers),
@@ -125,7 +127,7 @@ def _serve(config: Config) -> int:
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
             _check_can_join(node)
-            return runner.run(_run(config, node, join.note_of(node), events, workers))
+            return runner.run(_run(config, node, arrival.note_of(node), events, workers))
     except StartRefused as error:
         _log.critical("%s", error)
         return EXIT_WRONG
@@ -157,7 +159,7 @@ def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:
     """Raise StartRefused if this node has to join, and has no address that it could tell the cluster."""
     if node.config.cluster.join and not node.log_store.last_index():
         try:
-            join.own_addresses(node)
+            own_addresses(node)
         except ReplyError as error:
             raise StartRefused(f"cannot join a cluster: {error.text}") from error
 
@@ -222,10 +224,11 @@ async def _run(
     waits: list[AutoJoin | Announcer | UserReset] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)
-        await refuse_twin(node)
+        place = Place(node)
+        await place.before_start()
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
         server, configured = await _start(
-            node, undo, end, events, partial(_joining, waits, node.replica), workers
+            node, undo, end, events, partial(_joining, waits, node.replica), workers, place
         )
         sighup = asyncio.Event()
         _in_background(_reload(node, server, sighup), undo)
@@ -240,11 +243,10 @@ async def _run(
         for each in waits:
             _in_background(each.run(), undo)
         if note is not None:
-            _in_background(join.rejoin(node, note, settings), undo)
+            _in_background(arrival.rejoin(node, note, settings), undo)
         if others := noted(config.node.data_dir):
             _in_background(regroup(node, server.cluster, others), undo)
-        if config.cluster.join:
-            _in_background(_end_beside_twin(node, server.stats.run_id, end), undo)
+        _in_background(_watch_place(place, end), undo)
         await stop.wait()
         _log.info("stopping")
         stop.clear()
@@ -314,11 +316,9 @@ async def _reload(node: ConsensusNode[KeyspaceMachine], server: Server, sighup: 
             server.accounts.use_password(password, raw)
 
 
-async def _end_beside_twin(
-    node: ConsensusNode[KeyspaceMachine], run_id: str, end: Callable[[int], None]
-) -> None:
+async def _watch_place(place: Place, end: Callable[[int], None]) -> None:
     try:
-        await watch_for_twin(node, run_id)
+        await place.watch(partial(end, _AGAIN))
     except StartRefused as error:
         _log.critical("%s", error)
         end(EXIT_WRONG)
@@ -349,10 +349,11 @@ async def _start(
     events: EventLog,
     joining: Callable[[], str],
     workers: ProcessWorkers,
+    place: Place,
 ) -> tuple[Server, ConfiguredState]:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 
-    The last four arguments are those of `Server`.
+    The last five arguments are those of `Server`.
     """
     config = node.config
     with naming_address("peer.listen", config.peer.listen):
@@ -367,6 +368,7 @@ async def _start(
         backups=backups.status if backups else None,
         joining=lambda: joining() or configured.unready,
         workers=workers,
+        place=place,
     )
     configured: ConfiguredState = ConfiguredState(server)
     page = page_of(server)
@@ -422,7 +424,7 @@ async def _start(
     )
     undo.enter_context(supervision.watched(record, config, client_hosts))
     node.start(collector.collect)
-    found_if_new(node)
+    place.found_if_new()
     server.groups.start()
     undo.callback(server.groups.close)
     if server.consistency_check is not None:

@@ -19,12 +19,9 @@ import msgspec
 from respraft.backup.archive import BadBackup, Manifest, opened
 from respraft.backup.catalog import SUFFIX
 from respraft.backup.log_archive import END, NodeArchive
-from respraft.backup.new_cluster import GAP_MIN
 from respraft.backup.places import Place
 from respraft.backup.points import Share, history_of
 from respraft.keyspace.slots import Slots
-from respraft.raft.configuration import Configuration
-from respraft.raft.message import Index
 
 
 class Older(msgspec.Struct, frozen=True, order=True):
@@ -38,16 +35,6 @@ class Older(msgspec.Struct, frozen=True, order=True):
 def note_name(history: str) -> str:
     """Return the name of the note in the backup directory."""
     return f"started-empty-{history}.json"
-
-
-def began_empty(configuration: Configuration | None, applied_index: Index) -> bool:
-    """Tell whether a young cluster was founded without data.
-
-    `restore` leaves a gap in the log. `recover` draws an origin, which is otherwise a founder's incarnation.
-    """
-    if configuration is None or applied_index >= GAP_MIN:
-        return False
-    return any(member.incarnation == configuration.origin for member in configuration.members)
 
 
 class EmptyStart:
@@ -68,7 +55,7 @@ class EmptyStart:
             history: The present one.
             is_own: Tells whether a backup is of this cluster, in any history.
             prefix: Of the names of this node's backups.
-            may_note: See `began_empty`.
+            may_note: See `facts.began_empty`.
             has_founded: This process has founded the cluster. So backups without a history are older, too.
         """
         self._directory = directory

@@ -1,6 +1,6 @@
 """Create a cluster (RAFT.CLUSTER INIT) or join one (RAFT.CLUSTER JOIN).
 
-    joining node                              a member, at its client address
+    joining node                              a member (`inquiry.py`)
       RAFT.STATUS ─────────────────────────>  cluster id, members, the next free id
       stores that id on disk
       RAFT.NODE ADD id peer client INCARNATION ...
@@ -15,38 +15,44 @@ prove that it is a member. If the leader dies before a majority has this entry, 
 it. Errors that may disappear by themselves are logged, and the node tries again. Other errors end the
 attempt.
 
-`respraft repair --rejoin` leaves a data directory without a node id, and a note with the addresses of members
-(`storage/rejoin.py`). The node then joins by itself, and repeats that until it succeeds (`rejoin`). The
-members add it with a new id and remove its old id in one change. When that is committed, the note is deleted.
+**No second vote.** A node that joins by itself first asks to be added with the id that it has. The leader
+refuses an id that belongs or belonged to another data directory, and the node takes a new one. Until then,
+members refuse it.
 
-`auto_join.py` has the rules for a node with `cluster.join`.
+**No lost write.** A replacement is an ordinary change of the voters. It needs a quorum of the old voters,
+without the replaced one, and the new node votes only when it has caught up. Without a quorum, the node waits.
+
+**No living member is replaced.** The leader must find the new node at the member's own address, and must not
+have heard from the member for an election timeout (`replica/reconfiguration.py`).
 """
 
 import asyncio
+import contextlib
 import logging
 import math
 import secrets
 import time
 from collections.abc import Sequence
-from dataclasses import replace
-from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-from respraft.config import Config, ConfigError, is_wildcard, parse_address
+from msgspec.structs import replace
+
+from respraft.config import Config, ConfigError, is_exposed, is_wildcard, parse_address
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging.node_client import CannotConnect, NoAnswer, ask, fields_of, login_of
+from respraft.server.belonging.decision import CLUSTER_SEEN, Act, Decision, decide, takes_members
+from respraft.server.belonging.facts import Answer, Heard, Listed, Program
+from respraft.server.belonging.inquiry import ASK_S, Inquiry
+from respraft.server.belonging.node_client import LoginRefused, NoAnswer
+from respraft.server.belonging.own import disk_of, is_listed, own_addresses, settings_of
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
-from respraft.storage.rejoin import Rejoin, check_rejoin, read_rejoin, remove_rejoin
+from respraft.storage.directory import sync_directory
 
-ASK_S: Final = 5.0
-"""How long to wait for the reply to RAFT.STATUS."""
 ADD_S: Final = 15.0
 """How long to wait until this node is added. Then the node asks again; a repeated request has no effect."""
 RETRY_S: Final = 0.3
-REJOIN_RETRY_S: Final = 1.0
 LOOK_S: Final = 0.02
 """How often to check whether this node is a member."""
 UNREACHABLE_ROUNDS_MAX: Final = 3
@@ -56,10 +62,19 @@ UNREACHABLE_ROUNDS_MAX: Final = 3
 # leader.
 PASSING: Final = frozenset({"INPROG", "CLUSTERDOWN", "TIMEOUT", "BUSY", "LOADING"})
 
-Status: TypeAlias = dict[bytes, Any]
-"""The reply to RAFT.STATUS, or a member in it."""
-
 _log: Final = logging.getLogger("respraft.server")
+
+
+class NotYet(ReplyError):
+    """No member can add this node now."""
+
+    def __init__(self, decision: Decision) -> None:
+        super().__init__("CLUSTERDOWN", decision.reason)
+        self.act = decision.act
+
+
+class Dropped(Exception):
+    """The cluster has added this node and removed it again, before it had got a log."""
 
 
 def found(node: ConsensusNode[Any], cluster_id: str) -> str:
@@ -95,25 +110,6 @@ def _is_founder(node: ConsensusNode[Any]) -> bool:
     return (
         bool(node.config.cluster.members and node.config.node.id) and not node.log_store.identity().replaces
     )
-
-
-def is_listed(node: ConsensusNode[Any]) -> bool:
-    """Return whether the committed list of members contains this node, as a voter or as a learner."""
-    configuration = node.replica.status().applied_configuration
-    return configuration is not None and configuration.member(node.node_id) is not None
-
-
-def own_addresses(node: ConsensusNode[Any]) -> tuple[str, str]:
-    """Return the addresses for other nodes and for clients. Raises ReplyError if nobody can use them."""
-    addresses = node.config.announced
-    for key, address in zip(("peer", "client"), addresses, strict=True):
-        if is_wildcard(address):
-            raise ReplyError(
-                "ERR",
-                f"invalid node address: {key}.listen is {address}, which others cannot connect to. Set "
-                f"{key}.announce in the configuration of this node",
-            )
-    return addresses
 
 
 def client_addresses(config: Config, own: Member) -> list[str]:
@@ -179,7 +175,7 @@ class Joining:
                 parse_address(address)
             except ConfigError as error:
                 raise ReplyError("ERR", f"invalid node address: {error}") from error
-        self._login = partial(login_of, node)
+        self._inquiry = Inquiry.of(node)
         self._addresses = list(addresses)
         identity = node.log_store.identity()
         self._replaces = identity.replaces
@@ -187,11 +183,10 @@ class Joining:
         self._fixed_id = node_id or configured
         self._id_taken = False  # True: another node has the id that was chosen last.
         self._voter = voter
-        self._in_place_at = [address.encode() for address in in_place_at]
+        self._in_place_at = list(in_place_at)
         self._peer, self._client = own_addresses(node)
         self._tried_elsewhere = False
         self._logged = ""
-        self._timed_out = False  # A node has accepted a connection, and has not told its status in time.
 
     def _check_may_join(self) -> None:
         """Raise ReplyError if this node is or was a member. An uncommitted change does not count."""
@@ -221,31 +216,35 @@ class Joining:
 
     async def _added(self) -> bool:
         """Ask a member once to add this node. Return False if that failed and another attempt may succeed."""
-        address, status = await self.ask_a_member()
-        self._adopt(address, status)
+        member = await self.ask_a_member()
+        if member is None:
+            return False
+        self._adopt(member)
         args = ["RAFT.NODE", "ADD", str(self._node.node_id), self._peer, self._client]
         args += ["INCARNATION", f"{self._node.log_store.identity().incarnation:x}"]
         args += [] if self._voter else ["LEARNER"]
-        replaces = self._replaced(status)
+        replaces = self._replaced(member)
         args += ["REPLACES", str(replaces)] if replaces else []
         try:
-            await ask(address, *args, timeout_s=ADD_S, **self._login())
+            await self._inquiry.ask(member.contact, *args, timeout_s=ADD_S)
+        except LoginRefused as error:
+            raise ReplyError("ERR", str(error)) from error
         except NoAnswer as error:
-            if not any(int(each[b"id"]) == self._node.node_id for each in members_in(status)):
+            if member.member(self._node.node_id) is None:
                 _log.warning("joining: %s; asking again", error)  # Otherwise it waits for the data.
             return False
         except ReplyError as error:
             # Another node that joins at the same time may have got the same free id.
             self._id_taken = error.code == ID_USED and not self._fixed_id
-            if error.code == UNREACHABLE and self._go_elsewhere(status):
+            if error.code == UNREACHABLE and self._go_elsewhere(member):
                 return False
             if error.code not in PASSING and not self._id_taken:
-                raise ReplyError(error.code, f"{error.text} (answer of the node at {address})") from error
-            if error.text != self._logged:
-                self._logged = error.text
-                _log.info("joining: %s %s; asking again", error.code, error.text)
+                raise ReplyError(
+                    error.code, f"{error.text} (answer of the node at {member.address})"
+                ) from error
+            self._say(f"{error.code} {error.text}")
             if error.code == "INPROG":
-                await self._make_way(address, status)
+                await self._make_way(member)
             return False
         if replaces:
             _log.info(
@@ -253,20 +252,27 @@ class Joining:
             )
         return True
 
-    async def _make_way(self, address: str, status: Status) -> None:
+    def _say(self, problem: str) -> None:
+        if problem != self._logged:
+            self._logged = problem
+            _log.info("joining: %s; asking again", problem)
+
+    async def _make_way(self, member: Answer) -> None:
         """Called if another change of the members is in progress. The operator sees to it."""
 
-    def _replaced(self, status: Status) -> NodeId:
+    def _replaced(self, member: Answer) -> NodeId:
         """Return the id of the member that this node replaces; NOBODY if it replaces none."""
-        if self._replaces or not self._in_place_at:
+        if not self._in_place_at:
             return self._replaces
-        at_our_address = [int(each[b"id"]) for each in self._at_own_address(status)]
-        return at_our_address[0] if at_our_address and at_our_address[0] != self._node.node_id else NOBODY
+        there = self._at_own_address(member) or [
+            each for each in member.members if each.peer in self._in_place_at
+        ]
+        return next((each.id for each in there if each.id != self._node.node_id), self._replaces)
 
-    def _at_own_address(self, status: Status) -> list[Status]:
-        return [each for each in members_in(status) if each[b"peer"].decode() == self._peer]
+    def _at_own_address(self, member: Answer) -> list[Listed]:
+        return [each for each in member.members if each.peer == self._peer]
 
-    def _go_elsewhere(self, status: Status) -> bool:
+    def _go_elsewhere(self, member: Answer) -> bool:
         """Use the addresses that the cluster has for the replaced node, which may have moved.
 
         Called if the leader cannot reach this node at the address in its configuration file.
@@ -278,65 +284,52 @@ class Joining:
         if not self._in_place_at or self._tried_elsewhere:
             return False
         self._tried_elsewhere = True
-        for member in members_in(status):
-            if int(member[b"id"]) == self._replaces or member[b"peer"] in self._in_place_at:
-                _log.info("joining: not reached at %s; trying %s", self._peer, member[b"peer"].decode())
-                self._peer, self._client = member[b"peer"].decode(), member[b"client"].decode()
+        for each in member.members:
+            if each.id == self._replaces or each.peer in self._in_place_at:
+                _log.info("joining: not reached at %s; trying %s", self._peer, each.peer)
+                self._peer, self._client = each.peer, each.client
                 return True
         return False
 
-    async def ask_a_member(self) -> tuple[str, Status]:
-        """Return the first address where a member of a cluster answers, and its status."""
-        errors: list[str] = []
-        for round_ in range(UNREACHABLE_ROUNDS_MAX):
-            errors = []
-            for address in self._addresses:
-                if status := await self._status_at(address, errors):
-                    return address, status
-            if round_ + 1 < UNREACHABLE_ROUNDS_MAX:
+    async def ask_a_member(self) -> Answer | None:
+        """Return a member that can add this node; None if there is one later. Raises ReplyError."""
+        for rounds_left in reversed(range(UNREACHABLE_ROUNDS_MAX)):
+            heard = await self._hear()
+            decision = self._decide(heard)
+            if any(answer.members for answer in heard.answers):
+                if decision.member is None and decision.reason:
+                    self._say(decision.reason)
+                return decision.member
+            if rounds_left:
                 await asyncio.sleep(RETRY_S)
-        raise ReplyError("ERR", f"no member of a cluster answers: {'; '.join(errors)}")
+        raise ReplyError("ERR", decision.reason)
 
-    async def _status_at(self, address: str, errors: list[str]) -> Status | None:
-        """Return the status of the member at an address. If there is none, add the reason to `errors`.
+    async def _hear(self) -> Heard:
+        return await self._inquiry.hear(
+            self._addresses, suffices=lambda answer: takes_members(answer) and not answer.is_lone_founder
+        )
 
-        The result is then {} if a node says that it belongs to no cluster, and None otherwise.
-        """
-        try:
-            status = fields_of(await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login()))
-            if status[b"members"]:
-                return status
-            errors.append(f"{address}: this node belongs to no cluster")
-            return {}
-        except NoAnswer as error:
-            errors.append(str(error))
-            self._timed_out |= isinstance(error.__cause__, TimeoutError) and not isinstance(
-                error, CannotConnect
-            )
-        except ReplyError as error:
-            errors.append(f"{address}: {error.text}")
-        except (TypeError, ValueError, KeyError):
-            errors.append(f"{address}: this is not a respraft node")
-        return None
+    def _decide(self, heard: Heard, *, can_form: bool = False, has_seen: bool = False) -> Decision:
+        settings = replace(settings_of(self._node, self._addresses), can_form=can_form)
+        return decide(Program.SERVER, disk_of(self._node, has_seen_cluster=has_seen), settings, heard)
 
-    def _adopt(self, address: str, status: Status) -> None:
-        """Choose an id in the cluster that has this status. Raises ReplyError if it is the wrong cluster."""
+    def _adopt(self, member: Answer) -> None:
+        """Choose an id in the cluster of this member. Raises ReplyError if it is the wrong cluster."""
         node = self._node
-        cluster_id = status[b"cluster_id"].decode()
         configured = node.config.cluster.id
-        if configured and configured != cluster_id:
+        if configured and configured != member.cluster_id:
             raise ReplyError(
                 "ERR",
-                f"the node at {address} belongs to cluster {cluster_id!r}, but cluster.id is {configured!r} "
-                "in the configuration of this node",
+                f"the node at {member.address} belongs to cluster {member.cluster_id!r}, but cluster.id is "
+                f"{configured!r} in the configuration of this node",
             )
-        _take_place(node, self._choose_id(status), cluster_id)
-        node.contact({int(each[b"id"]): each[b"peer"].decode() for each in members_in(status)})
+        _take_place(node, self._choose_id(member), member.cluster_id)
+        node.contact({each.id: each.peer for each in member.members})
 
-    def _choose_id(self, status: Status) -> NodeId:
+    def _choose_id(self, member: Answer) -> NodeId:
         node = self._node
-        keeps = node.cluster_id == status[b"cluster_id"].decode() and not self._id_taken
-        return self._fixed_id or (node.node_id if keeps else NOBODY) or int(status[b"next_node_id"])
+        keeps = node.cluster_id == member.cluster_id and not self._id_taken
+        return self._fixed_id or (node.node_id if keeps else NOBODY) or member.next_node_id
 
     def _is_member(self) -> bool:
         configuration = self._node.replica.status().applied_configuration
@@ -346,78 +339,84 @@ class Joining:
         return not self._voter or (member.voter and configuration.settled)
 
 
-def members_in(status: Status) -> list[Status]:
-    """Return the members in a reply to RAFT.STATUS."""
-    return [fields_of(each) for each in status[b"members"]]
+class SelfJoining(Joining):
+    """The attempts of a node to join the cluster at `cluster.join`. `join` may be called again."""
 
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        """Raises ReplyError if the node has no address that others can use."""
+        super().__init__(node, node.config.cluster.join)
+        self._fixed_id = NOBODY
+        self._had_term = False  # When the node last asked to be added.
+        self._seen = node.config.node.data_dir / CLUSTER_SEEN
+        self._has_seen = self._seen.exists()
 
-# -- After a repair --------------------------------------------------------------------------------
+    def _check_may_join(self) -> None:
+        """A listed node may join, too."""
 
+    async def ask_a_member(self) -> Answer | None:
+        """Return a member that can add this node; None if this node is a member by now. Raises NotYet."""
+        can_form = self._node.replica.membership.can_form  # The answers must be younger than that.
+        heard = await self._hear()
+        if any(answer.members for answer in heard.answers):
+            self._note_cluster()
+        decision = self._decide(heard, can_form=can_form, has_seen=self._has_seen)
+        if decision.member is None and decision.act is not Act.RUN:
+            raise NotYet(decision)
+        return decision.member
 
-def configured(config: Config) -> Config:
-    """Return the configuration with the addresses that the node had before the repair.
-
-    Raises:
-        StartRefused: The note of the repair cannot be read.
-    """
-    note = read_rejoin(config.node.data_dir)
-    if note is None:
-        return config
-    return replace(
-        config,
-        peer=replace(config.peer, advertise=note.peer),
-        client=replace(config.client, advertise=note.client),
-    )
-
-
-def note_of(node: ConsensusNode[Any]) -> Rejoin | None:
-    """Return the note of a repair, if this node has to join again. Log which node this one has replaced.
-
-    Raises:
-        StartRefused: A repair was interrupted.
-    """
-    identity, data_dir = node.log_store.identity(), node.config.node.data_dir
-    note = read_rejoin(data_dir)
-    if note is not None:
-        check_rejoin(data_dir, note, identity)
-    if identity.replaces and identity.node_id:
-        _log.info(
-            "this node is node %d. It replaces node %d, which lost data or was removed. The configuration "
-            "may keep the old id",
-            identity.node_id,
-            identity.replaces,
-        )
-    return note
-
-
-async def rejoin(node: ConsensusNode[Any], note: Rejoin, file: Config) -> None:
-    """Join the cluster again. Run this as a task, and cancel it when the node stops.
-
-    Args:
-        node: This node, with the addresses in the note.
-        note: The note of the repair.
-        file: The configuration as it is in the file. Its addresses are newer than those in the note if the
-            node had moved before the repair.
-    """
-    own = [address for address in (file.peer.announce, file.peer.advertise, file.peer.listen) if address]
-    contacts = list(dict.fromkeys([*file.cluster.join, *note.contacts]))
-    _log.info(
-        "this node lost data and joins its cluster again: asking %s for a new id",
-        " or ".join(contacts),
-    )
-    logged = ""
-    while not is_listed(node):
-        if node.replica.status().removed:
-            _log.warning(
-                "this node was removed from the cluster while it joined. Run `respraft repair --rejoin` again"
-            )
+    def _note_cluster(self) -> None:
+        """Remember that a cluster exists, if this is the node that would form one."""
+        node = self._node
+        first = min([member.id for member in node.config.cluster.members], default=None)
+        if self._has_seen or node.node_id != first or node.replica.status().raft.last_index:
             return
+        self._has_seen = True
         try:
-            await Joining(node, contacts, in_place_at=own).join()
-        except ReplyError as error:
-            if error.text != logged:
-                logged = error.text
-                _log.warning("cannot join the cluster yet; trying again every second: %s", logged)
-            await asyncio.sleep(REJOIN_RETRY_S)
-    remove_rejoin(node.config.node.data_dir)
-    _log.info("joined the cluster again as node %d", node.node_id)
+            self._seen.touch()
+            sync_directory(self._seen.parent)
+        except OSError as error:
+            _log.warning("cannot write %s: %s", self._seen, error)
+
+    def _adopt(self, member: Answer) -> None:
+        local = [each.peer for each in member.members if not is_exposed(each.peer)]
+        if local and is_exposed(member.address) and is_exposed(self._peer):
+            raise ReplyError(
+                "ERR",
+                f"a member has the peer address {local[0]}, which other hosts cannot reach. Restart it with "
+                "a peer.listen or peer.announce that they can",
+            )
+        super()._adopt(member)
+
+    def _choose_id(self, member: Answer) -> NodeId:
+        node, config = self._node, self._node.config
+        raft = node.replica.status().raft
+        taken, self._id_taken = self._id_taken, False
+        had_term, self._had_term = self._had_term, raft.term > 0
+        if node.node_id and not taken:
+            return node.node_id
+        if had_term and not raft.last_index:
+            raise Dropped
+        comes_back = config.cluster.members or config.cluster.rejoin_after_removal
+        if node.node_id == config.node.id != NOBODY and not (comes_back or self._at_own_address(member)):
+            raise ReplyError(
+                ID_USED,
+                f"node.id is {node.node_id}, but the cluster has used this id. Leave node.id out, delete "
+                f"{config.node.data_dir} and start this node again: the cluster then chooses an id",
+            )
+        # After `respraft restore`, the ids of the listed nodes are free until those nodes are back.
+        return max([member.next_node_id, *[each.id + 1 for each in config.cluster.members]])
+
+    def _replaced(self, member: Answer) -> NodeId:
+        """Only the address counts. The id in the settings may belong to another node by now."""
+        return next(
+            (each.id for each in self._at_own_address(member) if each.id != self._node.node_id), NOBODY
+        )
+
+    async def _make_way(self, member: Answer) -> None:
+        """Remove an earlier node at this address that was lost while it caught up. Its change never ends."""
+        for each in self._at_own_address(member):
+            if each.id != self._node.node_id and each.is_catching_up and not each.is_connected:
+                with contextlib.suppress(NoAnswer, ReplyError):
+                    await self._inquiry.ask(
+                        member.contact, "RAFT.NODE", "REMOVE", str(each.id), timeout_s=ASK_S
+                    )

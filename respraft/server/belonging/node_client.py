@@ -1,8 +1,7 @@
 """Send one command to another node's Redis port and return the reply.
 
-A node that joins a cluster asks its members this way, because it has no peer links yet (`join.py`). An
-operator types the address, so the program that answers may not be respraft. Therefore the size of a reply is
-limited.
+Nodes ask each other this way if the peer port cannot be used (`inquiry.py`). An operator types the address,
+so the program that answers may not be respraft. Therefore the size of a reply is limited.
 """
 
 import asyncio
@@ -11,11 +10,14 @@ from collections.abc import AsyncIterator
 from itertools import product
 from typing import Any, Final
 
+import msgspec
+
 from respraft.config import ConfigError
 from respraft.config import parse_address as parse
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Outgoing
 from respraft.node.node import ConsensusNode
+from respraft.proxy import wire
 from respraft.resp.errors import ReplyError
 
 CONNECT_S: Final = 2.0
@@ -85,11 +87,44 @@ async def sent(
     """Send a command, and yield its connection. Arguments and errors are those of `ask`."""
     reader, writer = await _connect(address, tls or Outgoing())
     try:
-        async with asyncio.timeout(timeout_s):
+        async with replying(address, timeout_s):
             if password:
                 await _authenticate(address, reader, writer, password, raw_password)
             writer.write(_encode(args))
             yield reader, writer
+    finally:
+        await _end(writer)
+
+
+async def probe(address: str, tls: Outgoing, timeout_s: float) -> wire.Status | None:
+    """Return what a node tells a proxy, which needs no login. None: it tells nothing. Raises NoAnswer."""
+    reader, writer = await _connect(address, tls)
+    try:
+        async with replying(address, timeout_s):
+            writer.write(wire.GREETING + wire.probe_of(bytes(16)))
+            with contextlib.suppress(EOFError, ConnectionError, msgspec.DecodeError):
+                if (first := await reader.readexactly(1))[0] & wire.FRAME:
+                    size = wire.TO_PROXY.unpack(first + await reader.readexactly(wire.TO_PROXY.size - 1))[1]
+                    return wire.decode_status(await reader.readexactly(min(size, BULK_BYTES_MAX)))
+            return None
+    finally:
+        await _end(writer)
+
+
+async def parse_reply(data: bytes) -> Any:
+    """Return the reply in some bytes, as `ask` does. Call it within `replying`."""
+    reader = asyncio.StreamReader(LINE_BYTES_MAX)
+    reader.feed_data(data)
+    reader.feed_eof()
+    return await _read(reader, DEPTH_MAX)
+
+
+@contextlib.asynccontextmanager
+async def replying(address: str, timeout_s: float | None) -> AsyncIterator[None]:
+    """Limit the wait for a reply, and turn failures into the errors of `ask`."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            yield
     except ReplyError as error:
         if error.code not in _NOT_SERVED:
             raise
@@ -100,8 +135,6 @@ async def sent(
         if isinstance(error, TimeoutError) and timeout_s is not None:
             reason = f"no answer within {timeout_s:g} s"
         raise NoAnswer(f"{address}: {reason or 'it closed the connection'}") from error
-    finally:
-        await _end(writer)
 
 
 def fields_of(reply: Any) -> dict[bytes, Any]:

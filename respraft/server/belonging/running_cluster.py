@@ -1,7 +1,6 @@
 """`restore` and `recover` found a cluster. They first ask whether the old one runs: both would grant locks.
 
-The question is RAFT.STATUS, with the login that a node uses to join. Members that the answers name are asked,
-too. If a client port gives no answer, the peer port shows whether the node runs.
+Members that the answers name are asked, too. If a node tells no status, its peer port shows whether it runs.
 """
 
 import asyncio
@@ -10,19 +9,31 @@ import secrets
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Final
 
+from respraft.backup.new_cluster import configuration_in
 from respraft.config import NO_ADDRESS, Config, ConfigError, parse_address
 from respraft.net.certificates import certificates_of
-from respraft.net.resolver import RESOLVER, LookupFailed
+from respraft.net.resolver import LookupFailed
 from respraft.net.tls import Outgoing
 from respraft.peer.handshake import ANONYMOUS, FOR_IDENTIFICATION, NONCE_BYTES, Dialing
 from respraft.peer.identify import NodeNotFound, identify
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY
-from respraft.resp.errors import ReplyError
-from respraft.server.belonging.joining import members_in
-from respraft.server.belonging.node_client import LoginRefused, NoAnswer, ask, fields_of
+from respraft.server.belonging.decision import Act, Decision, decide
+from respraft.server.belonging.facts import (
+    Answer,
+    Contact,
+    Disk,
+    Heard,
+    Lack,
+    Program,
+    Settings,
+    Silence,
+    is_at_home,
+)
+from respraft.server.belonging.inquiry import Credentials, Inquiry, addresses_of
+from respraft.storage.state_interface import StateStore
 
 ANSWER_S: Final = 3.0
 """How long one port may take, with its DNS lookup."""
@@ -33,135 +44,95 @@ ELECTION_S_MAX: Final = 10.0
 RETRY_S: Final = 0.2
 
 
-class _Node(NamedTuple):
-    client: str
-    peer: str = NO_ADDRESS
-
-
-class _Status(NamedTuple):
-    node_id: int
-    leader_id: int
-    voters: set[int]
-    members: list[_Node]
-
-
 def refuse_if_running(
-    configs: Iterable[Config], warn: Callable[[str], None], logged: Sequence[Member] = ()
+    configs: Iterable[Config],
+    warn: Callable[[str], None],
+    stored: Sequence[Member] = (),
+    survivor: Disk | None = None,
 ) -> None:
     """Raise ConfigError if the other members of one of these nodes serve, or may do so.
 
-    `logged` are the members that the node's own log has.
+    Args:
+        configs: Of the nodes that would found clusters.
+        warn: Prints a warning.
+        stored: The members that the log or the backup has, if they count (`is_at_home`).
+        survivor: The data directory, for `recover`.
     """
 
-    async def ask_all() -> list[str]:
-        return await asyncio.gather(*[each.sign_of_life() for each in inquiries])
+    async def ask_all() -> list[Decision]:
+        return await asyncio.gather(*[_Survey(config, stored).decision(survivor) for config in configs])
 
-    inquiries = [_Inquiry(config, logged) for config in configs]
-    if sign := next(filter(None, asyncio.run(ask_all())), ""):
-        raise ConfigError(
-            f"{sign}. This node would start a second cluster, and both would accept writes. To bring it back "
-            "into the running cluster, use `respraft repair --rejoin`. To replace that cluster, stop all "
-            "nodes first. --even-if-running skips this check. Nothing was changed"
-        )
-    if silent := sorted({address for each in inquiries for address in each.silent}):
-        warn(f"warning: no answer from {', '.join(silent)}. Make sure that no old node comes back there")
+    decisions = asyncio.run(ask_all())
+    if sign := next((each.reason for each in decisions if each.act is not Act.FOUND), ""):
+        raise ConfigError(sign)
+    for warning in dict.fromkeys(each.reason for each in decisions if each.reason):
+        warn(f"warning: {warning}")
 
 
-class _Inquiry:
+def refuse_beside_members(config: Config, warn: Callable[[str], None], store: StateStore) -> None:
+    """Do the same for the members in the state of a backup, if the node takes the address of one of them."""
+    members = configuration_in(store).members
+    if len(members) > 1 and is_at_home(config.announced, members):
+        known = {*[each.peer for each in config.cluster.members], config.announced[0]}
+        if others := [each for each in members if each.peer not in known]:
+            refuse_if_running([config], warn, others)
+
+
+class _Survey:
     """Asks the other members of one node."""
 
-    def __init__(self, config: Config, logged: Sequence[Member]) -> None:
+    def __init__(self, config: Config, stored: Sequence[Member]) -> None:
         self._config = config
         self._certificates = certificates_of(config)
-        self._listed = [_Node(each.client, each.peer) for each in config.cluster.members]
-        self._listed += [_Node(each.client, each.peer) for each in logged]
-        self._asked: set[_Node] = set()
-        self._answers: dict[str, _Status] = {}
-        self._closed: list[str] = []  # About the nodes that run, but do not tell their status.
-        self.silent: set[str] = set()
-        """Addresses that neither answer nor refuse the connection."""
+        credentials = Credentials(config, self._certificates, config.cluster.secret.encode() or None)
+        self._inquiry = Inquiry(lambda: credentials)
+        self._listed = [Contact(each.client, each.peer) for each in config.cluster.members]
+        self._listed += [Contact(each.client, each.peer) for each in stored]
+        self._asked: set[Contact] = set()
+        self._answers: list[Answer] = []
+        self._silences: list[Silence] = []
 
-    async def sign_of_life(self) -> str:
-        """Return why the cluster seems to run, or ""."""
+    async def decision(self, survivor: Disk | None) -> Decision:
+        """Ask until the answers are clear, or followers must have noticed a lost leader."""
         end_s = time.monotonic() + min(3 * self._config.raft.election_timeout_ms / 1000, ELECTION_S_MAX)
+        program = Program.RESTORE if survivor is None else Program.RECOVER
         while True:
-            self._asked, self._answers, self._closed = set(), {}, []
+            self._asked, self._answers, self._silences = set(), [], []
             await asyncio.gather(
                 *map(self._ask, self._listed), *map(self._ask_name, self._config.cluster.join)
             )
-            if proof := self._proof():
-                return proof
-            if not (hint := self._hint()) or time.monotonic() >= end_s:
-                return hint
+            decision = decide(program, survivor or Disk(), Settings(), Heard(self._answers, self._silences))
+            if decision.act is not Act.WAIT or time.monotonic() >= end_s:
+                return decision
             await asyncio.sleep(RETRY_S)
-
-    def _proof(self) -> str:
-        for address, status in self._answers.items():
-            if status.leader_id == status.node_id != NOBODY:
-                return f"the cluster is running: its leader, node {status.node_id}, answers at {address}"
-        running = {status.node_id for status in self._answers.values() if status.voters}
-        if any(2 * len(status.voters & running) > len(status.voters) for status in self._answers.values()):
-            places = ", ".join(sorted(self._answers))
-            return f"the cluster is running: a quorum answers at {places}, and can elect a leader"
-        return ""
-
-    def _hint(self) -> str:
-        """Return a sign that may pass: a leader may just have ended, and a node may be starting."""
-        for address, status in self._answers.items():
-            if status.leader_id != NOBODY:
-                return f"the cluster is running: {address} follows the leader, node {status.leader_id}"
-        return min(self._closed, default="")
 
     async def _ask_name(self, name: str) -> None:
         """Ask each address of a name in `cluster.join`."""
-        host, port = parse_address(name)
         try:
-            hosts = await asyncio.wait_for(RESOLVER.resolve(host), ANSWER_S)
-        except (LookupFailed, TimeoutError):
-            self.silent.add(name)
-            return
-        addresses = [f"[{each}]:{port}" if ":" in each else f"{each}:{port}" for each in hosts]
-        await asyncio.gather(*[self._ask(_Node(each)) for each in addresses])
-
-    async def _ask(self, node: _Node) -> None:
-        if node in self._asked or node.peer == self._config.announced[0]:
-            return
-        self._asked.add(node)
-        try:
-            status = self._answers[node.client] = await asyncio.wait_for(self._status(node.client), ANSWER_S)
-        except (LoginRefused, ReplyError) as error:
-            self._closed.append(
-                f"the cluster may be running: {node.client} does not tell its leader ({error})"
-            )
-        except (NoAnswer, TimeoutError, TypeError, ValueError, KeyError, AttributeError) as error:
-            if await self._answers_peers(node.peer):
-                self._closed.append(
-                    f"the cluster may be running: a node answers at the peer port {node.peer}"
-                )
-            elif node.client != NO_ADDRESS and not isinstance(error.__cause__, ConnectionRefusedError):
-                self.silent.add(node.client)
+            addresses = await asyncio.wait_for(addresses_of(name), ANSWER_S)
+        except (LookupFailed, TimeoutError) as error:
+            self._silences.append(Silence(Contact(name), Lack.UNREACHABLE, str(error)))
         else:
-            if not self._proof():
-                await asyncio.gather(*map(self._ask, status.members))
+            await asyncio.gather(*[self._ask(Contact(each)) for each in addresses])
 
-    async def _status(self, address: str) -> _Status:
-        config = self._config
-        reply = await ask(
-            address,
-            "RAFT.STATUS",
-            timeout_s=ANSWER_S,
-            password=config.client.requirepass,
-            raw_password=config.raw_password,
-            tls=Outgoing(config.client.tls, self._certificates),
-        )
-        status = fields_of(reply)
-        members = members_in(status)
-        return _Status(
-            status[b"node_id"] or NOBODY,
-            status[b"leader_id"] or NOBODY,
-            {each[b"id"] for each in members if each[b"voter"]},
-            [_Node(each[b"client"].decode(), each[b"peer"].decode()) for each in members],
-        )
+    async def _ask(self, contact: Contact) -> None:
+        if contact in self._asked or contact.peer == self._config.announced[0]:
+            return
+        self._asked.add(contact)
+        try:
+            result = await asyncio.wait_for(self._inquiry.status(contact, ANSWER_S), ANSWER_S)
+        except TimeoutError:
+            result = Silence(contact, Lack.HUNG, "no answer")
+        if isinstance(result, Answer):
+            self._answers.append(result)
+            if result.leader_id != result.node_id:
+                await asyncio.gather(*[self._ask(Contact(each.client, each.peer)) for each in result.members])
+        elif result.lack is not Lack.CLOSED and await self._answers_peers(contact.peer):
+            self._silences.append(
+                Silence(contact, Lack.CLOSED, f"a node answers at the peer port {contact.peer}")
+            )
+        else:
+            self._silences.append(result)
 
     async def _answers_peers(self, address: str) -> bool:
         """Tell whether a node refuses a handshake there. That needs no secret."""

@@ -218,6 +218,14 @@ class Accounts(EffectReceiver):
         passwords = self.default.passwords
         return bool(passwords) and {*passwords} <= {*self._of_configuration.passwords}
 
+    def agrees_with(self, digests: list[str]) -> bool:
+        """Tell whether a node whose configured password has these digests would accept the same logins."""
+        own = self._of_configuration.passwords
+        is_configured = self.has_configured_password if own else DEFAULT not in self.stored_names
+        return (
+            not (is_configured and self.default.enabled) or bool({*own} & {*digests}) or not (own or digests)
+        )
+
     @property
     def stored_names(self) -> list[bytes]:
         """The users for which the cluster has stored rules."""

@@ -35,6 +35,8 @@ class Proxies:
         subscriptions: Subscriptions,
         *,
         node_id: Callable[[], int],
+        is_lone_founder: Callable[[], bool],
+        peer_port: int,
         will_be_sharded: bool,
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
@@ -44,6 +46,8 @@ class Proxies:
         self.node_id: Final = node_id
         self.call_soon: Final = call_soon
         self._replica = replica
+        self._is_lone_founder = is_lone_founder
+        self._peer_port = peer_port
         self._keyspace = keyspace
         self._subscriptions = subscriptions
         self._will_be_sharded = will_be_sharded
@@ -89,7 +93,8 @@ class Proxies:
         """Answer a probe. `is_open`: a client from its address needs no login."""
         replica = self._replica
         refusal = "this is its Sentinel port. Give the client port" if at_sentinel else self._refusal()
-        is_usable = self.takes_links or bool(refusal)
+        is_usable = (self.takes_links or bool(refusal)) and not replica.membership.refused
+        newest = replica.membership.newest
         return Status(
             node=self.node_id(),
             history=self.history,
@@ -99,6 +104,9 @@ class Proxies:
             is_open=is_open,
             refusal=refusal,
             members=self._addresses() if is_open or self.trusts(proxy) else [],
+            ancestors=newest.ancestors if newest is not None else (),
+            is_lone_founder=self._is_lone_founder(),
+            peer_port=self._peer_port,
         )
 
     def add(self, client: OfProxy, proxy: bytes, *, is_probe: bool) -> None:

@@ -34,7 +34,8 @@ from respraft.config.outside import OutsidePath
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
-from respraft.server.belonging.empty_start import EmptyStart, began_empty
+from respraft.server.belonging.empty_start import EmptyStart
+from respraft.server.belonging.facts import began_empty
 from respraft.server.cluster.archiver import Archiver, Confirmed
 from respraft.server.stats import metrics
 from respraft.server.stats.memory import release_free_memory

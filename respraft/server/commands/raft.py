@@ -16,6 +16,8 @@ from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, R
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
+from respraft.server.belonging.members import reply_of
+from respraft.server.belonging.peer_port import ELSEWHERE, OTHER_PASSWORD, Request
 from respraft.server.commands.views import ClientView, LocalReply, ServerView
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import MemberStatus, SnapshotStatus
@@ -23,6 +25,8 @@ from respraft.server.stats.status import MemberStatus, SnapshotStatus
 _HELP: Final = (
     "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END",
     "    Download a snapshot of the data. Use the program `respraft backup`, which sends these commands.",
+    "CLUSTER CLAIM <host:port> <node-id>",
+    "    For nodes: the member with this client address has that node at the address of this one.",
     "CLUSTER INIT [<cluster-id>]",
     "    Create a cluster that has only this node. Return 'OK <cluster-id>'. The default id is random.",
     "CLUSTER JOIN <host:port> [<host:port> ...] [ID <node-id>] [LEARNER]",
@@ -153,6 +157,9 @@ def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply
         node_id = node_id_of(options[b"ID"][0]) if b"ID" in options else NOBODY
         addresses = [_address(each) for each in rest]
         return server.cluster.join(addresses, node_id, voter=b"LEARNER" not in options)
+    if subcommand == "CLAIM" and len(rest) == 2:
+        server.place.claim(_address(rest[0]), node_id_of(rest[1]))
+        return OK
     raise _unknown(name, subcommand)
 
 
@@ -166,8 +173,12 @@ def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply
         argument("address", optional=True, multiple=True),
     ],
 )
-def node(server: ServerView, client: ClientView, args: list[bytes]) -> Reply | Deferred:
+def node(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
     """Add, list, move, promote and remove members of the cluster."""
+    return _change_node(server, args)
+
+
+def _change_node(server: ServerView, args: list[bytes]) -> Reply | Deferred:
     name, arguments = split_name(args)
     subcommand, rest = _subcommand(name, arguments)
     if subcommand == "ADD":
@@ -320,6 +331,10 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 
     The reply is a map. In RESP2 the map and each member in it are flat lists of names and values.
     """
+    return _status(server)
+
+
+def _status(server: ServerView) -> Reply:
     node = server.stats.raft_status()
     return {
         b"node_id": node.node_id,
@@ -343,7 +358,27 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
         b"host_problems": [each.encode() for each in node.host_problems],
         b"link_failures": [{b"id": each.peer, b"cause": each.cause.encode()} for each in node.link_failures],
         b"stall": node.stall.encode("ascii") or None,
+        b"origin": b"%016x" % node.origin,
+        b"life": b"%016x" % node.life,
+        b"lone_founder": node.is_lone_founder,
     }
+
+
+async def run_for_node(server: ServerView, request: Request) -> Reply:
+    """Run what a node with the cluster secret has sent to the peer port. Raises ReplyError."""
+    if request.meant_for is not None and request.meant_for != (
+        server.proxies.node_id(),
+        server.proxies.history,
+    ):
+        raise ReplyError(ELSEWHERE, "another node answers at this peer address")
+    if request.words == [b"RAFT.STATUS"]:
+        return _status(server)
+    if request.words[:1] != [b"RAFT.NODE"]:
+        raise ReplyError("ERR", "nodes do not send each other this command")
+    if not server.accounts.agrees_with(request.passwords):
+        raise ReplyError(OTHER_PASSWORD, "client.requirepass differs")
+    reply = _change_node(server, request.words)
+    return await reply_of(reply) if isinstance(reply, Deferred) else reply
 
 
 @raft_command(

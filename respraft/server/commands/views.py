@@ -18,6 +18,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply
 from respraft.search.schema import Schema
 from respraft.server.belonging.members import Cluster
+from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
@@ -224,6 +225,7 @@ class ServerView(Protocol):
     watches: WatchedKeys
     backups: BackupSource
     cluster: Cluster
+    place: Place
     fanout: FanOut
     groups: Groups
     kills: Kills

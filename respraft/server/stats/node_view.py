@@ -157,7 +157,7 @@ class NodeView:
     overridden: tuple[str, ...] = ()
     """Keys of `OVERRIDES`."""
     rivals: tuple[int, ...] = ()
-    """Peers that belong to another cluster with the same name (`node/rivals.py`)."""
+    """Nodes that belong to another cluster (`server/belonging/decision.py`)."""
     certificate_refusal: str = ""
     """Why a node with the same CA file refuses its certificate."""
     backups: BackupStatus | None = None

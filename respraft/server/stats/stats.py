@@ -46,6 +46,7 @@ class Stats:
         pause_s: Callable[[], float],
         data_differs: Callable[[], bool],
         standing: Callable[[], Standing],
+        rivals: Callable[[], tuple[int, ...]],
         overridden: Callable[[], tuple[str, ...]],
         backups: Callable[[], BackupStatus] | None,
         reports: Reports | None,
@@ -63,6 +64,7 @@ class Stats:
             pause_s: Returns how much longer CLIENT PAUSE lasts.
             data_differs: Tells whether the nodes have different data, and no majority has the same.
             standing: Returns whether the node may serve keys.
+            rivals: Returns the nodes of other clusters that take this one's addresses for their own.
             overridden: Returns the settings that do not count, because the cluster has stored others.
             backups: Returns how much can be restored. None: this node makes no backups.
             reports: Has the reports of the other members. None: they send none.
@@ -76,6 +78,7 @@ class Stats:
         self._pause_s = pause_s
         self._data_differs = data_differs
         self._standing = standing
+        self._rivals = rivals
         self._overridden = overridden
         self._backups = backups
         self._reports = reports
@@ -137,7 +140,7 @@ class Stats:
             silent_groups=self._silent_groups(),
             held_level=self._node.config.cluster.feature_level_max,
             overridden=self._overridden(),
-            rivals=self._node.rivals.present(),
+            rivals=self._rivals(),
             certificate_refusal=self._node.certificates.refusal if self._node.certificates else "",
             backups=self._backups() if self._backups else None,
             transfers=self._node.states.transfers(),

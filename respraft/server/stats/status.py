@@ -25,6 +25,7 @@ from respraft.replica.conf_change import next_id, outcome_of
 from respraft.replica.health import UNREADY
 from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
+from respraft.server.belonging.own import founded_alone
 from respraft.server.stats.disk import free_bytes_of
 from respraft.server.stats.node_view import LinkFailure, LongCommand, NodeView
 from respraft.version import VERSION
@@ -142,6 +143,8 @@ class NodeStatus:
     """Also before the cluster has formed, when there are no members."""
     peer_tls: str = ""
     origin: int = 0
+    life: int = 0
+    is_lone_founder: bool = False
     imports: int = 0
     """Running imports, whose keys only their sources expire."""
     unready: str = ""
@@ -265,6 +268,8 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         link_failures=tuple(_link_failure(peer) for peer in peers.values() if peer.cause),
         peer_tls=node.config.peer.tls,
         origin=raft.configuration.origin if raft.configuration is not None else 0,
+        life=replica.identity.nonce,
+        is_lone_founder=founded_alone(node),
         unready="" if is_ready else reason,
     )
 
@@ -290,7 +295,7 @@ def view_of(status: NodeStatus) -> NodeView:
         unloadable_items=status.unloadable_items,
         imports=status.imports,
         standing=status.standing,
-        unready=status.unready[:DETAIL_CHARACTERS_MAX],
+        unready=status.unready[: 2 * DETAIL_CHARACTERS_MAX],
         peers_down=tuple(member.id for member in status.members if not member.connected),
         long_commands=status.long_commands,
         link_failures=status.link_failures,

@@ -5,10 +5,10 @@ import time
 import pytest
 
 from respraft.keyspace.revision_clock import LEAD_US_MAX
+from tests.integration.belonging.test_running_cluster import config
 from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
 from tests.integration.history.feed import ask, is_compacted, written
-from tests.integration.history.test_running_cluster import config
 from tests.integration.releases import COMMITS, code_of
 
 

@@ -16,6 +16,7 @@ from respraft.config import Config
 from respraft.engine.effect_types import KeyEffect
 from respraft.node import replies
 from respraft.node.driver import Driver
+from respraft.peer.callers import Callers
 from respraft.replica.answer import Answer
 from respraft.server import server
 from respraft.server.commands.sentinel import SwitchMasterEvents
@@ -62,6 +63,7 @@ class _Consensus:
         self.network = SimpleNamespace(status=dict)
         self.states = SimpleNamespace(when_flushed=lambda _done: None)
         self.certificates = None
+        self.callers = Callers(node.clock.monotonic_s)
 
     def origin(self) -> int:
         return self.replica.membership.origin

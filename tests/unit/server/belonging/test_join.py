@@ -6,16 +6,19 @@ from typing import Any, cast
 
 import pytest
 
+from respraft.config.loader import parse
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging import joining
-from respraft.server.belonging.joining import Joining, is_listed
+from respraft.server.belonging import joining, node_client
+from respraft.server.belonging.joining import Joining
+from respraft.server.belonging.own import is_listed
+from tests.unit.server.belonging.fakes import FakeNode, row, status
 
 US, THEM = Member(4, "127.0.0.1:2", "127.0.0.1:1", 44, voter=True), Member(1, "a:1", "a:2", 11, voter=True)
 BEFORE, AFTER = Configuration(members=(THEM,)), Configuration(members=(THEM, US))
 
 
-class JoiningNode:
+class JoiningNode(FakeNode):
     """A node with a chosen id and the configurations in its log."""
 
     def __init__(self) -> None:
@@ -23,18 +26,10 @@ class JoiningNode:
         self.logged: Configuration | None = None
         self.removed = False
         self.node_id, self.cluster_id = US.id, "test"
-        self.certificates = None
-        self.config = SimpleNamespace(
-            node=SimpleNamespace(id=0),
-            cluster=SimpleNamespace(id="", members=()),
-            client=SimpleNamespace(requirepass="pa55", tls=""),
-            announced=(US.peer, US.client),
-            raw_password="",
+        self.config = parse(
+            f'[client]\nlisten = "{US.client}"\nrequirepass = "pa55"\n[peer]\nlisten = "{US.peer}"'
         )
-        self.log_store = SimpleNamespace(
-            identity=lambda: SimpleNamespace(replaces=2, incarnation=US.incarnation)
-        )
-        self.replica = self
+        super().__init__(replaces=2, incarnation=US.incarnation)
 
     def status(self) -> Any:
         raft = SimpleNamespace(configuration=self.logged, last_index=3, term=2)
@@ -57,8 +52,7 @@ def join(node: JoiningNode, monkeypatch: pytest.MonkeyPatch, added: list[Configu
         nonlocal asked
         assert password == "pa55"
         if words == ("RAFT.STATUS",):
-            member = [b"id", b"%d" % THEM.id, b"peer", THEM.peer.encode()]
-            return [b"cluster_id", b"test", b"members", [member], b"next_node_id", b"5"]
+            return status([row(THEM.id, THEM.peer)])
         assert words[:5] == ("RAFT.NODE", "ADD", "4", US.peer, US.client)
         assert words[-2:] == ("REPLACES", "2")
         node.logged = added[asked]
@@ -67,7 +61,7 @@ def join(node: JoiningNode, monkeypatch: pytest.MonkeyPatch, added: list[Configu
             node.applied = node.logged
         return b"OK"
 
-    monkeypatch.setattr(joining, "ask", ask)
+    monkeypatch.setattr(node_client, "ask", ask)
     monkeypatch.setattr(joining, "ADD_S", 0.05)
     asyncio.run(Joining(cast(Any, node), ["127.0.0.1:3"]).join())
     return asked

@@ -305,6 +305,7 @@ class FakeStats(Stats):
             pause_s=float,
             data_differs=bool,
             standing=lambda: Standing.SERVING,
+            rivals=tuple,
             overridden=tuple,
             backups=None,
             reports=None,
@@ -408,7 +409,14 @@ class FakeServer:
         self.held = HeldClients(timers, self.effects)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
         self.proxies = Proxies(
-            None, None, self.subscriptions, node_id=int, will_be_sharded=False, call_soon=ignore
+            None,
+            None,
+            self.subscriptions,
+            node_id=int,
+            is_lone_founder=bool,
+            peer_port=0,
+            will_be_sharded=False,
+            call_soon=ignore,
         )
         self.pause = Pause(timers, ignore, says_reads)
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)

@@ -24,8 +24,8 @@ def config(cluster, node_id):
     return "--config", cluster.nodes[node_id].directory / "respraft.toml"
 
 
-def assert_refused(*words, because="the cluster is running"):
-    line = refused(*words)
+def assert_refused(*words, because="the cluster is running", **environment):
+    line = refused(*words, **environment)
     assert because in line and "repair --rejoin" in line and "stop all nodes" in line
 
 
@@ -45,7 +45,9 @@ def test_the_password_and_the_certificates_of_the_node_are_used(make_cluster, ba
     cluster = make_cluster(settings=settings).start()
     cluster.kill(3)
     assert_refused("restore", backup, *config(cluster, 3))
-    assert_refused("recover", *config(cluster, 3), "--requirepass", "outdated", because="may be running")
+    outdated = "recover", *config(cluster, 3), "--requirepass", "outdated"
+    assert_refused(*outdated)
+    assert_refused(*outdated, RESPRAFT_CLUSTER_SECRET="an outdated secret", because="may be running")
 
 
 def test_a_node_that_has_joined_asks_whom_it_knows_and_its_copy_asks_nobody(make_cluster, backup, tmp_path):
@@ -66,7 +68,9 @@ def test_the_peer_port_shows_a_member_whose_client_address_is_out_of_reach(make_
     cluster.kill(2)
     _, file = config(cluster, 2)
     file.write_text(file.read_text().replace(address(cluster, 1), f"{LOOPBACK}:{free_ports(1)[0]}"))
-    assert_refused("restore", backup, "--config", file, because="peer port")
+    assert_refused(
+        "restore", backup, "--config", file, because="peer port", RESPRAFT_CLUSTER_SECRET="an outdated secret"
+    )
 
 
 def test_a_minority_an_empty_node_and_a_hung_one_prevent_nothing(cluster, backup):

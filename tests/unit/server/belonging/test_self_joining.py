@@ -11,11 +11,12 @@ from respraft.config.loader import parse
 from respraft.net.resolver import Resolver
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging import auto_join
-from respraft.server.belonging import joining as join
-from respraft.server.belonging.auto_join import Dropped, NoCluster, SelfJoining
+from respraft.server.belonging import inquiry, joining, node_client
+from respraft.server.belonging.decision import Act
+from respraft.server.belonging.joining import Dropped, NotYet, SelfJoining
 from respraft.server.belonging.node_client import CannotConnect, NoAnswer
 from respraft.server.cluster.announce import Addresses, changed_addresses
+from tests.unit.server.belonging.fakes import FakeNode, row, status
 
 PEER, CLIENT = "127.0.0.1:7102", "127.0.0.1:7002"
 SETTINGS = f"""
@@ -34,20 +35,19 @@ join = ["127.0.0.1:7001"]
 """
 
 
-class EmptyNode:
+class EmptyNode(FakeNode):
     """Node 2 without data, and a member that gives it prepared replies."""
 
     def __init__(self, directory: Path, members: list[list[Any]], replies: list[str]) -> None:
         self.config = parse(SETTINGS.replace("DIR", str(directory)))
         self.node_id, self.cluster_id, self.certificates, self.term = 2, "test", None, 0
-        self.log_store = SimpleNamespace(identity=lambda: SimpleNamespace(replaces=0, incarnation=0xAB))
-        self.replica = self
+        super().__init__(replaces=0, incarnation=0xAB)
         self.asked: list[str] = []
         self._members, self._replies = members, replies
 
     def status(self) -> Any:
         added = Configuration((Member(self.node_id, PEER, CLIENT, 0xAB, voter=True),))
-        raft = SimpleNamespace(last_index=0, term=self.term)
+        raft = SimpleNamespace(configuration=None, last_index=0, term=self.term)
         return SimpleNamespace(
             raft=raft, applied_configuration=None if self._replies else added, removed=False
         )
@@ -61,24 +61,17 @@ class EmptyNode:
 
     async def ask(self, address: str, *words: str, **login: object) -> Any:
         if words == ("RAFT.STATUS",):
-            cluster = [b"cluster_id", b"test", b"state", b"up", b"leader_id", 1, b"next_node_id", 5]
-            return [*cluster, b"members", self._members]
+            return status(self._members)
         self.asked.append(" ".join(words[1:]).replace(f" {PEER} {CLIENT} INCARNATION ab", ""))
         if (code := self._replies.pop(0)) != "OK":
             raise ReplyError(code, "refused")
         return b"OK"
 
     def join(self, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-        for module in (join, auto_join):
-            monkeypatch.setattr(module, "ask", self.ask)
-        monkeypatch.setattr(join, "RETRY_S", 0)
+        monkeypatch.setattr(node_client, "ask", self.ask)
+        monkeypatch.setattr(joining, "RETRY_S", 0)
         asyncio.run(SelfJoining(cast(Any, self)).join())
         return self.asked
-
-
-def row(node_id: int, peer: str, *, voter: bool = True) -> list[Any]:
-    becoming = None if voter else b"voter"
-    return [b"id", node_id, b"peer", peer.encode(), b"voter", voter, b"becoming", becoming, b"connected", 0]
 
 
 def test_a_node_gives_up_its_id_only_when_the_leader_refuses_it(
@@ -138,10 +131,10 @@ def test_a_silent_node_may_have_a_cluster(
     async def ask(address: str, *words: str, **login: object) -> Any:
         raise (NoAnswer if is_silent else CannotConnect)(address) from TimeoutError()
 
-    monkeypatch.setattr(join, "ask", ask)
-    with pytest.raises(ReplyError, match="no member of a cluster answers") as error:
-        asyncio.run(SelfJoining(cast(Any, EmptyNode(tmp_path, [], []))).ask_a_member())
-    assert isinstance(error.value, NoCluster) != is_silent
+    monkeypatch.setattr(node_client, "ask", ask)
+    with pytest.raises(NotYet, match="no member of a cluster answers") as error:
+        asyncio.run(SelfJoining(cast(Any, EmptyNode(tmp_path, [], [""]))).ask_a_member())
+    assert (error.value.act is Act.FOUND) != is_silent
 
 
 @pytest.mark.parametrize(("other", "waits"), [("127.0.0.2", False), ("127.0.0.3", True), ("::1", False)])
@@ -151,13 +144,13 @@ def test_no_cluster_forms_while_a_pod_of_the_headless_service_does_not_answer(
     async def ask(address: str, *words: str, **login: object) -> Any:
         if address not in ("127.0.0.1:7001", "127.0.0.2:7001"):
             raise CannotConnect(f"cannot connect to {address}")
-        return [b"members", []]
+        return status([])
 
-    node = EmptyNode(tmp_path, [], [])
+    node = EmptyNode(tmp_path, [], [""])
     node.config = parse(SETTINGS.replace("DIR", str(tmp_path)).replace("127.0.0.1:7001", "pods:7001"))
-    monkeypatch.setattr(join, "ask", ask)
-    monkeypatch.setattr(auto_join, "RESOLVER", Resolver(lambda _name: ["127.0.0.1", other], timeout_s=60))
-    with pytest.raises(ReplyError, match="no member of a cluster answers") as error:
+    monkeypatch.setattr(node_client, "ask", ask)
+    monkeypatch.setattr(inquiry, "RESOLVER", Resolver(lambda _name: ["127.0.0.1", other], timeout_s=60))
+    with pytest.raises(NotYet, match="no member of a cluster answers") as error:
         asyncio.run(SelfJoining(cast(Any, node)).ask_a_member())
-    assert isinstance(error.value, NoCluster) != waits
+    assert (error.value.act is Act.FOUND) != waits
     assert (f"while {other}:7001 may have the data" in error.value.text) == waits

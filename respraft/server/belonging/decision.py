@@ -1,0 +1,316 @@
+"""The rules: from a data directory, settings and answers to *run, found, join, wait* or *refuse*. No I/O.
+
+    a server whose directory            and that hears                         does
+    is empty                            nothing, with `cluster.init`           found
+    is empty, or was repaired           a member that knows a leader           join
+    is empty, first of cluster.members  only empty nodes, and ever has         found
+    is empty                            anything else                          wait
+    has a member                        another process with its id            refuse
+    has a lone founder                  a cluster that lists its address       yield
+    has the only member                 a voter of its cluster that it lacks   yield: it is an old copy
+    has a member                        anything else                          run, and report rivals
+    has yielded, and has no write                                              join, as a new member
+    has yielded, and has writes                                                refuse
+    was removed                         with `cluster.rejoin_after_removal`    join, as a new member
+
+**Only a lone founder yields to another cluster.** A node that has lost its disk cannot know that it was a
+member. Any other node has data that somebody has chosen: a majority of leftovers must not displace it.
+
+**No second cluster.** The listed node that would form one never does so after it has seen a node with data,
+because that node may be away at the next look. It also waits while only some addresses of a name answer: the
+others may be pods that check their logs, or are cut off. `restore` and `recover` found none beside a quorum.
+"""
+
+import enum
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from respraft.raft.message import NOBODY, NodeId
+from respraft.server.belonging.facts import Answer, Disk, Heard, Lack, Program, Settings
+from respraft.storage.rejoin import Yielded
+
+CLUSTER_SEEN: Final = "cluster-seen"
+"""The note in the data directory for `Disk.has_seen_cluster`."""
+
+_SAME_FLAGS: Final = "with the node's flags or --config FILE"
+
+
+class Act(enum.Enum):
+    RUN = enum.auto()
+    FOUND = enum.auto()
+    JOIN = enum.auto()
+    WAIT = enum.auto()
+    REFUSE = enum.auto()
+
+
+class Decision(msgspec.Struct, frozen=True):
+    act: Act
+    reason: str = ""
+    """For the operator. With FOUND and RUN, it is a warning."""
+    member: Answer | None = None
+    """With JOIN: whom to ask for a place."""
+    sets_aside: bool = False
+    """With JOIN: the node gives its data up first."""
+    yields: Yielded | None = None
+    """With WAIT: the node stops serving, and stores this. Only then can it tell whether it has a write."""
+    rivals: tuple[NodeId, ...] = ()
+    """With RUN: the nodes of another cluster that takes addresses of this one for its own."""
+
+
+def decide(program: Program, disk: Disk, settings: Settings, heard: Heard) -> Decision:
+    """Return what a program does with a data directory now."""
+    match program:
+        case Program.SERVER:
+            return _serve(disk, settings, heard)
+        case Program.RESTORE:
+            return _found_anew(heard)
+        case Program.RECOVER:
+            obstacle = _obstacle_to_recovery(disk)
+            return Decision(Act.REFUSE, obstacle) if obstacle else _found_anew(heard)
+        case Program.REPAIR:
+            return _repair(disk, settings)
+
+
+# -- A server ----------------------------------------------------------------------------------------
+
+
+def _serve(disk: Disk, settings: Settings, heard: Heard) -> Decision:
+    if disk.yielded is not None:
+        if disk.has_writes:
+            return Decision(Act.REFUSE, _after_yielding(disk.yielded))
+        return Decision(
+            Act.JOIN, f"{disk.yielded.reason}. It has taken no write, so it joins there", sets_aside=True
+        )
+    if twin := _twin(disk, heard):
+        return Decision(Act.REFUSE, twin)
+    if disk.is_removed:
+        if not settings.rejoins_after_removal:
+            return Decision(Act.REFUSE, f"node {disk.node_id} was removed from its cluster")
+        # Only for a cluster that works. Otherwise this data may be the best that is left.
+        return msgspec.structs.replace(_join(disk, settings, heard), sets_aside=True)
+    if disk.is_listed or disk.is_alone:
+        return _run(disk, settings, heard)
+    if settings.has_contacts:
+        return _join(disk, settings, heard)
+    # A node that has crashed while it founded a cluster has the id that it has given itself.
+    is_new = disk.is_untouched and not disk.is_repaired and disk.node_id in (NOBODY, settings.node_id or 1)
+    return Decision(Act.FOUND if is_new and settings.init else Act.WAIT)
+
+
+def _twin(disk: Disk, heard: Heard) -> str:
+    """Find another process with this node's id. A copy of an only member has no peer to refuse it."""
+    if disk.is_untouched or not (heard.is_starting or disk.is_alone):
+        return ""
+    for answer in heard.answers:
+        if not answer.members or _is_foreign(disk, answer) or answer.life == disk.life:
+            continue
+        own = answer.member(disk.node_id)  # The cluster may have grown since the copy was made.
+        is_connected = heard.is_starting and disk.is_alone and own is not None and own.is_connected
+        if answer.node_id == disk.node_id or is_connected:
+            return (
+                f"another process runs as node {disk.node_id} of cluster {disk.cluster_id!r}, says "
+                f"{answer.address}. {disk.path} is a copy of its data directory, or the other way round, and "
+                "both would accept writes. This process exits. To add a node, start it with an empty data "
+                "directory. To move the node, stop the other process first"
+            )
+    return ""
+
+
+def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
+    warning = ""
+    for answer in heard.answers:
+        if not answer.members:
+            continue
+        if not _is_foreign(disk, answer):
+            if _is_outgrown(disk, answer):
+                reason = (
+                    f"{disk.path} is an old copy, from when this node was the only member. Its cluster has "
+                    f"grown since, says {answer.address}"
+                )
+                return Decision(Act.WAIT, yields=_yielded(answer, disk.node_id, reason))
+        elif (
+            disk.is_lone_founder
+            and (listed_as := _listed_as(answer))
+            and settings.cluster_id in ("", answer.cluster_id)
+        ):
+            reason = (
+                "this node has founded a cluster with an empty data directory, but cluster "
+                f"{answer.cluster_id!r} at {answer.address} has its node {listed_as} at this address"
+            )
+            return Decision(Act.WAIT, yields=_yielded(answer, listed_as, reason))
+        elif disk.is_alone and answer.contact.caller is None and answer.cluster_id != disk.cluster_id:
+            warning = (
+                f"this node does not join the cluster at {answer.address}, because it is a cluster of its "
+                f"own. To join, it needs an empty data directory in place of {disk.path}"
+            )
+    return Decision(Act.RUN, warning, rivals=tuple(sorted({*_rivals(disk, heard)})))
+
+
+def _is_foreign(disk: Disk, answer: Answer) -> bool:
+    caller = answer.contact.caller
+    origin = answer.origin or (caller.origin if caller is not None else 0)
+    return answer.cluster_id != disk.cluster_id or (origin != disk.origin and 0 not in (origin, disk.origin))
+
+
+def _listed_as(answer: Answer) -> NodeId:
+    """Return the member that a trusted node has sought at this node's address, if it still has that member.
+
+    That holds however the address is spelled. Equal addresses would prove nothing: each host has 127.0.0.1.
+    """
+    caller = answer.contact.caller
+    if caller is None or not caller.is_trusted or answer.state == "refused":
+        return NOBODY
+    if caller.origin and (caller.cluster_id, caller.origin) != (
+        answer.cluster_id,
+        answer.origin or caller.origin,
+    ):
+        return NOBODY  # The caller has moved, and another cluster has its stored address.
+    is_listed = caller.sought != answer.node_id and answer.member(caller.sought) is not None
+    return caller.sought if is_listed else NOBODY
+
+
+def _is_outgrown(disk: Disk, answer: Answer) -> bool:
+    """A node that is being added may have an entry that a crash has taken from the leader. A voter cannot."""
+    own, other = disk.configuration, answer.member(answer.node_id)
+    if own is None or not disk.is_alone or answer.origin != own.origin or other is None:
+        return False
+    return other.voter and other.id != disk.node_id and other.id not in own.removed_ids
+
+
+def _yielded(answer: Answer, listed_as: NodeId, reason: str) -> Yielded:
+    own = answer.member(listed_as)
+    contacts = [answer.contact.client, *[each.client for each in answer.members if each is not own]]
+    return Yielded(reason, listed_as, own.peer if own else "", list(dict.fromkeys(filter(None, contacts))))
+
+
+def _after_yielding(yielded: Yielded) -> str:
+    return (
+        f"{yielded.reason}. This node has taken writes, so it keeps its data, and serves no clients. To "
+        "save the data, use `respraft backup --stale`. To join that cluster, stop this node, and run "
+        f"`respraft repair --rejoin` {_SAME_FLAGS}. To go on alone, run `respraft member remove "
+        f"{yielded.contacts[0]} {yielded.listed_as}`, stop this node, and run `respraft recover` likewise"
+    )
+
+
+def _rivals(disk: Disk, heard: Heard) -> Iterator[NodeId]:
+    """Names need not be equal: a node that has founded a cluster or loaded a file has drawn one."""
+    has_yielded = {answer.contact.member for answer in heard.answers if answer.state == "refused"}
+    yield from (member for member in heard.objectors if member not in has_yielded)
+    for caller in heard.callers:
+        if caller.cluster_id == disk.cluster_id and caller.origin != disk.origin:
+            yield caller.node_id
+    for answer in heard.answers:
+        if answer.members and answer.state != "refused" and _is_foreign(disk, answer):
+            if answer.contact.member:
+                yield answer.contact.member
+            elif _listed_as(answer):
+                yield answer.node_id
+
+
+def _join(disk: Disk, settings: Settings, heard: Heard) -> Decision:
+    members = [answer for answer in heard.answers if answer.members]
+    # Beside another cluster, a lone founder has probably lost its disk. With a second member it would stay.
+    members = [answer for answer in members if not answer.is_lone_founder] or members
+    if (member := next(filter(takes_members, members), None)) is not None:
+        return Decision(Act.JOIN, member=member)
+    if members:
+        return Decision(
+            Act.WAIT,
+            f"the node at {min(each.address for each in members)} has the data of a cluster, but knows no "
+            "leader. Start the other members. If a majority has lost its data, run `respraft recover` on a "
+            "survivor",
+        )
+    problems = {silence.text for silence in heard.silences}
+    problems |= {f"{answer.address}: this node belongs to no cluster" for answer in heard.answers}
+    text = f"no member of a cluster answers: {'; '.join(sorted(problems))}"
+    if disk.has_seen_cluster:
+        return Decision(
+            Act.WAIT,
+            f"{text}. One has answered before, so this node forms no new cluster. If all data is lost, "
+            f"delete {disk.path}/{CLUSTER_SEEN} and restart this node",
+        )
+    if unheard := sorted(each.contact.client for each in heard.silences if each.is_among_others):
+        return Decision(
+            Act.WAIT, f"{text}. No cluster forms while {', '.join(unheard)} may have the data of one"
+        )
+    is_hung = any(each.lack is Lack.HUNG for each in heard.silences)
+    return Decision(Act.FOUND if settings.can_form and not is_hung else Act.WAIT, text)
+
+
+def takes_members(answer: Answer) -> bool:
+    """Tell whether a node can add another one now."""
+    return bool(answer.members and answer.leader_id and answer.state == "up")
+
+
+# -- Restore, recover and repair ---------------------------------------------------------------------
+
+
+def _found_anew(heard: Heard) -> Decision:
+    """WAIT is for a sign of life that may pass: a leader may just have ended, and a node may be starting."""
+    founders = [each for each in heard.answers if each.is_lone_founder and each.state != "refused"]
+    answers = [each for each in heard.answers if not each.is_lone_founder and each.state != "refused"]
+    for answer in answers:
+        if answer.leader_id == answer.node_id != NOBODY:
+            return _beside(
+                Act.REFUSE, f"is running: its leader, node {answer.node_id}, answers at {answer.address}"
+            )
+    running = {answer.node_id for answer in answers if answer.members}
+    for voters in [{each.id for each in answer.members if each.voter} for answer in answers]:
+        if 2 * len(voters & running) > len(voters):
+            places = ", ".join(sorted({answer.address for answer in answers}))
+            return _beside(Act.REFUSE, f"is running: a quorum answers at {places}, and can elect a leader")
+    for answer in answers:
+        if answer.leader_id != NOBODY:
+            return _beside(
+                Act.WAIT, f"is running: {answer.address} follows the leader, node {answer.leader_id}"
+            )
+    if founders:
+        return _beside(
+            Act.REFUSE,
+            f"is running at {founders[0].address}, on one node that has founded it with an empty data "
+            "directory. If that node has lost its disk, stop it, and try again",
+        )
+    if closed := [each.text for each in heard.silences if each.lack is Lack.CLOSED]:
+        return _beside(Act.WAIT, f"may be running: {min(closed)}")
+    silent = sorted({each.contact.client for each in heard.silences if each.lack is not Lack.STOPPED} - {""})
+    warning = f"no answer from {', '.join(silent)}. Make sure that no old node comes back there"
+    return Decision(Act.FOUND, warning if silent else "")
+
+
+def _beside(act: Act, sign: str) -> Decision:
+    return Decision(
+        act,
+        f"the cluster {sign}. This node would start a second cluster, and both would accept writes. To "
+        "bring it back into the running cluster, use `respraft repair --rejoin`. To replace that cluster, "
+        "stop all nodes first. --even-if-running skips this check. Nothing was changed",
+    )
+
+
+def _obstacle_to_recovery(disk: Disk) -> str:
+    if disk.configuration is None:
+        return f"the node in {disk.path} belongs to no cluster yet"
+    if disk.node_id in disk.configuration.removed_ids:
+        return f"node {disk.node_id} was removed from its cluster. Recover a member, or restore a backup"
+    # `skip` needs a recovery if the log has a move, also in a group of one node.
+    if disk.is_alone and not disk.has_moves and disk.yielded is None:
+        return f"node {disk.node_id} is the only member of its cluster. Start it with `respraft server`"
+    return ""
+
+
+def _repair(disk: Disk, settings: Settings) -> Decision:
+    """If another copy is lost at the same time, intact data may be the only copy of some writes."""
+    if disk.is_intact and not (settings.insists or disk.is_repaired or disk.yielded):
+        return Decision(
+            Act.REFUSE,
+            f"the data in {disk.path} is intact: start this node with `respraft server`. To replace the data "
+            "nevertheless, add --even-if-whole",
+        )
+    if not settings.has_contacts:
+        return Decision(
+            Act.REFUSE,
+            "no other member of the cluster is known: neither cluster.members in the configuration nor the "
+            "old data names one. Name a running member with --contact HOST:PORT, where it serves clients",
+        )
+    return Decision(Act.JOIN, sets_aside=True)

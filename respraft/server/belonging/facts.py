@@ -1,0 +1,175 @@
+"""What `decide` knows: a data directory, the settings, and what other nodes have said. No I/O."""
+
+import enum
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from respraft.backup.new_cluster import GAP_MIN
+from respraft.peer.interface import Caller
+from respraft.raft.configuration import Configuration, Member
+from respraft.raft.message import NOBODY, Index, NodeId
+from respraft.storage.rejoin import Yielded
+
+
+class Program(enum.Enum):
+    SERVER = enum.auto()
+    RESTORE = enum.auto()
+    RECOVER = enum.auto()
+    REPAIR = enum.auto()
+
+
+class Disk(msgspec.Struct, frozen=True, kw_only=True):
+    """A data directory. The defaults describe an empty one."""
+
+    path: str = ""
+    node_id: NodeId = NOBODY
+    cluster_id: str = ""
+    life: int = 0
+    """Of the process that has it open (`replica/rollback_check.py`)."""
+    configuration: Configuration | None = None
+    """The newest one in the log."""
+    is_untouched: bool = True
+    """It has neither an entry nor a term."""
+    is_listed: bool = False
+    """An applied configuration has this node."""
+    is_removed: bool = False
+    is_lone_founder: bool = False
+    """See `is_lone_founder`."""
+    has_writes: bool = True
+    """False only if it is sure that no client has written anything."""
+    has_seen_cluster: bool = False
+    """A member of a cluster has answered this empty node before."""
+    is_repaired: bool = False
+    """`respraft repair` has left its note."""
+    yielded: Yielded | None = None
+    is_intact: bool = False
+    """For a repair: a node could start with it."""
+    has_moves: bool = False
+    """For a recovery: its log has a move of slots."""
+
+    @property
+    def origin(self) -> int:
+        return self.configuration.origin if self.configuration is not None else 0
+
+    @property
+    def is_alone(self) -> bool:
+        return self.configuration is not None and self.configuration.ids() == {self.node_id}
+
+
+class Settings(msgspec.Struct, frozen=True, kw_only=True):
+    node_id: NodeId = NOBODY
+    cluster_id: str = ""
+    init: bool = False
+    has_contacts: bool = False
+    """The node has addresses at which to join."""
+    can_form: bool = False
+    """It is the first of `cluster.members`, and all of them are connected and empty."""
+    rejoins_after_removal: bool = False
+    insists: bool = False
+    """`repair --even-if-whole`."""
+
+
+class Contact(NamedTuple):
+    """Where to ask a node, and why. An address may be ""."""
+
+    client: str
+    peer: str = ""
+    member: NodeId = NOBODY
+    """The cluster of this node has that member there."""
+    caller: Caller | None = None
+    """It has dialled this node as a member of its own cluster."""
+
+
+class Listed(NamedTuple):
+    """A member in an answer."""
+
+    id: NodeId
+    peer: str
+    client: str = ""
+    voter: bool = True
+    is_catching_up: bool = False
+    is_connected: bool = False
+
+
+class Answer(msgspec.Struct, frozen=True, kw_only=True):
+    """A reply to RAFT.STATUS. Releases before 0.7.0 tell nothing from `origin` on."""
+
+    contact: Contact
+    node_id: NodeId = NOBODY
+    cluster_id: str = ""
+    state: str = "up"
+    leader_id: NodeId = NOBODY
+    members: tuple[Listed, ...] = ()
+    """Empty: it belongs to no cluster."""
+    next_node_id: NodeId = 1
+    origin: int = 0
+    life: int = 0
+    is_lone_founder: bool = False
+
+    @property
+    def address(self) -> str:
+        return self.contact.client or self.contact.peer
+
+    def member(self, node_id: NodeId) -> Listed | None:
+        return next((each for each in self.members if each.id == node_id), None)
+
+
+class Lack(enum.Enum):
+    """Why there is no answer."""
+
+    STOPPED = enum.auto()  # The host refuses the connection.
+    UNREACHABLE = enum.auto()
+    HUNG = enum.auto()  # It has accepted the connection.
+    CLOSED = enum.auto()  # A node runs there, and does not tell its status.
+
+
+class Silence(msgspec.Struct, frozen=True):
+    contact: Contact
+    lack: Lack
+    text: str
+    is_among_others: bool = False
+    """Other addresses of the same name answer, as with the pods of a headless service."""
+
+
+class Heard(msgspec.Struct, frozen=True):
+    answers: Sequence[Answer] = ()
+    silences: Sequence[Silence] = ()
+    callers: Sequence[Caller] = ()
+    """The nodes that this one has lately refused on its peer port."""
+    objectors: Sequence[NodeId] = ()
+    """The members at whose addresses a node says that it has another cluster of the same name."""
+    is_starting: bool = False
+    """This process listens on no port yet."""
+
+
+def began_empty(configuration: Configuration | None, index: Index, state_number: int = 0) -> bool:
+    """Tell whether a cluster is known to have been founded without data.
+
+    `recover` draws an origin, which is otherwise a founder's incarnation. `restore` and a load leave a gap in
+    the log, and begin with the second state.
+    """
+    if configuration is None or (index >= GAP_MIN and state_number != 1):
+        return False
+    return any(member.incarnation == configuration.origin for member in configuration.members)
+
+
+def is_lone_founder(configuration: Configuration | None, index: Index, state_number: int) -> bool:
+    """Tell whether a node has founded its cluster without data, and never had another member."""
+    is_alone = configuration is not None and len(configuration.members) == 1 and not configuration.removed_ids
+    return is_alone and began_empty(configuration, index, state_number)
+
+
+def is_at_home(announced: tuple[str, str], members: Sequence[Member]) -> bool:
+    """Tell whether a node has the peer or the client address of a stored member.
+
+    If not, its data is a copy elsewhere, as for a test, and the stored members are none of its business.
+    """
+    peer, client = [each.replace("localhost:", "127.0.0.1:") for each in announced]
+    stored = {
+        each.replace("localhost:", "127.0.0.1:")
+        for member in members
+        for each in (member.peer, member.client)
+    }
+    return bool({peer, client} & stored - {""})

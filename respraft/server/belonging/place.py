@@ -1,0 +1,217 @@
+"""Carries out the decisions of a server that has a cluster, or founds one.
+
+A node cannot know that it has lost its disk, or runs on a copy. So it asks whoever may know: the nodes that
+dial it as a member of another cluster, the members at whose addresses it is refused and, while it is the only
+member, the addresses of `cluster.join`.
+
+With a password and no secret, a dial proves nothing, and the node would give its password to any local user
+who pretends to be a cluster. So there the members log in at the lost node's client address, and send
+RAFT.CLUSTER CLAIM.
+"""
+
+import asyncio
+import contextlib
+import logging
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+
+from respraft.config import ConfigError, parse_address
+from respraft.config.defaults import PEER_OFFSET
+from respraft.config.values import address_of
+from respraft.node.node import ConsensusNode
+from respraft.peer.failure import Cause
+from respraft.peer.interface import Caller
+from respraft.raft.message import NOBODY, NodeId
+from respraft.replica.bootstrap import OF_OTHER_CLUSTER
+from respraft.resp.errors import ReplyError
+from respraft.server.belonging.decision import Act, Decision, decide
+from respraft.server.belonging.facts import Answer, Contact, Heard, Program
+from respraft.server.belonging.inquiry import Inquiry
+from respraft.server.belonging.joining import client_addresses, found
+from respraft.server.belonging.node_client import NoAnswer
+from respraft.server.belonging.own import disk_of, has_writes, settings_of
+from respraft.storage.interface import StartRefused
+from respraft.storage.rejoin import Yielded, read_rejoin, read_yielded, write_yielded
+
+START_S: Final = 2.0
+"""How long addresses that do not answer may delay a start."""
+
+LOOK_S: Final = 3.0
+"""Between two looks, unless a new node dials."""
+
+PAUSE_S: Final = 0.05
+
+_REFUSALS: Final = (Cause.CLUSTER_ID, Cause.NODE_ID, Cause.REFUSED)
+"""A node of another cluster may be at the address of a member."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+class Place:
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        """Touch nothing yet."""
+        self._node = node
+        self._inquiry = Inquiry.of(node)
+        self._answers: list[Answer] = []
+        self._yielded: Yielded | None = None
+        self._news = asyncio.Event()
+        self._logged = Decision(Act.RUN)
+        self._alarm_s = math.inf
+
+    async def before_start(self) -> None:
+        """Raise StartRefused if another process runs as this node. Call it before the node listens."""
+        node = self._node
+        self._yielded = read_yielded(node.config.node.data_dir)
+        if self._yielded is None and node.log_store.last_index():
+            heard = await self._inquiry.hear(node.config.cluster.join, within_s=START_S)
+            decision = self._decide(Heard(heard.answers, is_starting=True))
+            if decision.act is Act.REFUSE:
+                raise StartRefused(decision.reason)
+            self._yielded = decision.yields
+        if self._yielded is not None:
+            node.replica.stop_serving(self._yielded.reason)
+
+    def found_if_new(self) -> None:
+        """Found a cluster, unless the node has one, or joins one. Raises StartRefused."""
+        node = self._node
+        disk = disk_of(node, is_repaired=read_rejoin(node.config.node.data_dir) is not None)
+        if decide(Program.SERVER, disk, settings_of(node), Heard()).act is Act.FOUND:
+            try:
+                found(node, "")
+            except ReplyError as error:
+                raise StartRefused(f"cannot found a cluster: {error.text}") from error
+
+    def rivals(self) -> tuple[NodeId, ...]:
+        """See `Decision.rivals`."""
+        return self._decide(self._heard()).rivals if self._yielded is None else ()
+
+    @property
+    def has_yielded(self) -> bool:
+        return self._yielded is not None
+
+    def claim(self, client: str, listed_as: NodeId) -> None:
+        """Take RAFT.CLUSTER CLAIM: the member at a client address has a node with that id at this address."""
+        self._node.callers.note(Caller(NOBODY, "", 0, "", client, listed_as, is_trusted=True))
+
+    async def watch(self, start_again: Callable[[], None]) -> None:
+        """Look for other clusters until this node yields. Raises StartRefused beside a twin."""
+        self._node.callers.when_new = self._news.set
+        while self._yielded is None:
+            self._news.clear()
+            if self._node.replica.membership.newest is not None and not self._node.replica.membership.removed:
+                await self._look()
+            if self._yielded is None:
+                await asyncio.sleep(PAUSE_S)
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._news.wait(), LOOK_S)
+        await self._yield(self._yielded, start_again)
+
+    async def _look(self) -> None:
+        node, settings = self._node, self._node.config.cluster
+        # A look that waits for a silent address must not delay one that makes the node yield.
+        heard = await self._inquiry.hear(
+            settings.join if disk_of(node).is_alone else (),
+            self._contacts(),
+            within_s=LOOK_S,
+            suffices=lambda answer: self._decide(Heard([answer])).yields is not None,
+        )
+        self._answers = list(heard.answers)
+        decision = self._decide(self._heard())
+        if decision.act is Act.REFUSE and not node.replica.membership.removed:
+            raise StartRefused(decision.reason)
+        if decision.yields is not None:
+            self._yielded = decision.yields
+            node.driver.wake()
+            node.replica.stop_serving(decision.yields.reason)
+            return
+        self._report(decision)
+        await asyncio.gather(*map(self._claim_at, heard.answers))
+
+    def _contacts(self) -> list[Contact]:
+        configuration = self._node.replica.membership.newest
+        refusing = {each.peer for each in self._node.network.status().values() if each.cause in _REFUSALS}
+        contacts = [
+            Contact(each.client, each.peer, member=each.id)
+            for each in (configuration.members if configuration is not None else ())
+            if each.id in refusing
+        ]
+        for caller in self._node.callers.present():
+            if caller.is_trusted:
+                contacts.append(
+                    Contact(caller.client or _usual_client(caller.peer), caller.peer, caller=caller)
+                )
+        return contacts
+
+    def _heard(self) -> Heard:
+        links = self._node.network.status().values()
+        objectors = [each.peer for each in links if OF_OTHER_CLUSTER in each.refusal]
+        linked = {each.peer for each in links if each.connected}
+        answers = [each for each in self._answers if each.contact.member not in linked]
+        return Heard(answers, (), self._node.callers.present(), objectors)
+
+    def _decide(self, heard: Heard) -> Decision:
+        return decide(Program.SERVER, disk_of(self._node), settings_of(self._node), heard)
+
+    async def _claim_at(self, answer: Answer) -> None:
+        """Tell a node that is alone at the address of a member, unless it trusts the dials of this one."""
+        node, contact, configuration = self._node, answer.contact, self._node.replica.membership.newest
+        own = configuration.member(node.node_id) if configuration is not None else None
+        is_alone_there = [each.peer for each in answer.members] == [contact.peer] and answer.state == "up"
+        if own is not None and contact.member and is_alone_there and answer.origin and node.needs_names():
+            words = "RAFT.CLUSTER", "CLAIM", client_addresses(node.config, own)[0], str(contact.member)
+            with contextlib.suppress(NoAnswer, ReplyError):
+                await self._inquiry.ask(contact, *words, timeout_s=LOOK_S)
+
+    async def _yield(self, yielded: Yielded, start_again: Callable[[], None]) -> None:
+        node = self._node
+        self._store(yielded)
+        is_durable = False
+        while not is_durable:
+            await asyncio.sleep(PAUSE_S)
+            raft = node.replica.status().raft
+            is_durable = raft.stable_index >= raft.last_index
+        disk = disk_of(node, yielded=yielded, has_writes=has_writes(node.log_store))
+        decision = decide(Program.SERVER, disk, settings_of(node), Heard())
+        if decision.sets_aside and self._store(msgspec.structs.replace(yielded, rejoins=True)):
+            _log.warning("%s. It starts again for that", decision.reason)
+            start_again()
+        else:
+            node.replica.stop_serving(decision.reason)
+            _log.error("%s", decision.reason)
+
+    def _store(self, yielded: Yielded) -> bool:
+        try:
+            write_yielded(self._node.config.node.data_dir, yielded)
+        except OSError as error:
+            _log.error("cannot note that this node has yielded, so it would serve after a restart: %s", error)
+            return False
+        return True
+
+    def _report(self, decision: Decision) -> None:
+        if decision.reason and decision.reason != self._logged.reason:
+            _log.warning("%s", decision.reason)
+        now_s = asyncio.get_running_loop().time()
+        if decision.rivals != self._logged.rivals:
+            self._alarm_s = (
+                now_s + LOOK_S / 2 if decision.rivals else math.inf
+            )  # An emptied node yields at once.
+        if now_s >= self._alarm_s:
+            self._alarm_s = math.inf
+            _log.error(
+                'another cluster runs on node %s, and both may accept writes. See "End a split brain" '
+                "in docs/recovery.md",
+                " and ".join(map(str, decision.rivals)),
+            )
+        self._logged = Decision(Act.RUN, decision.reason or self._logged.reason, rivals=decision.rivals)
+
+
+def _usual_client(peer: str) -> str:
+    """Return the default client address for a peer address. Releases before 0.7.0 do not tell theirs."""
+    with contextlib.suppress(ConfigError):
+        host, port = parse_address(peer)
+        if port > PEER_OFFSET:
+            return address_of(host, port - PEER_OFFSET)
+    return ""

@@ -1,0 +1,112 @@
+"""The first node of a cluster loses its disk, and never stays a second cluster."""
+
+import shutil
+import subprocess
+
+import pytest
+import redis
+
+from tests.integration.belonging.grown import PASSWORD, Grown
+from tests.integration.cluster import REPOSITORY
+from tests.integration.commands import address, done, in_process, refused
+from tests.integration.eventually import eventually
+from tests.integration.proxy.harness import ProxyProcess, addresses_of
+from tests.integration.releases import COMMITS, code_of
+
+
+def assert_rejoins(cluster):
+    cluster.wait_for_log(1, "joined the cluster again as node 4")
+    cluster.wait_ready(1)
+    assert cluster.ask(1, "GET", "lock") == b"first"
+    assert [each["id"] for each in cluster.status(2)["members"]] == [2, 3, 4]
+
+
+def says_split_brain(cluster, node_id):
+    return "split brain" in " ".join(in_process("status", address(cluster, node_id)).stdout.split())
+
+
+def write_to_the_emptied_node(cluster):
+    """The others come back later, as after a power cut."""
+    cluster.kill(2, 3)
+    cluster.lose_disk(1)
+    cluster.start(1).ask(1, "SET", "own", "write")
+    cluster.start(2, 3).wait_for_log(1, "This node has taken writes")
+
+
+@pytest.mark.parametrize("password", ["", PASSWORD], ids=["open", "with a password"])
+def test_without_a_secret_it_rejoins_by_itself(tmp_path, password):
+    with Grown(tmp_path, secret="", password=password) as cluster:
+        cluster.grow().lose_disk(1)
+        cluster.launch(1)
+        assert_rejoins(cluster)
+
+
+def test_with_a_secret_nodes_join_and_rejoin_while_the_user_default_is_off(tmp_path):
+    with Grown(tmp_path, password=PASSWORD) as cluster:
+        cluster.start(1).ask(1, *["ACL", "SETUSER", "admin", "on", ">other", "~*", "&*", "+@all"])
+        cluster.login = {"username": "admin", "password": "other"}
+        cluster.ask(1, "ACL", "SETUSER", "default", "off")
+        cluster.ask(1, "SET", "lock", "first")
+        cluster.start(2).start(3).lose_disk(1)
+        cluster.launch(1)
+        assert_rejoins(cluster)
+        assert cluster.ask(2, "ACL", "LOG") == []
+
+
+def test_it_rejoins_nodes_of_0_6_0(tmp_path):
+    with Grown(tmp_path, code=code_of(COMMITS["0.6.0"], tmp_path)) as cluster:
+        cluster.grow().lose_disk(1)
+        cluster.nodes[1].code = REPOSITORY
+        cluster.launch(1)
+        assert_rejoins(cluster)
+
+
+def test_with_a_write_it_keeps_its_data_and_serves_nobody_until_it_is_repaired(tmp_path):
+    with Grown(tmp_path) as cluster:
+        write_to_the_emptied_node(cluster.grow())
+        cluster.kill(1, 2, 3)
+        cluster.launch(1)
+        cluster.wait_listening(1)
+        eventually(lambda: "repair --rejoin" in cluster.http(1, "/readyz")[1])
+        with pytest.raises(redis.ResponseError, match=r"NOCLUSTER .* `respraft recover`"):
+            cluster.ask(1, "SET", "lock", "second", "NX")
+        done("backup", "--stale", address(cluster, 1), tmp_path / "saved")
+        assert " 1 key " in " ".join(done("verify", tmp_path / "saved").split())
+        assert cluster.stop(1) == 0
+        done("repair", "--rejoin", *cluster.config(1))
+        cluster.start(2, 3).launch(1)
+        assert_rejoins(cluster)
+
+
+def test_with_a_write_it_goes_on_alone_as_it_says(tmp_path):
+    with Grown(tmp_path) as cluster:
+        write_to_the_emptied_node(cluster.grow())
+        status = in_process("status", address(cluster, 1))
+        assert status.returncode == 1 and "has its node 1 at this address" in " ".join(status.stdout.split())
+        cluster.stop(1)
+        assert "SECOND cluster" in done("recover", "--yes", *cluster.config(1))
+        assert cluster.start(1).ask(1, "GET", "own") == b"write"
+        eventually(lambda: says_split_brain(cluster, 1) and says_split_brain(cluster, 2))
+        done("member", "remove", address(cluster, 2), 1, "--yes")
+        eventually(lambda: not says_split_brain(cluster, 2))
+
+
+@pytest.mark.requires_tool("redis-cli")
+def test_a_node_that_has_loaded_a_dump_never_yields(tmp_path):
+    with Grown(tmp_path) as cluster:
+        port, dump = str(cluster.grow().nodes[1].client_port), tmp_path / "dump.rdb"
+        subprocess.run(["redis-cli", "-p", port, "--rdb", dump], check=True, capture_output=True)
+        cluster.lose_disk(1)
+        cluster.nodes[1].data.mkdir()
+        shutil.copy(dump, cluster.nodes[1].data)
+        cluster.start(1)
+        eventually(lambda: says_split_brain(cluster, 1) and says_split_brain(cluster, 2))
+        assert cluster.ask(1, "GET", "lock") == b"first"
+
+
+def test_a_node_with_another_password_does_not_join_on_the_peer_port(tmp_path):
+    with Grown(tmp_path, password=PASSWORD) as cluster:
+        cluster.configure(2, cluster={"join": [address(cluster, 1)]}, client={"requirepass": ""})
+        cluster.start(1).launch(2)
+        cluster.wait_for_log(2, "client.requirepass differs")
+        assert len(cluster.status(1)["members"]) == 1
