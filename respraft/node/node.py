@@ -232,6 +232,7 @@ class ConsensusNode(Generic[M]):
         self._bus = bus
         self._serve_group = serve_group
         self._needs_login = needs_login
+        self.replica.membership.needs_names = self.needs_names
         self.replica.readiness.start(unready)
 
     def start(self, collect: Callable[[], None] | None = None) -> None:
@@ -373,6 +374,8 @@ class ConsensusNode(Generic[M]):
     def check(self, peer: Introduction) -> Objection | None:
         """See `Gatekeeper`."""
         self.driver.wake()  # The peer may have told a new address, and the turn connects to it.
+        if not self.cluster_id and self.needs_names():
+            return Objection("this node belongs to no cluster, and nobody has told it to join one")
         objection = self.replica.check_peer(_identity_of(peer))
         if objection is None:
             return None

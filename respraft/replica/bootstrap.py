@@ -8,7 +8,7 @@ when a majority has it, like any other entry.
 All members must be empty, because a node that lost its disk looks like a new one. If a majority of empty
 nodes could form a cluster, two nodes without their disks could start a second log while the third node still
 has the first. Members that were added later may have it as well. So with `cluster.join`, the node also waits
-until none of them answers there (`server/belonging/auto_join.py`).
+until none of them answers there (`server/belonging/decision.py`).
 
 All members must list the same ids. Otherwise two nodes could each have the lowest id of their own lists, and
 each write its own entry 1. Handshakes compare the lists until the cluster has formed. If only the addresses
@@ -105,6 +105,7 @@ def check_peer(
     invited: Mapping[NodeId, int],
     peer: PeerIdentity,
     newest_life: int = 0,
+    needs_names: bool = False,
 ) -> Objection | None:
     """Return why `peer` must be refused, or None.
 
@@ -127,6 +128,8 @@ def check_peer(
         invited: Incarnations of the nodes that are being added, by id; 0: any.
         peer: The node to check.
         newest_life: The newest known nonce of this node; 0: unknown.
+        needs_names: Any local user can pose as a peer, and so bypass the clients' password. The only member
+            of a cluster then accepts no unknown node: its log cannot be behind.
     """
     node_id = peer.node_id
     known = configurations.known()
@@ -155,7 +158,8 @@ def check_peer(
         return None
     if node_id in invited and invited[node_id] in (0, peer.incarnation):
         return None
-    if peer.origin and committed.origin:
+    is_closed = needs_names and node_id not in listed and all(len(each.members) == 1 for each in known)
+    if peer.origin and committed.origin and not is_closed:
         return None  # It belongs to this cluster and may have been added after the end of this node's log.
     return Objection(_UNKNOWN_PEER.format(node_id))
 

@@ -81,6 +81,8 @@ class Membership:
         """Why the cluster refuses this node; None: it does not."""
         self.removed = False
         """This node was removed from its cluster. `refused` has the text."""
+        self.needs_names: Callable[[], bool] = lambda: False
+        """See `bootstrap.check_peer`."""
         self._has_joined = self._has_left = False  # See `lets_apply`.
         self._node_id = identity.node_id
         self._incarnation = identity.incarnation
@@ -274,7 +276,8 @@ class Membership:
             self.founders,
             invited,
             peer,
-            newest_life
+            newest_life,
+            self.needs_names(),
         )
 
     def heeds(self, sender: NodeId, incarnation: int, message: ReplicaMessage) -> bool:

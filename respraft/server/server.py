@@ -29,6 +29,7 @@ from respraft.node.node import ConsensusNode
 from respraft.node.replies import give
 from respraft.peer.group_link import GroupLink
 from respraft.peer.handshake import FOR_INQUIRY
+from respraft.peer.network import refuse_group
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.bundle import Bundle, Client
@@ -647,8 +648,12 @@ class Server:
         return self._keyspace is not None and has_logins
 
     def _accept_link(self, link: GroupLink) -> None:
+        members = self.replica.membership.newest
+        is_alone = members is not None and len(members.members) == 1
         if link.purpose == FOR_INQUIRY:
             self._peer_port.accept(link)
+        elif is_alone and self.node.needs_names() and not self.proxies.is_sharded:
+            refuse_group(link)  # Nobody who has logged in has named another group.
         else:
             self.groups.accept(link)
 

@@ -195,10 +195,11 @@ def test_what_would_open_more_than_redis_is_refused():
 
 
 @pytest.mark.parametrize("text", ["requirepass a", "user default on >a", "user default off nopass"])
-def test_a_login_guards_the_client_port_but_not_the_peer_port(text):
-    [warning] = exposures(configured(text))
+def test_a_login_guards_the_client_port_but_not_the_peer_port_of_a_cluster(text):
+    assert not exposures(configured(text))
+    [warning] = exposures(configured(text, "--bind 127.0.0.1 --join 127.0.0.1:7001"))
     assert warning.startswith("peer.listen")
-    assert not exposures(configured(text, f"--cluster-secret {'s' * 16}"))
+    assert not exposures(configured(text, f"--join 127.0.0.1:7001 --cluster-secret {'s' * 16}"))
 
 
 def test_includes_and_errors_have_limits():
