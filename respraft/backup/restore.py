@@ -30,7 +30,7 @@ MEMORY_BYTES: Final = 32 << 20
 """For the cache and the memtable of a state that is only checked."""
 
 Check: TypeAlias = Callable[[RocksStateStore], object]
-"""Raises BadBackup if a state is not the expected one."""
+"""Raises BadBackup if a state is not the expected one, and ConfigError if it must found no cluster."""
 
 _SCRATCH: Final = "restoring"
 
@@ -62,7 +62,7 @@ def restore(
     return _restore(config, backup.manifest.cluster_id, lambda into: unpack(backup, into, advance), check)
 
 
-def restore_state(path: Path, cluster_id: str, config: Config) -> Founder:
+def restore_state(path: Path, cluster_id: str, config: Config, check: Check = lambda _store: None) -> Founder:
     """Do what `restore` does, with a closed state in a directory. Its files are moved."""
 
     def move(directories: StateDirectories) -> int:
@@ -73,7 +73,7 @@ def restore_state(path: Path, cluster_id: str, config: Config) -> Founder:
         directories.seal(number)
         return number
 
-    return _restore(config, cluster_id, move, lambda _store: None)
+    return _restore(config, cluster_id, move, check)
 
 
 @contextlib.contextmanager
@@ -96,14 +96,14 @@ def _restore(
 ) -> Founder:
     node, data_dir = founder(config), config.node.data_dir
     check_empty(data_dir)
-    existed = data_dir.exists()
+    existed, number = data_dir.exists(), 0
     try:
         number = _fill(data_dir, fill)
         _found(config, cluster_id, number, node, check)
-    except (DirectoryInUse, ConfigError):
-        raise  # Another process has come first, and the files are its own.
-    except BaseException:
-        clear(data_dir, existed=existed)
+    except BaseException as error:
+        # Otherwise another process has come first, and the files are its own.
+        if not isinstance(error, DirectoryInUse) and (number or not isinstance(error, ConfigError)):
+            clear(data_dir, existed=existed)
         raise
     return node
 

@@ -374,6 +374,7 @@ def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
 
 def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.restore import check_empty, restore
+    from respraft.cli.data.second_cluster import asking_members
     from respraft.cli.data.sources import Source, backup_in, source_of
     from respraft.node.preflight import check_data_dir
     from respraft.server.belonging.running_cluster import refuse_if_running
@@ -402,7 +403,7 @@ def _restore(arguments: argparse.Namespace) -> None:
         refuse_if_running([config], warn)
     check_empty(config.node.data_dir)
     with backup_in(arguments.file, f"Restoring into {config.node.data_dir}") as (backup, advance):
-        node = restore(backup, config, advance)
+        node = restore(backup, config, advance, asking_members(arguments, config))
     manifest = backup.manifest
     say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
     _say_how_to_start(arguments, node.id)

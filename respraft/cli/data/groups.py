@@ -19,6 +19,7 @@ from respraft.backup.restore import check_empty, clear, restore
 from respraft.backup.verify import verify
 from respraft.cli import settings
 from respraft.cli.data.paused_moves import paused_moves
+from respraft.cli.data.second_cluster import asking_members
 from respraft.cli.data.sources import backup_in
 from respraft.cli.node import cluster
 from respraft.cli.output import plural, print_json, say, warn
@@ -80,7 +81,7 @@ def restore_groups(arguments: argparse.Namespace) -> None:
     def found(number: int, config: Config) -> Founder:
         part = parts[number]
         with backup_in(arguments.file, f"Restoring into {config.node.data_dir}", part) as (backup, advance):
-            return restore(backup, config, advance, part.check)
+            return restore(backup, config, advance, asking_members(arguments, config, part.check))
 
     node, cluster_id = arguments.node_config.node, arguments.node_config.cluster.id
     chosen = node.group

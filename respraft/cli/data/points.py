@@ -10,6 +10,7 @@ from respraft.backup.point_in_time import Replayed
 from respraft.backup.points import time_text
 from respraft.backup.restore import check_empty, restore_state, scratch_in
 from respraft.cli.data.groups import found_groups
+from respraft.cli.data.second_cluster import asking_members
 from respraft.cli.data.sources import planned, reader_of, replayed, target_of
 from respraft.cli.output import plural, print_json, say, warn
 from respraft.config import Config, ConfigError
@@ -44,18 +45,22 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
         if (known := states[0].map) is None:
             if arguments.nodes is not None:
                 raise ConfigError("--nodes is for a sharded cluster, and this one was not sharded then")
-            node = _found(states[0], config)
+            node = _found(arguments, states[0], config)
             say(f"Restored the data of cluster {states[0].history.cluster_id!r} as of {as_of}.")
             return node
         numbers = sorted({*groups, *(known.groups() if point.group else ())})
         found_groups(
-            arguments, numbers, point.group, as_of, lambda number, each: _found(groups[number], each)
+            arguments,
+            numbers,
+            point.group,
+            as_of,
+            lambda number, each: _found(arguments, groups[number], each),
         )
         return None
 
 
-def _found(state: Replayed, config: Config) -> Founder:
-    return restore_state(state.path, state.history.cluster_id, config)
+def _found(arguments: argparse.Namespace, state: Replayed, config: Config) -> Founder:
+    return restore_state(state.path, state.history.cluster_id, config, asking_members(arguments, config))
 
 
 def _summary(state: Replayed, target: Target, as_of: str) -> str:

@@ -91,6 +91,18 @@ def test_with_a_write_it_goes_on_alone_as_it_says(tmp_path):
         eventually(lambda: not says_split_brain(cluster, 2))
 
 
+def test_restore_asks_the_members_of_the_backup_and_a_forced_one_never_yields(tmp_path):
+    with Grown(tmp_path) as cluster:
+        (backups := tmp_path / "backups").mkdir()
+        done("backup", address(cluster.grow(), 1), backups / "night.backup")
+        cluster.lose_disk(1)
+        assert "the cluster is running" in refused("restore", backups / "night.backup", *cluster.config(1))
+        assert not cluster.nodes[1].data.exists()
+        done("restore", backups / "night.backup", *cluster.config(1), "--even-if-running")
+        cluster.start(1).wait_for_log(1, "another cluster runs on node")
+        assert says_split_brain(cluster, 1) and cluster.ask(1, "GET", "lock") == b"first"
+
+
 @pytest.mark.requires_tool("redis-cli")
 def test_a_node_that_has_loaded_a_dump_never_yields(tmp_path):
     with Grown(tmp_path) as cluster:
