@@ -18,6 +18,6 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
    it lacks. Without a record, the stamp is refused if a record after that revision may have expired.
 6. What cannot be continued exactly is closed.
 
-`wire.py` has the frames, `connection.py` one client, and `nodes.py` the choice of the node.
-`server/connections/proxied.py` is the other end.
+`wire.py` has the frames, `connection.py` one client, `histories.py` the choice of the cluster, and `nodes.py`
+that of the node. `server/connections/proxied.py` is the other end.
 """

@@ -1,11 +1,13 @@
-"""The members of the cluster as a proxy sees them, and the choice among them. No choice is unsafe."""
+"""The members of the cluster as a proxy sees them, and the choice among them, which is never unsafe."""
 
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
+from respraft.proxy.histories import first_choice, next_choice
 from respraft.proxy.host import Host
 from respraft.proxy.probe import FIRST_ANSWERS, OLDER_NODE, Health, Node
+from respraft.proxy.wire import Status
 
 NEAR_S: Final = 0.001
 """Nodes whose round trips differ by less are equally near."""
@@ -36,6 +38,9 @@ class Nodes:
         self._changed = changed
         self._nodes = {each: Node(each, host, proxy_id, self._heard, is_given=True) for each in addresses}
         self._members: list[str] = []
+        self._doubt = ""
+        self._next, self._next_s = 0, 0.0  # The last choice of a cluster, and since when it stands.
+        self._led_s = host.now_s()  # When the cluster in use last seemed to have a leader.
 
     def __iter__(self) -> Iterator[Node]:
         return iter(list(self._nodes.values()))
@@ -53,9 +58,8 @@ class Nodes:
 
     def problems(self) -> str:
         """Say why there is no node to use."""
-        return self.refusal or "no node is ready. " + "; ".join(
-            f"{node.address}: {self._problem_of(node)}" for node in self
-        )
+        each = "; ".join(f"{node.address}: {self._problem_of(node)}" for node in self)
+        return self.refusal or ". ".join(filter(None, ["no node is ready", each, self._doubt]))
 
     def pick(self, avoided: Collection[Node]) -> Node | None:
         """Return the node for a link. It is an avoided one only if no other is usable."""
@@ -78,24 +82,39 @@ class Nodes:
         is_steady = node.health == Health.GOOD and self._host.now_s() - since_s >= RETURN_S
         return is_steady and node.round_trip_s + NEAR_S < other.round_trip_s
 
-    def _heard(self, node: Node) -> None:
-        status = node.status
-        if status is not None and status.history:
-            if status.history != self.history and status.leader and node.is_known and not status.refusal:
-                self._consider_history(status.history)
-            if status.history == self.history:
-                node.is_known = True
-                if status.members and status.leader:
-                    self._learn(status.members)
-        self._review()
-
-    def _consider_history(self, history: int) -> None:
-        """Go over to another cluster, as after a restore, unless the present one works."""
-        statuses = [node.status for node in self if node.status is not None]
-        if not any(each.history == self.history and (each.is_ready or each.leader) for each in statuses):
-            self.history = history
-            for node in self:
+    def _choose_cluster(self) -> str:
+        """Set `history`, and learn the members. Return `Choice.doubt`."""
+        now_s, nodes = self._host.now_s(), list(self)
+        if any(each.is_ready or each.leader for _, each in self._own()):
+            self._led_s = now_s
+        choice = (
+            next_choice(self.history, now_s - self._led_s, nodes) if self.has_served else first_choice(nodes)
+        )
+        if choice.history != self._next:
+            self._next, self._next_s = choice.history, now_s
+        # Answers of different times may add up to a state that never was, as when hosts trade addresses.
+        is_confirmed = all(node.heard_s > self._next_s for node in nodes if node.status is not None)
+        if choice.history != self.history and (is_confirmed or not self.has_served):
+            if self.has_served:
+                self._host.log(
+                    logging.WARNING, "going over to another cluster, which has replaced the one in use"
+                )
+            self.history, self._led_s, self._members = choice.history, now_s, []
+            for node in nodes:
                 node.health = Health.USELESS
+        for node, _ in self._own():
+            node.is_known = True
+        return choice.doubt
+
+    def _own(self) -> list[tuple[Node, Status]]:
+        """Return the nodes that answer for the cluster in use."""
+        return [(node, each) for node in self if (each := node.status) and each.history == self.history != 0]
+
+    def _heard(self, node: Node) -> None:
+        self._review()
+        status = node.status
+        if status is not None and status.history == self.history and status.members and status.leader:
+            self._learn(status.members)
 
     def _learn(self, members: list[str]) -> None:
         self._members = members
@@ -106,6 +125,7 @@ class Nodes:
 
     def _review(self) -> None:
         """Judge all nodes anew, and choose."""
+        doubted, self._doubt = self._doubt, self._choose_cluster()
         has_changed = False
         for node in self:
             health = self._health_of(node)
@@ -115,6 +135,8 @@ class Nodes:
         self.current = self._choose()
         if self.current is not before or refusal != self.refusal:
             self.refusal, has_changed = refusal, True
+            self._log_choice(before)
+        elif self.current is None and self._doubt not in ("", doubted):
             self._log_choice(before)
         self.has_served |= self.current is not None
         if has_changed:
@@ -170,6 +192,8 @@ class Nodes:
             return "it belongs to another cluster"
         if not status.leader:
             return "it has no leader"
+        if self._doubt and not self.history:
+            return "it may belong to another cluster"
         if node.is_balancer:
             return "the address leads to several nodes"
         return status.refusal or ("another node is nearer" if status.is_ready else "it is not ready")

@@ -116,6 +116,26 @@ def test_a_node_that_has_loaded_a_dump_never_yields(tmp_path):
         assert cluster.ask(1, "GET", "lock") == b"first"
 
 
+def test_a_proxy_stays_with_its_cluster_and_follows_its_recovery(tmp_path):
+    with Grown(tmp_path) as cluster, ProxyProcess(addresses_of(cluster.grow(), 1), "--timeout", 1) as proxy:
+        proxy.wait_usable(3)
+        cluster.kill(2, 3)
+        cluster.lose_disk(1)
+        cluster.start(1)
+        eventually(lambda: "was not restored or recovered" in proxy.log())
+        with ProxyProcess(addresses_of(cluster)) as new:
+            eventually(lambda: "has founded a cluster alone" in new.http("/readyz")[1])
+        with proxy.client() as client, pytest.raises(redis.RedisError, match="no node is ready"):
+            client.set("lock", "second", nx=True)
+        assert "If that node has lost its disk, stop it" in refused("recover", "--yes", *cluster.config(2))
+        cluster.kill(1)
+        done("recover", "--yes", *cluster.config(2))
+        cluster.start(2)
+        eventually(lambda: proxy.http("/readyz")[0] == 200)
+        with proxy.client() as client:
+            assert client.get("lock") == b"first"
+
+
 def test_a_node_with_another_password_does_not_join_on_the_peer_port(tmp_path):
     with Grown(tmp_path, password=PASSWORD) as cluster:
         cluster.configure(2, cluster={"join": [address(cluster, 1)]}, client={"requirepass": ""})

@@ -8,6 +8,7 @@ import pytest
 
 from respraft.proxy import wire
 from respraft.proxy.connection import BUSY_S, HEAVY_BYTES
+from respraft.proxy.histories import LEADERLESS_S
 from respraft.proxy.host import Limits
 from respraft.proxy.nodes import RETURN_S
 from respraft.proxy.proxy import Proxy
@@ -16,11 +17,11 @@ from respraft.proxy.proxy import Proxy
 class Network:
     """The `Host` of a proxy that is given node 1, which leads. An address is the id of its node."""
 
-    def __init__(self, *round_trips_s):
+    def __init__(self, *round_trips_s, given=("1",)):
         self.round_trips_s = dict(enumerate(round_trips_s, 1))
         self.fields = {each: {} for each in self.round_trips_s}
         self._now_s, self._timers, self._order = 0.0, [], count()
-        self.proxy = Proxy(["1"], self, Limits())
+        self.proxy = Proxy(given, self, Limits())
         self.proxy.start()
 
     def used_after(self, seconds):
@@ -56,10 +57,9 @@ class Transport:
             self._answer(wire.TO_PROXY.pack(wire.FRAME, 0, 0, 0, 0, 0, wire.NUMBER_MAX, 0))
         if kind != wire.PROBE:
             return
-        fields = {"node": self._node, "history": 7, "leader": 1, "is_ready": True}
-        fields |= network.fields[self._node]
-        members = list(map(str, network.fields))
-        body = wire.encode(wire.Status(revision=0, is_open=True, refusal="", members=members, **fields))
+        fields = {"node": self._node, "history": 7, "leader": 1, "is_ready": True, "ancestors": ()}
+        fields |= {"members": list(map(str, network.fields)), **network.fields[self._node]}
+        body = wire.encode(wire.Status(revision=0, is_open=True, refusal="", **fields))
         self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body)
 
     def _answer(self, frame):
@@ -129,3 +129,86 @@ def test_a_heavy_command_stays_longer_on_a_silent_node(size, node):
     network.round_trips_s[1] = 1000
     assert (network.used_after(2), connection.node.address) == (2, node)
     assert (network.used_after(BUSY_S), connection.node.address) == (2, "2")
+
+
+EMPTIED = {"history": 8, "is_lone_founder": True, "members": ["1"]}
+LEADERLESS = {"leader": 0, "is_ready": False}
+
+
+def three(given=("1", "2", "3")):
+    return Network(0.0001, 0.0001, 0.0001, given=given)
+
+
+@pytest.mark.parametrize("given", [("1",), ("1", "2", "3")])
+def test_it_waits_for_its_cluster_beside_an_emptied_node_and_says_why(given):
+    network = three(given)
+    assert network.used_after(1) == 1
+    network.fields = {1: EMPTIED, 2: LEADERLESS, 3: LEADERLESS}
+    assert network.used_after(60) is None
+    network.round_trips_s |= {2: 1000, 3: 1000}
+    assert network.used_after(60) is None
+    assert "The cluster at 1 was not restored or recovered" in network.proxy.check()[1]
+
+
+def test_it_takes_an_unrelated_cluster_at_all_of_its_addresses():
+    network = three()
+    network.used_after(1)
+    network.fields = {each: {"history": 8} for each in (1, 2, 3)}
+    assert network.used_after(2) and network.proxy.nodes.history == 8
+
+
+def test_answers_from_before_two_hosts_have_traded_addresses_do_not_take_it_from_its_cluster():
+    network = Network(0.0001, 0.0001, given=("1", "2"))
+    assert network.used_after(1) == 1
+    network.fields[2] = {"history": 8}
+    network.used_after(3.2)
+    network.fields = {1: {"history": 8}, 2: {}}
+    histories = {(network.used_after(0.2), network.proxy.nodes.history)[1] for _ in range(30)}
+    assert histories == {7}
+
+
+def test_an_announced_address_that_it_has_never_reached_does_not_keep_it_from_a_wiped_cluster():
+    network = Network(0.0001, 1000)
+    assert network.used_after(2) == 1
+    network.fields[1] = {"history": 8}
+    assert (network.used_after(2), network.proxy.nodes.history) == (1, 8)
+
+
+def test_it_follows_a_successor_only_without_a_leader_and_never_goes_back():
+    network = three()
+    network.used_after(1)
+    network.fields = {
+        1: {"history": 9, "ancestors": (8, 7), "members": ["1"]},
+        2: {"leader": 2},
+        3: {"leader": 2},
+    }
+    assert network.used_after(60) == 2
+    network.fields |= {2: LEADERLESS, 3: LEADERLESS}
+    assert [network.used_after(LEADERLESS_S - 1), network.used_after(3)] == [None, 1]
+    network.fields = {1: {**network.fields[1], **LEADERLESS}, 2: {"leader": 2}, 3: {"leader": 2}}
+    assert network.used_after(60) is None
+
+
+def test_it_follows_nodes_of_0_6_0_only_if_no_member_of_its_cluster_answers():
+    network = three()
+    network.used_after(1)
+    network.fields = {1: {"history": 8, "ancestors": None}, 2: LEADERLESS, 3: LEADERLESS}
+    assert network.used_after(60) is None
+    network.round_trips_s |= {2: 1000, 3: 1000}
+    assert network.used_after(3) == 1
+
+
+@pytest.mark.parametrize(("given", "used"), [(("1",), 1), (("1", "2"), None), (("1", "2", "3"), None)])
+def test_it_starts_with_a_lone_founder_only_at_most_of_its_given_addresses(given, used):
+    network = three(given)
+    network.fields[1] = EMPTIED
+    network.round_trips_s |= {2: 1000, 3: 1000}
+    assert network.used_after(60) == used
+    assert used or "has founded a cluster alone" in network.proxy.check()[1]
+
+
+@pytest.mark.parametrize(("leftovers", "used"), [(LEADERLESS, 1), ({"leader": 2}, None)])
+def test_it_starts_with_neither_side_of_a_split_brain(leftovers, used):
+    network = three()
+    network.fields = {1: {"history": 8, "ancestors": (7,)}, 2: leftovers, 3: leftovers}
+    assert network.used_after(60) == used
