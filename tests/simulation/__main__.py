@@ -17,9 +17,11 @@ from typing import Final
 
 from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.bad_entries import BadEntrySimulation
+from tests.simulation.belonging.run import BelongingSimulation
 from tests.simulation.full_disks import FullDiskSimulation
 from tests.simulation.move_faults import CRASHES
 from tests.simulation.mutations import MUTATIONS, SEEDS_FILE
+from tests.simulation.mutations_belonging import BELONGING_MUTATIONS
 from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
@@ -57,6 +59,7 @@ ALL_MUTATIONS: Final = (
     *SHARDED_MUTATIONS,
     *MOVE_MUTATIONS,
     *PROCEDURE_MUTATIONS,
+    *BELONGING_MUTATIONS,
     *PROXY_MUTATIONS,
     *RESTORE_MUTATIONS,
     *FULL_DISK_MUTATIONS,
@@ -81,6 +84,7 @@ def main() -> int:
     kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
     kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
     kinds.add_argument("--procedures", action="store_true", help="run `respraft shard` among lost groups")
+    kinds.add_argument("--belonging", action="store_true", help="empty, copy and restore nodes under proxies")
     kinds.add_argument("--proxied", action="store_true", help="run applications behind `respraft proxy`")
     kinds.add_argument("--restores", action="store_true", help="run backups, archives and restores")
     kinds.add_argument("--full-disks", action="store_true", help="run transactions on nearly full disks")
@@ -96,6 +100,8 @@ def main() -> int:
         kind = MovingSimulation
     if arguments.procedures:
         kind = ProcedureSimulation
+    if arguments.belonging:
+        kind = BelongingSimulation
     if arguments.proxied:
         kind = ProxiedSimulation
     if arguments.restores:
@@ -153,6 +159,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     worst = commands = entries = lives = installs = changes = long_writes = failed = undecided = 0
     moves: Counter[str] = Counter()
     procedures: Counter[str] = Counter()
+    belonging: Counter[str] = Counter()
     proxied: Counter[str] = Counter()
     restores: Counter[str] = Counter()
     full_disks: Counter[str] = Counter()
@@ -175,6 +182,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         long_writes += len(result.verdicts)
         suspects += result.suspects
         procedures += result.procedures
+        belonging += result.belonging
         proxied += result.proxied
         restores += result.restores
         full_disks += result.full_disks
@@ -193,6 +201,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     for title, counts in (
         ("suspect entries", suspects),
         ("procedures", procedures),
+        ("clusters", belonging),
         ("proxies", proxied),
         ("backups", restores),
         ("on nearly full disks", full_disks),

@@ -129,6 +129,7 @@ class Result:
     proxied: Counter[str] = field(default_factory=Counter)  # Replies, resumes, and closes by their cause.
     restores: Counter[str] = field(default_factory=Counter)  # Restores, refusals and deletions.
     full_disks: Counter[str] = field(default_factory=Counter)  # Operations during a shortage, by their end.
+    belonging: Counter[str] = field(default_factory=Counter)  # Accidents with disks, and what nodes did.
 
     @property
     def passed(self) -> bool:

@@ -1,0 +1,24 @@
+"""Nodes and proxies keep to their clusters among accidents with disks, and deliberate errors are found."""
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation.belonging.run import BelongingSimulation
+from tests.simulation.mutations_belonging import BELONGING_MUTATIONS
+from tests.simulation.simulation import TICKS, run_seed
+
+
+def test_accidents_leave_no_second_cluster_in_use():
+    results = [run_seed(seed, kind=BelongingSimulation) for seed in range(8)]
+    for result in results:
+        assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
+    happened = sum([result.belonging for result in results], Counter())
+    assert happened.keys() >= {"joined", "emptied", "copied", "moved", "restored", "yielded", "rejoined"}
+    assert run_seed(0, kind=BelongingSimulation).trace_digest == results[0].trace_digest
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutation", BELONGING_MUTATIONS, ids=lambda mutation: mutation.breaks)
+def test_the_simulator_finds_the_mutation(mutation):
+    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"

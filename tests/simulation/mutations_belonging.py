@@ -1,0 +1,125 @@
+"""Deliberate errors in the rules for which cluster a node or a proxy belongs to. See `mutations.py`."""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from respraft.node.node import ConsensusNode
+from respraft.proxy import histories
+from respraft.raft.configuration import Configuration
+from respraft.replica import bootstrap
+from respraft.server.belonging import decision, facts, own, running_cluster
+from respraft.server.belonging.inquiry import Inquiry
+from respraft.server.belonging.place import Place
+from tests.simulation.belonging.run import BelongingSimulation
+from tests.simulation.mutations import Mutation
+from tests.simulation.mutations_sharded import _edit
+
+
+def _mutation(breaks: str, function: Callable[..., Any], old: str, new: str, shows: str) -> Mutation:
+    return Mutation(breaks, 400, _edit(function, old, new), shows=shows, kind=BelongingSimulation)
+
+
+BELONGING_MUTATIONS: Final = (
+    _mutation(
+        "a lone founder never yields", decision._run, "disk.is_lone_founder", "False", "lists its address"
+    ),
+    _mutation(
+        "a restored or loaded node yields", facts.began_empty, "index >= GAP_MIN", "False", "no lone founder"
+    ),
+    _mutation(
+        "a recovered node yields",
+        facts.is_lone_founder,
+        "return is_alone and began_empty(configuration, index, state_number)",
+        "return configuration is not None and len(configuration.members) == 1 and state_number == 1",
+        "no lone founder",
+    ),
+    _mutation(
+        "a node gives up its writes", own.has_writes, "words not in _NO_DATA", "False", "gives up its writes"
+    ),
+    _mutation(
+        "a node without a write stays out",
+        decision._serve,
+        "if disk.has_writes",
+        "if True",
+        "does not rejoin",
+    ),
+    _mutation("a rival is not reported", decision._run, "{*_rivals(disk, heard)}", "()", "does not report"),
+    _mutation("a twin runs on", decision._serve, "_twin(disk, heard)", "None", "beside its twin"),
+    _mutation(
+        "nodes ask only on the client port",
+        Inquiry.ask,
+        "tls = Outgoing(",
+        "secret, tls = None, Outgoing(",
+        "stays out|lists its address",
+    ),
+    _mutation(
+        "members with only a password send no claim",
+        Place._claim_at,
+        "and node.needs_names()",
+        "and False",
+        "lists its address",
+    ),
+    _mutation(
+        "a node with a password trusts any dial",
+        ConsensusNode._note_caller,
+        "if self.needs_names()",
+        "if False",
+        "password to an impostor",
+    ),
+    _mutation(
+        "a lone node with a password accepts a peer that nobody has named",
+        bootstrap.check_peer,
+        " and not is_closed",
+        "",
+        "accepts an impostor",
+    ),
+    _mutation(
+        "restore does not ask the members of the backup",
+        running_cluster.refuse_beside_members,
+        "len(members) > 1",
+        "False",
+        "restored beside",
+    ),
+    _mutation(
+        "a proxy takes an unrelated cluster while its own has no leader",
+        histories.next_choice,
+        "else own in status.ancestors",
+        "else True",
+        "two unrelated clusters",
+    ),
+    _mutation(
+        "a proxy takes an unrelated cluster at some of its addresses",
+        histories._is_out_of_reach,
+        "not node.is_known and node.status is None and node.address in status.members",
+        "node.status is None",
+        "only some of its addresses",
+    ),
+    _mutation(
+        "a proxy leaves a cluster that has a leader",
+        histories.next_choice,
+        " and leaderless_s >= LEADERLESS_S",
+        "",
+        "which has a leader",
+    ),
+    _mutation(
+        "a proxy does not follow a restored cluster",
+        Configuration.lineage,
+        "[:ANCESTORS_MAX]",
+        "[:0]",
+        "does not use",
+    ),
+    _mutation(
+        "a proxy does not take a wiped cluster",
+        histories.next_choice,
+        "if all(",
+        "if False and all(",
+        "does not use",
+    ),
+    _mutation(
+        "a starting proxy takes any lone founder",
+        histories._doubt_at_start,
+        "if status.is_lone_founder and not has_most",
+        "if False",
+        "starts with a lone founder",
+    ),
+)
