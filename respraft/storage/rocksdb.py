@@ -31,9 +31,6 @@ INFO_LOG_BYTES_MAX: Final = 256 << 10
 MANIFEST_BYTES_MAX: Final = 4 << 20
 """RocksDB begins a new MANIFEST at this size."""
 
-WRITEBACK_BYTES: Final = 4 << 20
-"""A new file goes to the disk in such parts. In one burst at its end, it would delay the syncs of the log."""
-
 PARTITION_BYTES: Final = 8 << 10
 """Indexes and filters are read and cached in parts of about this size."""
 
@@ -183,8 +180,7 @@ def compact(database: Rdict, low: bytes, high: bytes) -> None:
 
 
 def avoid_pauses(options: Options) -> None:
-    """Keep the background work of a large database out of the way of the event loop and the log's syncs."""
-    options.set_bytes_per_sync(WRITEBACK_BYTES)
+    """Keep the background work of a large database out of the way of the event loop."""
     # The last iterator over compacted files would delete them, while rocksdict holds the GIL.
     options.set_avoid_unnecessary_blocking_io(True)
     # From 64 GiB of pending compactions, writes would sleep with the GIL. The limits of level 0 remain.
