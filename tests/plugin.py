@@ -9,13 +9,17 @@ something of the host and nothing of the code.
 import gc
 import os
 import shutil
+from collections.abc import Iterator
+from math import inf
 from typing import Final
+from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from respraft import version
 from respraft.server.stats.memory import collect_rarely
+from respraft.storage import state_options
 from tests.integration import forked
 
 PROCESS: Final = ("tests/integration/", "tests/compat/")
@@ -110,3 +114,10 @@ def pytest_unconfigure(config: pytest.Config) -> None:
             f"Skipped tests: {len(skipped)}, of which {without_tool} need a program that this host lacks. "
             "`make tools` installs those programs."
         )
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _disk_counts_as_fast() -> Iterator[None]:
+    """What a store in this process does must not depend on how busy the host's disk is."""
+    with patch.object(state_options, "SLOW_SYNC_S", inf):
+        yield

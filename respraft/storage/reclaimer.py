@@ -53,6 +53,7 @@ from respraft.storage.state_batches import PUTS_AT_ONCE
 from respraft.storage.state_blobs import blob_bytes, blob_count, blob_files, garbage_bytes, moving_options
 from respraft.storage.state_cache import BlockCache
 from respraft.storage.state_interface import END
+from respraft.storage.state_options import syncs_fast
 from respraft.storage.state_walk import has_given_up, hasty, uncached
 
 DEAD_ROWS_FILE: Final = "dead-rows"
@@ -78,7 +79,7 @@ REST_S_MAX: Final = 30.0
 GARBAGE_SHARE: Final = 3
 GARBAGE_BYTES_MIN: Final = 256 << 20
 """With this part of the blob files as garbage, and at least so many bytes, a node does not rest from it.
-Nothing else limits the garbage."""
+Nor does it wait for a slow disk (`state_options.py`). Nothing else limits the garbage."""
 
 SPARE_BLOB_FILES: Final = 500
 BYTES_PER_BLOB_FILE: Final = 32 << 20
@@ -137,7 +138,7 @@ class Reclaimer:
         self._grown_s = time.monotonic()
         self._growth = self._growth_max = 0.0  # By the last change, and by the largest one that waits.
         self._runs = DeadRuns(database, write_options)
-        self._rested_s = -math.inf
+        self._rested_s = self._slow_until_s = -math.inf
         self._spare_s = self._grown_s - SPARE_EVERY_S * SPARE_IN_A_ROW  # Each spare compaction adds its time.
         self._is_idle = False
         self._stopped = threading.Event()
@@ -267,14 +268,21 @@ class Reclaimer:
         self._garbage = garbage = garbage_bytes(database)
         if garbage < DEAD_BYTES_MIN:
             return False
-        if not is_rested and garbage < max(GARBAGE_BYTES_MIN, blob_bytes(database) // GARBAGE_SHARE):
+        is_urgent = garbage >= max(GARBAGE_BYTES_MIN, blob_bytes(database) // GARBAGE_SHARE)
+        if not (is_rested or is_urgent):
             return False
         blobs, files = blob_files(database), self._files()
         if _is_behind(files):
             return False
         room = self._room()
         plan = self._choose(now_s, lambda cost_per_byte: plan_for_blobs(blobs, files, cost_per_byte, room))
-        return self._empty_blob_files(plan)
+        return (is_urgent or plan is None or self._may_move_values(now_s)) and self._empty_blob_files(plan)
+
+    def _may_move_values(self, now_s: float) -> bool:
+        """Tell whether the disk is fast enough for `_move_values`. A slow one is seldom probed."""
+        if now_s >= self._slow_until_s and not syncs_fast(self._path):
+            self._slow_until_s = now_s + REST_S_MAX
+        return now_s >= self._slow_until_s
 
     def _merge_blob_files(self) -> bool:
         database = self._database

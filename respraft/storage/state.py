@@ -68,6 +68,7 @@ from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_option
 from respraft.storage.state_cache import BlockCache
 from respraft.storage.state_interface import StateStore, StoreSize
 from respraft.storage.state_levels import LEVEL_BYTES_MIN, FirstLevel
+from respraft.storage.state_options import syncs_fast
 from respraft.storage.state_walk import Walker, uncached
 
 MEMTABLES: Final = 2
@@ -146,6 +147,7 @@ class RocksStateStore(StateStore):
         """
         if not read_only:
             refuse_damage(path)
+        self._path = path
         self._ingested = path / INGESTED_FILE
         self._read_only = read_only
         self._first_level = FirstLevel(_first_level_bytes(write_buffer_bytes, memory_bytes))
@@ -208,6 +210,11 @@ class RocksStateStore(StateStore):
 
     def allow_blob_files(self) -> None:
         self._allows_blobs = True
+
+    def _want_blobs(self) -> None:
+        """Begin to write blob files if that is possible now. Until then, large values go to table files."""
+        if self._allows_blobs and not self._writes_blobs and syncs_fast(self._path):
+            self._begin_blobs()
 
     def _begin_blobs(self) -> None:
         try:
@@ -284,8 +291,8 @@ class RocksStateStore(StateStore):
 
     def write_down(self, step: Step) -> None:
         survey, ranges = self.survey(), self.reclaimer.weigh_ranges(step.cleared, has_time=True)
-        if self._allows_blobs and not self._writes_blobs and step.size >= BLOB_BYTES_MIN:
-            self._begin_blobs()
+        if step.size >= BLOB_BYTES_MIN:
+            self._want_blobs()
         with self.reclaimer.flushing:
             self._write_step(replace(step, rows=survey.passing(step.rows)))
             self._walker = Walker(self._database)
@@ -297,10 +304,11 @@ class RocksStateStore(StateStore):
         size = self._first_level.wanted_after(step_bytes)
         if size == self._first_level.size:
             return
-        if (self._database.property_int_value("rocksdb.live-sst-files-size") or 0) > LEVEL_BYTES_MIN:
+        files_bytes = self._database.property_int_value("rocksdb.live-sst-files-size") or 0
+        if files_bytes > LEVEL_BYTES_MIN and syncs_fast(self._path):
             with contextlib.suppress(Exception):  # Only the cost of compactions depends on it.
                 self._database.set_options({"max_bytes_for_level_base": str(size)})
-                self._first_level.size = size
+                self._first_level.resized(size)
 
     def _write_step(self, step: Step) -> None:
         self._written_rows += step.count
@@ -350,8 +358,8 @@ class RocksStateStore(StateStore):
         ranges = self.reclaimer.weigh_ranges(cleared)
         if not self._allows_blobs:
             samples = [sample for sample in samples if not sample.bulky_bytes]
-        elif not self._writes_blobs and any(sample.bulky_bytes for sample in samples):
-            self._begin_blobs()
+        elif any(sample.bulky_bytes for sample in samples):
+            self._want_blobs()
         with self.reclaimer.flushing:
             self._clear_and_ingest(path, cleared)
             self._walker = Walker(self._database)

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from rocksdict import BlockBasedOptions, Cache, Rdict
 
 from respraft.storage.rocksdb import PARTITION_BYTES, PARTITIONED, partitioned_tables
+from respraft.storage.state_options import syncs_fast
 
 LARGE_SHARE: Final = 4
 """A state is large when its indexes and filters take this part of their limit."""
@@ -58,7 +59,7 @@ class BlockCache:
         self._data_bytes = data_bytes
         self._index_bytes_max = index_bytes_max
         self._files: dict[int, Metadata] = {}
-        self._is_large = self._partitions = False
+        self._is_large = self._is_full = self._partitions = False
         self._outside: frozenset[int] = frozenset()  # The files from before `_partitions` was set.
         self._lock = threading.Lock()
 
@@ -73,8 +74,11 @@ class BlockCache:
         return tables
 
     def adapt(self, database: Rdict) -> None:
-        """Change the options of a database that has become large. Raises what rocksdict raises."""
-        if self._is_large and not self._partitions:
+        """Change the options of a database that has become large. Raises what rocksdict raises.
+
+        On a slow disk, this waits until the indexes and filters have reached their limit.
+        """
+        if self._is_large and not self._partitions and (self._is_full or syncs_fast(self._path)):
             database.set_options(PARTITIONED)
             self._outside, self._partitions = frozenset(self._files), True
 
@@ -87,6 +91,7 @@ class BlockCache:
             }
             total = sum(each.size for each in files.values())
             self._is_large = total > self._index_bytes_max // LARGE_SHARE
+            self._is_full = total >= self._index_bytes_max
             unpartitioned = frozenset(number for number, each in files.items() if not each.is_partitioned)
             outside = unpartitioned & self._outside if self._partitions else unpartitioned
             outside_bytes = sum(files[number].size for number in outside)

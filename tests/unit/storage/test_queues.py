@@ -12,7 +12,7 @@ from respraft.storage.dead_runs import DeadRuns
 from respraft.storage.rocksdb import compact, open_database
 from respraft.storage.state import state_options
 from respraft.storage.state_interface import END
-from respraft.storage.state_levels import STEPS, FirstLevel
+from respraft.storage.state_levels import SHRINK_EVERY_STEPS, STEPS, FirstLevel
 from respraft.storage.state_walk import hasty
 from tests.unit.storage.test_reclaimer import MIB, change, open_store, rows
 
@@ -50,8 +50,17 @@ def test_the_first_level_shrinks_slowly_and_grows_at_once() -> None:
     assert {level.wanted_after(14 * MIB) for _ in range(2 * STEPS)} == {256 * MIB}
     sizes = [level.wanted_after(MIB) for _ in range(STEPS)]
     assert (sizes[STEPS // 2], sizes[-1]) == (256 * MIB, 16 * MIB)
-    level.size = sizes[-1]
+    level.resized(sizes[-1])
     assert level.wanted_after(60 * MIB) == 256 * MIB
+
+
+def test_bursts_of_writes_seldom_change_the_first_level() -> None:
+    level, changes = FirstLevel(256 * MIB), 0
+    for step in range(SHRINK_EVERY_STEPS):
+        size = level.wanted_after(60 * MIB if step % (2 * STEPS) == 0 else 1000)
+        changes += size != level.size
+        level.resized(size)
+    assert changes == 2
 
 
 def test_a_trimmed_range_does_not_count_as_the_file_around_it(tmp_path: Path) -> None:
