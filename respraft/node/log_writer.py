@@ -4,8 +4,9 @@ Passing a write to a thread and its result back takes a dozen futex calls, two w
 the GIL. If the disk syncs faster than that, it is better to let the loop wait for the disk.
 
 The loop handles nothing else while it waits. So a write that takes longer than `AT_ONCE_S` sends the next
-write to the thread, two slow writes in a row send the next three, and so on up to `SKIP_MAX`. If the disk
-hangs, the loop waits once, and after that nearly all writes are on the thread.
+write to the thread, two slow writes in a row send the next three, and so on up to `SKIP_MAX`. While writes
+on the thread take longer than `SLOW_WRITE_S`, all stay there. So if the disk hangs or becomes that slow, the
+loop waits once.
 
 After a failed write this writer writes nothing more, and reports nothing as written.
 """
@@ -23,6 +24,10 @@ from respraft.storage.interface import LogStore
 
 AT_ONCE_S: Final = 0.001
 """The loop waits for the disk as long as writes take no longer than this."""
+
+SLOW_WRITE_S: Final = 0.05
+"""A write on the thread that takes longer shows a slow disk, not just a wait for the GIL. On the loop, such
+writes would delay heartbeats, and could cost a leader its role."""
 
 SKIP_MAX: Final = 255
 """Most writes that go to the thread before one write on the loop measures the disk again."""
@@ -45,9 +50,10 @@ def carry_out(write: LogWrite, log_store: LogStore) -> None:
 class AtOnce:
     """Decides which writes the loop waits for. Does no I/O."""
 
-    def __init__(self, at_once_s: float = AT_ONCE_S) -> None:
+    def __init__(self, at_once_s: float = AT_ONCE_S, slow_write_s: float = SLOW_WRITE_S) -> None:
         """Let the loop wait for the first write, to measure the disk."""
         self._at_once_s = at_once_s
+        self._slow_write_s = slow_write_s
         self._skips = 0  # How many writes go to the thread after the last slow write.
         self._skip = 0  # How many of these are left.
 
@@ -65,6 +71,11 @@ class AtOnce:
         self._skips = 0 if seconds <= self._at_once_s else min(2 * self._skips + 1, SKIP_MAX)
         self._skip = self._skips
 
+    def took_on_thread(self, seconds: float) -> None:
+        """Note that a write on the thread has taken `seconds`."""
+        if seconds > self._slow_write_s:
+            self._skip = max(self._skip, 1)
+
 
 class StoreWriter(LogWriter):
     """Writes to a `LogStore`, one write at a time."""
@@ -76,6 +87,7 @@ class StoreWriter(LogWriter):
         *,
         die: Callable[[], object],
         at_once_s: float = AT_ONCE_S,
+        slow_write_s: float = SLOW_WRITE_S,
     ) -> None:
         """Create a writer. After `start` nothing else may write to `log_store`.
 
@@ -84,11 +96,12 @@ class StoreWriter(LogWriter):
             log_store: Where the writes go.
             die: Called while the exception of a failed write is handled, on the thread that made the write.
             at_once_s: The loop waits for the disk as long as writes take no longer than this.
+            slow_write_s: It does not try that while writes on the thread take longer than this.
         """
         self._loop = loop
         self._log_store = log_store
         self._die = die
-        self._at_once = AtOnce(at_once_s)
+        self._at_once = AtOnce(at_once_s, slow_write_s)
         self._writes: SimpleQueue[LogWrite | None] = SimpleQueue()
         self._written: Callable[[int, float], None]
         self._disk = threading.Thread(target=self._run, name="respraft-disk", daemon=True)
@@ -116,6 +129,7 @@ class StoreWriter(LogWriter):
             took_s = self._carry_out(write)
             if took_s is None:
                 return
+            self._at_once.took_on_thread(took_s)  # The loop begins no write before it hears of this one.
             self._loop.call_soon_threadsafe(self._written, write.number, took_s)
 
     def _carry_out(self, write: LogWrite) -> float | None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from respraft.node.log_writer import AT_ONCE_S, SKIP_MAX, AtOnce, StoreWriter
+from respraft.node.log_writer import AT_ONCE_S, SKIP_MAX, SLOW_WRITE_S, AtOnce, StoreWriter
 from respraft.raft.message import Entry, InstallSnapshot, SnapshotPoint
 from respraft.raft.ready import HardState, LogWrite
 from respraft.storage.interface import LogStore
@@ -64,6 +64,17 @@ def test_the_loop_waits_again_when_the_disk_is_fast_again() -> None:
     assert all(decides.next(a_write(number)) for number in range(10))
 
 
+def test_the_loop_waits_only_once_for_a_disk_that_would_delay_heartbeats() -> None:
+    decides = AtOnce()
+    decides.took(2 * SLOW_WRITE_S)
+    for number in range(2 * SKIP_MAX):
+        assert not decides.next(a_write(number))
+        decides.took_on_thread(2 * SLOW_WRITE_S)
+    assert not decides.next(a_write(1))
+    decides.took_on_thread(QUICK_S)
+    assert decides.next(a_write(2))
+
+
 def test_installing_a_snapshot_is_done_on_the_thread() -> None:
     """This write removes the whole log and its files, which takes long on any disk."""
     install = InstallSnapshot(1, SnapshotPoint(5, 1, 1), b"", 2, None)
@@ -75,7 +86,8 @@ def test_every_write_is_durable_when_it_is_reported(log: LogStore) -> None:
 
     async def scenario() -> list[bool]:
         reported: asyncio.Queue[int] = asyncio.Queue()
-        writer = StoreWriter(asyncio.get_running_loop(), log, die=threading.Event().set, at_once_s=0.0)
+        loop, die = asyncio.get_running_loop(), threading.Event().set
+        writer = StoreWriter(loop, log, die=die, at_once_s=0.0, slow_write_s=3600.0)
         writer.start(lambda number, took_s: reported.put_nowait(number))
         decisions = []
         for number in range(1, 9):
