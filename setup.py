@@ -130,6 +130,7 @@ MODULES: Final = (
     "respraft/peer/snapshot_link.py",
     "respraft/peer/task_link.py",
     "respraft/proxy/frames.py",
+    "respraft/raft/backoff.py",
     "respraft/raft/clock.py",
     "respraft/raft/election.py",
     "respraft/raft/follower.py",

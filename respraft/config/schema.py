@@ -613,8 +613,9 @@ class RaftConfig:
 
     election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
     """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:
-    the exact time is random. So this value limits the pause when a leader fails. A multiple of 10 ms. To
-    change it, restart the nodes one by one."""
+    the exact time is random. So this value limits the pause when a leader fails. If disks or the network are
+    slow, a candidate waits longer for its votes. A multiple of 10 ms. To change it, restart the nodes
+    one by one."""
 
     read_mode: str = "read-index"
     """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of

@@ -15,7 +15,7 @@ receives a request of an older term answers with the current one.
 A follower that hears no leader for a random time, its election timeout, starts an election. First it asks the
 voters whether they would vote for it (pre-vote). This changes no term. A node that has recently heard a
 leader refuses every vote. These two rules keep a node that was cut off or removed from disrupting the
-cluster.
+cluster. Where disks or the network are slow, a candidate waits longer for its votes (`backoff.py`).
 
 **The log.** Only the leader creates entries. It sends them to the followers in appends. An append names the
 entry before its first one, the *base*, by index and term. If a follower has the same base, both logs are
@@ -62,7 +62,7 @@ but never campaigns. A change of the voters goes through a joint configuration, 
 new voters must agree. New members catch up as learners before they get a vote (`membership.py`).
 
 Read the modules in this order: `message`, `ready`, `log`, `state`, `follower`, `leader`, `election`,
-`membership`, `transfer`, `lease`, `vouching`, `node`.
+`backoff`, `membership`, `transfer`, `lease`, `vouching`, `node`.
 
 **What this package does not do:**
 

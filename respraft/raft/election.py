@@ -18,6 +18,11 @@ answered. Otherwise one lost message, for example while a link is set up, would 
 **The disk.** A candidate's requests leave when its new term is on disk, and its own vote counts from then on.
 The other voters also write their votes before they answer.
 
+**Slow elections.** While a node writes its term or vote, or waits for slow voters (`backoff.py`), it neither
+campaigns nor grants a pre-vote: the present election is not over, and the next one would be no faster. After
+a split vote, the random pause grows with the time that the answers took. Otherwise distant nodes would always
+campaign before they hear of each other.
+
 Raft paper: sections 5.2 and 5.4.1. Raft dissertation: sections 4.2.3 and 9.6.
 """
 
@@ -40,9 +45,14 @@ def tick(state: RaftState) -> None:
     rollback.tick(state)
     if state.bound_by_earlier_process:
         state.bind(0)  # The time is known now, so the earlier process's promise gets an end.
-    if state.role is not Role.FOLLOWER and state.ticks >= state.ask_tick:
+    # Requests would pile up behind a disk that hangs.
+    is_held = state.ticks >= state.election_tick and state.is_writing_vote()
+    if state.role is not Role.FOLLOWER and state.ticks >= state.ask_tick and not is_held:
         _ask_voters(state)
     if state.ticks < state.election_tick or state.is_bound():
+        return
+    if _is_electing(state):
+        state.leader = NOBODY
         return
     if state.may_campaign():
         campaign(state)
@@ -92,8 +102,13 @@ def on_timeout_now(state: RaftState, request: TimeoutNow) -> None:
 
 def own_vote_durable(state: RaftState) -> None:
     """Count a candidate's own vote if the write that has just completed contains it."""
-    if state.durable_term == state.term and state.durable_vote == state.node_id:
-        _count(state, state.node_id, granted=True)
+    if state.is_writing_vote():
+        return
+    if state.node_id not in state.votes_received:
+        state.backoff.asked(state.ticks)
+        if state.ticks >= state.election_tick:
+            state.reset_election_timer()
+    _count(state, state.node_id, granted=True)
 
 
 def on_pre_vote_request(state: RaftState, request: PreVoteRequest) -> None:
@@ -106,6 +121,7 @@ def on_pre_vote_request(state: RaftState, request: PreVoteRequest) -> None:
         request.term > state.term
         and not state.has_live_leader()
         and not state.is_bound()
+        and not _is_electing(state)
         and state.log.is_up_to_date(request.last_index, request.last_term)
         and rollback.may_vote_for(state, request)
     )
@@ -151,7 +167,12 @@ def on_vote_response(state: RaftState, response: VoteResponse) -> None:
     state.clock.hear_vote(response.sender, response.wall_ms)
     if response.granted:
         state.clock.learn(response.log_time)
+    is_last = state.backoff.answered(response.sender)
     _count(state, response.sender, granted=response.granted)
+    if state.leader == NOBODY and (is_last or state.role is not Role.CANDIDATE):
+        pause_ticks = state.backoff.twice_the_answers(state.ticks)
+        if pause_ticks > state.election_ticks:
+            state.election_tick = state.ticks + pause_ticks // 2 + state.rng.randrange(pause_ticks)
 
 
 def refuse_older_vote(state: RaftState, request: VoteRequest) -> None:
@@ -159,11 +180,20 @@ def refuse_older_vote(state: RaftState, request: VoteRequest) -> None:
     state.send(request.sender, VoteResponse(state.node_id, state.term, False, state.clock.wall_ms))
 
 
+def _is_electing(state: RaftState) -> bool:
+    """Whether the election of the present term waits for this node's disk, or this node for slow voters."""
+    if state.is_writing_vote():
+        return True
+    return state.role is Role.CANDIDATE and state.backoff.awaits_votes(state.ticks)
+
+
 def _start_election(state: RaftState, *, transfer: bool) -> None:
     """Enter a new term as its candidate."""
     state.enter_term(state.term + 1, vote=state.node_id)
     state.role = Role.CANDIDATE
     state.leader = NOBODY
+    others = [voter for voter in state.quorum.voters if voter != state.node_id]
+    state.backoff.begin(state.ticks, [each for each in others if transfer or state.votes_received.get(each)])
     state.votes_received.clear()
     state.reset_election_timer()
     state.clock.forget_voters()

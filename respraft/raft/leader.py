@@ -60,6 +60,8 @@ def become_leader(state: RaftState) -> None:
     state.role = Role.LEADER
     state.leader = state.node_id
     state.votes_received.clear()
+    state.backoff.reset()
+    state.first_echoes_tick = state.ticks + state.backoff.twice_the_answers(state.ticks)
     first_payload = state.clock.lead(state.log.last_time_ms, state.log.last_term)
     next_index = state.log.last_index + 1
     for peer_id in configuration.peers_of(state.node_id):
@@ -87,7 +89,7 @@ def tick(state: RaftState) -> None:
     """
     oldest_tick = state.ticks - state.election_ticks
     alive = [peer_id for peer_id, peer in state.peers.items() if peer.heard_tick > oldest_tick]
-    if not state.quorum.has_quorum([state.node_id, *alive]):
+    if not state.quorum.has_quorum([state.node_id, *alive]) and not _awaits_first_echoes(state):
         state.become_follower(state.term, NOBODY)
         return
     _choose_fast_majority(state)
@@ -100,6 +102,12 @@ def tick(state: RaftState) -> None:
         state.heartbeat_tick = state.ticks
     transfer.tick(state)
     membership.tick(state)
+
+
+def _awaits_first_echoes(state: RaftState) -> bool:
+    """Whether this leader is so new that the echoes may be under way: they can take as long as the votes."""
+    echoed = [peer_id for peer_id, peer in state.peers.items() if peer.acked_round]
+    return state.ticks < state.first_echoes_tick and not state.quorum.has_quorum([state.node_id, *echoed])
 
 
 def idle_ticks(state: RaftState) -> int:

@@ -25,6 +25,7 @@ from math import ceil, inf
 from typing import Final
 
 from respraft.config import TICK_MS, RaftConfig
+from respraft.raft.backoff import Backoff
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
 from respraft.raft.lease import Lease
@@ -116,6 +117,8 @@ class RaftState:
         self.reset_election_timer()
 
         self.votes_received: dict[NodeId, bool] = {}  # In the current election, including its own.
+        self.backoff = Backoff(config.election_ticks)
+        self.first_echoes_tick = 0  # Until then a new leader waits for the first echoes of a majority.
         self.ask_tick = 0  # When a candidate asks the voters again that have not answered.
         self.campaigns_for_transfer = False  # The previous leader asked this candidate to campaign.
         self.peers: dict[NodeId, Progress] = {}  # Sorted by id. Empty unless this node leads.
@@ -216,6 +219,10 @@ class RaftState:
             return False
         return self.role is Role.LEADER or self.ticks - self.leader_heard_tick < self.election_ticks
 
+    def is_writing_vote(self) -> bool:
+        """Whether the present term or vote is not on disk yet."""
+        return self.durable_term != self.term or self.durable_vote != self.vote
+
     def is_bound(self) -> bool:
         """Whether this node has promised its leader to elect nobody at present (`lease.py`)."""
         return self.bound_by_earlier_process or self.clock.monotonic_ms < self.bound_until_ms
@@ -238,6 +245,8 @@ class RaftState:
         was = self.role
         if term > self.term:
             self.enter_term(term, NOBODY)
+        if leader != NOBODY:
+            self.backoff.reset()
         if was is not Role.FOLLOWER or leader != NOBODY:
             self.reset_election_timer()
         self.role = Role.FOLLOWER
@@ -261,6 +270,8 @@ class RaftState:
         self.durable_messages.clear()
         self.accepted = None
         self.agreed_index = self.vouched_index = self.leaders_index = 0
+        if self.ticks >= self.short_timeouts_until_tick:  # A short attempt may fail in any cluster.
+            self.backoff.count_term()
 
     def reset_election_timer(self) -> None:
         """Draw a random election timeout from [n, 2n), so that two nodes seldom campaign together.

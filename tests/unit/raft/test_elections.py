@@ -164,6 +164,7 @@ def test_a_refused_pre_vote_names_the_current_term() -> None:
 def test_a_granted_pre_vote_of_an_earlier_round_does_not_count() -> None:
     cluster = Cluster(5)
     cluster[1].receive(HeartbeatRequest(2, 4, 0, 1, 0))
+    cluster[1].persist()
     cluster[1].tick(2 * ELECTION_TICKS)
     assert cluster[1].node.role is Role.PRE_CANDIDATE
     for voter in (2, 3, 4):

@@ -30,7 +30,7 @@ from respraft.raft.ready import Ready, Role
 from tests.unit.raft.cluster import TICK_MS, Cluster, Host
 
 SEEDS = 200
-STEPS = 2_000
+STEPS = 2_500
 
 
 class Checker:
