@@ -13,7 +13,7 @@ A stalled node
 * gives up leadership (`resignation.py`),
 * refuses the commands that it could not answer.
 
-All of this helps only if other nodes can do better. Otherwise the node goes on leading and serving reads, and
+All of this helps only if other nodes can do better. Otherwise the node campaigns, leads and serves reads, and
 writes wait for its disk as long as they wait for anything else.
 
 Nothing here affects safety. A wrong judgement costs an election, or an error for a command that did not run.
@@ -184,7 +184,8 @@ class Health:
         # A node that can write its log may be the only one whose log is long enough to win an election.
         is_early = core.ticks - core.leader_heard_tick < YIELD_TIMEOUTS * core.election_ticks
         yields = is_behind and is_early and bool(self.successors())
-        core.abstain(yields or (bool(self.stall) and (write_ms >= DOUBT_MS or self.is_dispensable())))
+        leaves_it = bool(self.stall) and bool(self.successors())
+        core.abstain(yields or (leaves_it and (write_ms >= DOUBT_MS or self.is_dispensable())))
         reports = {each: report for each, (report, _) in self._reports.items()} | {core.node_id: self._own}
         core.stalled = frozenset([each for each, report in reports.items() if report.problem in (LOG, STATE)])
         core.avoided = frozenset(

@@ -123,6 +123,19 @@ def test_a_node_whose_state_hangs_campaigns_if_no_other_can_win() -> None:
     assert cluster.ask(behind.id, "GET k") == [b"v"]
 
 
+@pytest.mark.parametrize("size", [3, 5])
+def test_stalled_nodes_elect_one_of_them_if_all_disks_are_that_slow(size: int) -> None:
+    cluster = healthy(size)
+    cluster.crash(cluster.leader_id())
+    for node in cluster.live():
+        hang(node)
+    for _ in range(4):
+        cluster.advance(STALL_MS + 1000)
+        for node in cluster.live():
+            cluster.finish_write(node)
+    assert cluster.leader().replica.status().stall == LOG
+
+
 def test_a_stalled_leader_steps_down_if_the_transfer_fails() -> None:
     cluster = healthy()
     old = cluster.leader()
