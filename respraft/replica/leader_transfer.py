@@ -7,11 +7,14 @@ this leader expects. If it succeeds, they send their batches to the new leader.
 A client can ask any node. A follower sends the request to the leader, and then observes who leads (`ask`).
 
 Each client gets one answer: the id of the new leader, or a refusal if the wanted node does not lead in time.
+If this node's disk shows that the election is slow, the client waits for its outcome.
 """
 
 import contextlib
+from math import inf
 
 from respraft.config import RaftConfig
+from respraft.raft.backoff import CAMPAIGN_MS_MAX
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import NotLeader, Role, TransferRefused
@@ -38,6 +41,7 @@ class LeaderTransfer:
         self._patience_ms = 2 * raft.election_timeout_ms  # For catching up, and for the election.
         self._term: Term = 0  # The term of the transfer in progress; 0: none.
         self._end_ms = 0.0
+        self._voting_ms = -inf  # When this node was last writing its vote while a client waited.
         self._waiting: list[tuple[Client, NodeId]] = []  # Clients, and the node that each one wants.
         self._passed_on: list[_PassedOn] = []  # Clients that asked while another node led.
         self._held: dict[NodeId, Index] = {}  # Nodes that sent batches meanwhile, and their sessions.
@@ -102,7 +106,7 @@ class LeaderTransfer:
             done = wanted and leader != NOBODY
             if done:
                 answers.append(Answer(each.client, 1, (leader,)))
-            elif now_ms >= each.end_ms:
+            elif self._is_overdue(core, each.end_ms, now_ms):
                 answers.append(Answer(each.client, 1, (), Refusal.NOT_HANDED_OVER))
             else:
                 waiting.append(each)
@@ -114,7 +118,7 @@ class LeaderTransfer:
             if core.transfer is not None:
                 return []
             leader = core.node_id  # The transfer has failed, or its target was this node.
-        elif core.leader == NOBODY and now_ms < self._end_ms:
+        elif core.leader == NOBODY and not self._is_overdue(core, self._end_ms, now_ms):
             return []
         else:
             leader = core.leader
@@ -122,6 +126,14 @@ class LeaderTransfer:
         self.done_total += leader not in (NOBODY, core.node_id)
         waiting, self._waiting = self._waiting, []
         return [_answer(client, to, leader) for client, to in waiting]
+
+    def _is_overdue(self, core: RaftNode, end_ms: float, now_ms: float) -> bool:
+        """Whether time is up. It goes on while this node writes its vote, and until that can have counted."""
+        if now_ms < end_ms:
+            return False
+        if core.is_writing_vote():
+            self._voting_ms = now_ms
+        return now_ms >= min(self._voting_ms + self._patience_ms, end_ms + CAMPAIGN_MS_MAX)
 
     def release(self, core: RaftNode) -> list[tuple[NodeId, Index]]:
         """Return the nodes and sessions whose batches arrived during a failed transfer."""

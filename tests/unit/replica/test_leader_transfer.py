@@ -71,6 +71,22 @@ def test_the_client_is_refused_if_another_node_leads_in_the_end() -> None:
     assert old.replies(asked) == [Refusal.NOT_HANDED_OVER]
 
 
+def test_the_client_waits_for_an_election_that_slow_disks_delay() -> None:
+    cluster = Cluster()
+    old, (target, other) = cluster.leader(), cluster.followers()
+    for node in cluster.live():
+        node.disk_held = True
+    asked = object()
+    other.replica.ask_for_transfer(target.id, asked)
+    asked_at_leader = hand_over(old, target.id)
+    for _ in range(3):
+        cluster.advance(1500)
+        for node in cluster.live():
+            cluster.finish_write(node)
+    cluster.settle()
+    assert old.replies(asked_at_leader) == other.replies(asked) == [target.id]
+
+
 def test_the_client_is_refused_if_no_node_leads_in_time() -> None:
     cluster = Cluster()
     old, target = cluster.leader(), cluster.followers()[0]
