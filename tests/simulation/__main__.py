@@ -25,6 +25,7 @@ from tests.simulation.mutations_belonging import BELONGING_MUTATIONS
 from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
+from tests.simulation.mutations_elections import ELECTION_MUTATIONS
 from tests.simulation.mutations_full_disks import FULL_DISK_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
@@ -56,6 +57,7 @@ ALL_MUTATIONS: Final = (
     *SUSPECT_MUTATIONS,
     *DISTANCE_MUTATIONS,
     *CLOCK_MUTATIONS,
+    *ELECTION_MUTATIONS,
     *SHARDED_MUTATIONS,
     *MOVE_MUTATIONS,
     *PROCEDURE_MUTATIONS,

@@ -57,6 +57,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "followed": 0.0,
     "holds": 0.0,
     "state_bytes": 0,
+    "slow_syncs": 0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -124,6 +125,8 @@ class Faults:
     failed_syncs: float  # Share of failed syncs. The node then stops.
     pauses: float
     stalls: float  # The disks of one node or of all nodes hang, or become slow (`stalls.py`).
+    # After the faults, a sync takes so many election timeouts on all nodes, and the leader dies.
+    slow_syncs: int
     # A disk is lost for good. At most one per run, and only while the other nodes are a majority.
     wipes: float
     # A disk is lost, and its host joins again with a new id. Any number per run, one at a time.
@@ -292,6 +295,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "holds": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
         "state_bytes": later.choice((0, 0, 0, 2000, 20_000, LARGE_STATE)),
         "full_disks": later.choice((0.0, 0.1, 0.5)),
+        "slow_syncs": later.choice((*[0] * 10, 2, 7)),
     }
 
 

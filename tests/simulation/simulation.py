@@ -57,7 +57,7 @@ from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.wait_queues import CHECK_S
-from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls, ttls
+from tests.simulation import all_types, checkers, churn, faults, queues, sizes, slow_disks, stalls, ttls
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.checkers import Unserved
 from tests.simulation.client import (
@@ -318,6 +318,8 @@ class Simulation:
             self.lock_holder.run_until(self.schedule.now_us + self._ticks * TICK_MS * 1000)
         self._pass_ms(self._ticks * TICK_MS)
         self.settle(self.stop_faults())
+        if self.faults.slow_syncs:
+            slow_disks.replace_leader(self)
         self.wait(UPKEEP_MS, self._is_idle)
         self.check_states()
         if self.accounts.operations:

@@ -16,6 +16,7 @@ from tests.simulation.mutations import MUTATIONS, Mutation
 from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
+from tests.simulation.mutations_elections import ELECTION_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS, WORKERS, with_dry_runs
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
@@ -40,6 +41,7 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
         *SUSPECT_MUTATIONS,
         *DISTANCE_MUTATIONS,
         *CLOCK_MUTATIONS,
+        *ELECTION_MUTATIONS,
     ],
     ids=lambda mutation: mutation.breaks,
 )
