@@ -87,7 +87,7 @@ def test_with_a_write_it_goes_on_alone_as_it_says(tmp_path):
         assert "SECOND cluster" in done("recover", "--yes", *cluster.config(1))
         assert cluster.start(1).ask(1, "GET", "own") == b"write"
         eventually(lambda: says_split_brain(cluster, 1) and says_split_brain(cluster, 2))
-        done("member", "remove", address(cluster, 2), 1, "--yes")
+        done("member", "remove", address(cluster, 2), 1)
         eventually(lambda: not says_split_brain(cluster, 2))
 
 
