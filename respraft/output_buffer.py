@@ -13,6 +13,7 @@ Only the programs of respraft call `install`. A program that uses the library ke
 import atexit
 import contextlib
 import io
+import math
 import os
 import select
 import sys
@@ -27,7 +28,10 @@ BUFFER_BYTES_MAX: Final = 1 << 20
 """Above this, the oldest lines are dropped. So the last words of a process are always among the kept ones."""
 
 WAIT_S_MAX: Final = 0.1
-"""In each second, the callers together wait at most so long for their lines."""
+"""In each second, the callers together wait at most so long for the output to take their lines."""
+
+THREAD_S_MAX: Final = 1.0
+"""A caller waits at most so long for the thread to get a core. That says nothing about the output."""
 
 EXIT_PATIENCE_S: Final = 5.0
 """A process that exits gives up its lines if the reader takes nothing for so long."""
@@ -66,6 +70,7 @@ class OutputBuffer(io.TextIOBase):
         self._untold = 0  # Dropped lines that no notice has counted yet.
         self._is_inside_line = False
         self._second_ends_s = self._wait_left_s = 0.0
+        self._writing_since_s = math.inf
 
     @property
     def encoding(self) -> str:  # type: ignore[override]
@@ -133,8 +138,12 @@ class OutputBuffer(io.TextIOBase):
         began_s = time.monotonic()
         if began_s >= self._second_ends_s:
             self._second_ends_s, self._wait_left_s = began_s + 1, WAIT_S_MAX
-        self._changed.wait_for(lambda: self._done >= end, max(0, self._wait_left_s))
-        self._wait_left_s -= time.monotonic() - began_s
+        while self._done < end:
+            now_s = time.monotonic()
+            left_s = self._wait_left_s - max(0, now_s - self._writing_since_s)
+            if left_s <= 0 or now_s - began_s >= THREAD_S_MAX:
+                return
+            self._changed.wait(left_s)
 
     def _drop_oldest(self) -> None:
         data = self._queue.popleft()
@@ -178,9 +187,12 @@ class OutputBuffer(io.TextIOBase):
                 data += self._queue.popleft()
             self._taken += len(data)
             end, untold = self._taken, self._untold
+        self._writing_since_s = time.monotonic()
         is_told = not untold or not self._send(self._notice_of(untold))
         lost = self._send(data) if is_told else data
+        took_s = time.monotonic() - self._writing_since_s
         with self._changed:
+            self._wait_left_s, self._writing_since_s = self._wait_left_s - took_s, math.inf
             self._untold -= untold if is_told else 0
             self._count_dropped(lost)
             self._done = end
