@@ -214,12 +214,12 @@ def _removed_by_another_cluster() -> Sequence[Replacement]:
         founders: Any,
         invited: Any,
         peer: PeerIdentity,
-        newest_life: int,
+        *more: Any,
     ) -> Objection | None:
         committed = configurations.committed
         if committed is not None and peer.node_id in committed.removed_ids:
             return Objection("removed", removed=True)
-        return original(configurations, listed, founders, invited, peer, newest_life)
+        return original(configurations, listed, founders, invited, peer, *more)
 
     original = bootstrap.check_peer
     return [(replica_membership, "check_peer", check_peer)]
