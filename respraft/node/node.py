@@ -415,7 +415,7 @@ class ConsensusNode(Generic[M]):
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_up(_identity_of(peer))
-        self.callers.forget(peer.node_id)
+        self.callers.forget(peer.node_id, peer.origin)
         self._announcer.compare_arithmetic(self._arithmetic, peer)
         if self._bus is not None:
             self._bus.link_up(peer.node_id)
@@ -491,7 +491,7 @@ class ConsensusNode(Generic[M]):
             rng=random.Random(secrets.randbits(64)),
             snapshots=self.states,
             serve_group=self._take_group_link,
-            refused=self._note_caller,
+            called=self._note_caller,
             secret=self.config.cluster.secret.encode() or None,
             secret_optional=self.config.cluster.secret_optional,
             certificates=self.certificates,

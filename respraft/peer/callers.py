@@ -1,4 +1,4 @@
-"""The members of other clusters that have dialled this node, and were refused. They dial again and again."""
+"""The members of any cluster that have lately dialled this node. Refused ones dial again and again."""
 
 from collections.abc import Callable
 from typing import Final
@@ -27,9 +27,10 @@ class Callers:
         if is_new and caller.is_trusted:
             self.when_new()
 
-    def forget(self, node_id: int) -> None:
-        """Note that this node is connected to a member with this id."""
-        self._seen_s = {each: seen_s for each, seen_s in self._seen_s.items() if each.node_id != node_id}
+    def forget(self, node_id: int, origin: int) -> None:
+        """Note that this node is connected to a node, so that a namesake in another cluster is gone."""
+        for caller in [each for each in self._seen_s if each.node_id == node_id and each.origin != origin]:
+            del self._seen_s[caller]
 
     def present(self) -> list[Caller]:
         since_s = self._clock() - REMEMBERED_S

@@ -67,7 +67,7 @@ class Introduction(msgspec.Struct, array_like=True, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """A member of a cluster that has sought another member at this node's address, and was refused."""
+    """A member of a cluster that has sought another member at this node's address."""
 
     node_id: NodeId
     cluster_id: str

@@ -95,7 +95,7 @@ class PeerNetwork(Generic[M]):
         rng: random.Random,
         snapshots: SnapshotOwner | None = None,
         serve_group: Callable[[GroupLink], None] = refuse_group,
-        refused: Callable[[Caller], None] = lambda _caller: None,
+        called: Callable[[Caller], None] = lambda _caller: None,
         secret: bytes | None = None,
         secret_optional: bool = False,
         certificates: Certificates | None = None,
@@ -111,7 +111,7 @@ class PeerNetwork(Generic[M]):
             rng: For the pauses between attempts. Never used for secrets.
             snapshots: Gets snapshots from peers; None: this node accepts no snapshots.
             serve_group: Gets the links that other groups of a sharded cluster have dialled, and inquiries.
-            refused: Gets each member of any cluster that has dialled this node in vain.
+            called: Gets each member of any cluster that has dialled this node, also in vain.
             secret: The cluster secret; None if the cluster has none.
             secret_optional: Whether to accept peers that have no secret.
             certificates: Needed if `config.tls` is not OFF.
@@ -140,7 +140,7 @@ class PeerNetwork(Generic[M]):
             else None
         )
         self._serve_group = serve_group
-        self._refused = refused
+        self._called = called
         self._peers: dict[NodeId, _Peer[M]] = {}
         self._unknown_peers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
         self._unknown_peers_max = shares().strangers
@@ -320,6 +320,8 @@ class PeerNetwork(Generic[M]):
         if link.purpose == FOR_IDENTIFICATION:
             link.finish("the connection was only for identification")
             return
+        if link.handshake.caller is not None:
+            self._called(link.handshake.caller)
         peer = self._peers.setdefault(node_id, _Peer())
         if peer.receiving is not None:
             peer.receiving.end("replaced by a newer link")
@@ -339,7 +341,7 @@ class PeerNetwork(Generic[M]):
         if link.peer is None:
             self._log_unknown_peer(link)
             if link.handshake.caller is not None:
-                self._refused(link.handshake.caller)
+                self._called(link.handshake.caller)
             claimed = self._peers.get(link.handshake.claimed_id)
             if claimed is not None and link.refusal is not None:
                 claimed.refused_for = cause_of_refusal(link.refusal)

@@ -39,6 +39,7 @@ class Nodes:
         self._nodes = {each: Node(each, host, proxy_id, self._heard, is_given=True) for each in addresses}
         self._members: list[str] = []
         self._doubt = ""
+        self._served: set[int] = set()  # The ids of the nodes that have been ready in the cluster in use.
         self._next, self._next_s = 0, 0.0  # The last choice of a cluster, and since when it stands.
         self._led_s = host.now_s()  # When the cluster in use last seemed to have a leader.
 
@@ -100,20 +101,28 @@ class Nodes:
                     logging.WARNING, "going over to another cluster, which has replaced the one in use"
                 )
             self.history, self._led_s, self._members = choice.history, now_s, []
+            self._served = set()
             for node in nodes:
                 node.health = Health.USELESS
-        for node, _ in self._own():
+        for node, status in self._own():
             node.is_known = True
+            if status.is_ready:
+                self._served.add(status.node)
         return choice.doubt
 
     def _own(self) -> list[tuple[Node, Status]]:
         """Return the nodes that answer for the cluster in use."""
-        return [(node, each) for node in self if (each := node.status) and each.history == self.history != 0]
+        return [(node, node.status) for node in self if node.status is not None and self._is_own(node.status)]
+
+    def _is_own(self, status: Status) -> bool:
+        """A founder that knows no other member, although one has served, runs on an old copy."""
+        is_outgrown = status.is_lone_founder and not self._served <= {status.node}
+        return status.history == self.history != 0 and not is_outgrown
 
     def _heard(self, node: Node) -> None:
         self._review()
         status = node.status
-        if status is not None and status.history == self.history and status.members and status.leader:
+        if status is not None and self._is_own(status) and status.members and status.leader:
             self._learn(status.members)
 
     def _learn(self, members: list[str]) -> None:
@@ -144,7 +153,7 @@ class Nodes:
 
     def _health_of(self, node: Node) -> Health:
         status = node.status
-        if status is None or status.refusal or not status.history or status.history != self.history:
+        if status is None or status.refusal or not self._is_own(status):
             return Health.USELESS
         if not status.is_ready or node.is_balancer:
             return Health.LAST_RESORT if status.leader else Health.USELESS
@@ -190,6 +199,8 @@ class Nodes:
             return node.problem.removeprefix("-") or "no answer yet"
         if self.history and status.history not in (0, self.history):
             return "it belongs to another cluster"
+        if status.history == self.history != 0 and not self._is_own(status):
+            return "it runs on an old copy of its disk, from before the cluster grew"
         if not status.leader:
             return "it has no leader"
         if self._doubt and not self.history:

@@ -83,6 +83,8 @@ class Membership:
         """This node was removed from its cluster. `refused` has the text."""
         self.needs_names: Callable[[], bool] = lambda: False
         """See `bootstrap.check_peer`."""
+        self.has_yielded = False
+        """Another cluster has this node's place, or a later state of its own. It takes part in nothing."""
         self._has_joined = self._has_left = False  # See `lets_apply`.
         self._node_id = identity.node_id
         self._incarnation = identity.incarnation
@@ -267,6 +269,8 @@ class Membership:
         return objection
 
     def _objection(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
+        if self.has_yielded:
+            return Objection(f"node {self._node_id} serves nobody: {self.refused}")
         if self.joining or (peer.node_id == self._removed_leader and self._is_linked(peer)):
             return None
         invited = {member.id: member.incarnation for member in self._reconfigurator.invited.values()}
@@ -296,7 +300,7 @@ class Membership:
         committed = self._core.configurations.committed
         if committed is not None and sender in committed.removed_ids and sender != self._removed_leader:
             return False
-        return type(message) in MESSAGES_OF_LEADERS
+        return type(message) in MESSAGES_OF_LEADERS and not self.has_yielded
 
     def link_up(self, peer: PeerIdentity) -> None:
         """Note that this node is connected to `peer`."""

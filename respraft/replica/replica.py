@@ -514,7 +514,7 @@ class Replica:
 
     def stop_serving(self, text: str) -> None:
         """Refuse all clients from now on, because they belong to another cluster."""
-        self.membership.refused = text
+        self.membership.refused, self.membership.has_yielded = text, True
         self._serve_nobody(Refusal.OUTCOME_UNKNOWN)
 
     def check_peer(self, peer: PeerIdentity) -> Objection | None:

@@ -283,7 +283,9 @@ class Server:
         self.waiting = WaitingClients(
             cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
             is_stalled=lambda: (
-                self.replica.health.refuses_reads or self._has_lost_slots() or self.place.has_yielded
+                self.replica.health.refuses_reads
+                or self._has_lost_slots()
+                or self.replica.membership.has_yielded
             ),
         )
         self.watches = WatchedKeys(

@@ -83,7 +83,7 @@ class Yielded(msgspec.Struct, frozen=True):
 
     reason: str
     listed_as: int
-    """The member that the other cluster has at this node's address."""
+    """The member that the other cluster has at this node's address. 0: this node is an old copy of it."""
     peer: str
     """That address, as it spells it."""
     contacts: list[str]

@@ -43,6 +43,13 @@ BELONGING_MUTATIONS: Final = (
         "if True",
         "does not rejoin",
     ),
+    _mutation(
+        "an old copy of the only member serves on",
+        decision._run,
+        "_is_outgrown(disk, answer)",
+        "False",
+        "old copy",
+    ),
     _mutation("a rival is not reported", decision._run, "{*_rivals(disk, heard)}", "()", "does not report"),
     _mutation("a twin runs on", decision._serve, "_twin(disk, heard)", "None", "beside its twin"),
     _mutation(

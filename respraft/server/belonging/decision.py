@@ -129,7 +129,7 @@ def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
                     f"{disk.path} is an old copy, from when this node was the only member. Its cluster has "
                     f"grown since, says {answer.address}"
                 )
-                return Decision(Act.WAIT, yields=_yielded(answer, disk.node_id, reason))
+                return Decision(Act.WAIT, yields=_yielded(answer, _listed_as(answer), reason, is_copy=True))
         elif (
             disk.is_lone_founder
             and (listed_as := _listed_as(answer))
@@ -149,9 +149,14 @@ def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
 
 
 def _is_foreign(disk: Disk, answer: Answer) -> bool:
-    caller = answer.contact.caller
-    origin = answer.origin or (caller.origin if caller is not None else 0)
+    origin = _origin_of(answer)
     return answer.cluster_id != disk.cluster_id or (origin != disk.origin and 0 not in (origin, disk.origin))
+
+
+def _origin_of(answer: Answer) -> int:
+    """A node before 0.7.0 tells it only when it dials. 0: unknown."""
+    caller = answer.contact.caller
+    return answer.origin or (caller.origin if caller is not None else 0)
 
 
 def _listed_as(answer: Answer) -> NodeId:
@@ -174,24 +179,32 @@ def _listed_as(answer: Answer) -> NodeId:
 def _is_outgrown(disk: Disk, answer: Answer) -> bool:
     """A node that is being added may have an entry that a crash has taken from the leader. A voter cannot."""
     own, other = disk.configuration, answer.member(answer.node_id)
-    if own is None or not disk.is_alone or answer.origin != own.origin or other is None:
+    if own is None or not disk.is_alone or _origin_of(answer) != own.origin or other is None:
         return False
     return other.voter and other.id != disk.node_id and other.id not in own.removed_ids
 
 
-def _yielded(answer: Answer, listed_as: NodeId, reason: str) -> Yielded:
+def _yielded(answer: Answer, listed_as: NodeId, reason: str, *, is_copy: bool = False) -> Yielded:
     own = answer.member(listed_as)
     contacts = [answer.contact.client, *[each.client for each in answer.members if each is not own]]
-    return Yielded(reason, listed_as, own.peer if own else "", list(dict.fromkeys(filter(None, contacts))))
+    return Yielded(
+        reason,
+        NOBODY if is_copy else listed_as,
+        own.peer if own else "",
+        list(dict.fromkeys(filter(None, contacts))),
+    )
 
 
 def _after_yielding(yielded: Yielded) -> str:
-    return (
+    text = (
         f"{yielded.reason}. This node has taken writes, so it keeps its data, and serves no clients. To "
         "save the data, use `respraft backup --stale`. To join that cluster, stop this node, and run "
-        f"`respraft repair --rejoin` {_SAME_FLAGS}. To go on alone, run `respraft member remove "
-        f"{yielded.contacts[0]} {yielded.listed_as}`, stop this node, and run `respraft recover` likewise"
+        f"`respraft repair --rejoin` {_SAME_FLAGS}"
     )
+    if yielded.listed_as == NOBODY:
+        return text
+    remove = f"`respraft member remove {yielded.contacts[0]} {yielded.listed_as}`"
+    return f"{text}. To go on alone, run {remove}, stop this node, and run `respraft recover` likewise"
 
 
 def _rivals(disk: Disk, heard: Heard) -> Iterator[NodeId]:

@@ -137,7 +137,7 @@ class Heard(msgspec.Struct, frozen=True):
     answers: Sequence[Answer] = ()
     silences: Sequence[Silence] = ()
     callers: Sequence[Caller] = ()
-    """The nodes that this one has lately refused on its peer port."""
+    """The nodes that have lately dialled this one."""
     objectors: Sequence[NodeId] = ()
     """The members at whose addresses a node says that it has another cluster of the same name."""
     is_starting: bool = False

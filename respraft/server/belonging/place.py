@@ -1,7 +1,7 @@
 """Carries out the decisions of a server that has a cluster, or founds one.
 
 A node cannot know that it has lost its disk, or runs on a copy. So it asks whoever may know: the nodes that
-dial it as a member of another cluster, the members at whose addresses it is refused and, while it is the only
+dial it although it does not know them, the members at whose addresses it is refused and, while it is the only
 member, the addresses of `cluster.join`.
 
 With a password and no secret, a dial proves nothing, and the node would give its password to any local user
@@ -88,10 +88,6 @@ class Place:
         """See `Decision.rivals`."""
         return self._decide(self._heard()).rivals if self._yielded is None else ()
 
-    @property
-    def has_yielded(self) -> bool:
-        return self._yielded is not None
-
     def claim(self, client: str, listed_as: NodeId) -> None:
         """Take RAFT.CLUSTER CLAIM: the member at a client address has a node with that id at this address."""
         self._node.callers.note(Caller(NOBODY, "", 0, "", client, listed_as, is_trusted=True))
@@ -131,7 +127,8 @@ class Place:
         await asyncio.gather(*map(self._claim_at, heard.answers))
 
     def _contacts(self) -> list[Contact]:
-        configuration = self._node.replica.membership.newest
+        disk = disk_of(self._node)
+        configuration = disk.configuration
         refusing = {each.peer for each in self._node.network.status().values() if each.cause in _REFUSALS}
         contacts = [
             Contact(each.client, each.peer, member=each.id)
@@ -139,7 +136,7 @@ class Place:
             if each.id in refusing
         ]
         for caller in self._node.callers.present():
-            if caller.is_trusted:
+            if caller.is_trusted and (disk.is_alone or caller.origin != disk.origin):
                 contacts.append(
                     Contact(caller.client or _usual_client(caller.peer), caller.peer, caller=caller)
                 )

@@ -91,6 +91,30 @@ def test_with_a_write_it_goes_on_alone_as_it_says(tmp_path):
         eventually(lambda: not says_split_brain(cluster, 2))
 
 
+def test_a_snapshot_from_before_the_cluster_grew_serves_no_proxy_and_yields(tmp_path):
+    with Grown(tmp_path) as cluster:
+        cluster.start(1).ask(1, "SET", "early", "write")
+        cluster.pause(1)
+        cluster.wait_paused(1)
+        shutil.copytree(cluster.nodes[1].data, tmp_path / "snapshot")
+        cluster.resume(1)
+        cluster.start(2).start(3).ask(1, "SET", "lock", "first")
+        with ProxyProcess(addresses_of(cluster)) as proxy:
+            proxy.wait_usable(3)
+            cluster.kill(2, 3)
+            cluster.lose_disk(1)
+            shutil.copytree(tmp_path / "snapshot", cluster.nodes[1].data)
+            cluster.start(1)
+            eventually(lambda: "old copy" in proxy.http("/readyz")[1])
+            cluster.start(2, 3).wait_for_log(1, "This node has taken writes")
+            with proxy.client() as client:
+                assert client.get("lock") == b"first"
+        cluster.stop(1)
+        done("repair", "--rejoin", *cluster.config(1))
+        cluster.launch(1)
+        assert_rejoins(cluster)
+
+
 def test_restore_asks_the_members_of_the_backup_and_a_forced_one_never_yields(tmp_path):
     with Grown(tmp_path) as cluster:
         (backups := tmp_path / "backups").mkdir()

@@ -229,6 +229,8 @@ class Process:
         )
 
     def check(self, peer: Introduction) -> Objection | None:
+        if self.refused:
+            return Objection(self.refused)
         history = SimpleNamespace(known=lambda: [self.newest] if self.newest else [])
         found = check_peer(history, (), (), {}, _identity_of(peer), 0, self.needs_names())
         return found and Objection(found.text, removed=found.removed)
@@ -238,7 +240,7 @@ class Process:
             introduce=self.introduction, check=self.check, nonce=bytes(NONCE_BYTES), secret=self.secret
         )
         shake(dialing, accepting)
-        if accepting.peer is None and accepting.caller is not None:
+        if accepting.caller is not None:
             self._note_caller(accepting.caller)
         return accepting.peer is not None and dialing.peer is not None
 
@@ -263,8 +265,8 @@ class Process:
         if other.accept(dialing := self.dialing(node_id)):
             self.links[node_id] = other
             self.refusals.pop(node_id, None)
-            self.callers.forget(node_id)
-            if self.disk.changes > other.disk.changes:
+            self.callers.forget(node_id, other.disk.origin)
+            if self.disk.changes > other.disk.changes and other.leading is not other:
                 other.copy(self)
         elif refusal := dialing.refusal:
             self.removed |= refusal.code == REMOVED and refusal.by_peer

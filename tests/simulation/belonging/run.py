@@ -263,6 +263,13 @@ class BelongingSimulation:
                 elif len(node.newest.members) == 1 and not node.place.rivals():
                     yield f"{name} does not report its rival h{other.host.number}"
             for other in near:
+                if (
+                    node.serves
+                    and disk.is_lone_founder
+                    and self._lists(other, node)
+                    and other.disk.origin == disk.origin
+                ):
+                    yield f"{name} serves an old copy, although its cluster has grown"
                 is_twin = (other.disk.origin, other.node_id) == (disk.origin, node.node_id)
                 if (
                     is_twin
@@ -289,13 +296,16 @@ class BelongingSimulation:
 
     def _claims(self, node: Process, other: Process) -> bool:
         """Tell whether a member at its own address has another member at the address of a foreign node."""
+        return self._lists(node, other) and node.disk.origin != other.disk.origin
+
+    def _lists(self, node: Process, other: Process) -> bool:
         addresses = {each.peer: each.id for each in node.newest.members} if node.newest else {}
         is_home = addresses.get(node.host.peer) == node.node_id and not (node.removed or node.refused)
         is_moved = bool(other.newest) and other.host.peer not in [each.peer for each in other.newest.members]
         is_told = not (
             is_moved and other.needs_names()
         )  # A claim goes only to a node that has the listed address.
-        return is_home and is_told and other.host.peer in addresses and node.disk.origin != other.disk.origin
+        return is_home and is_told and other.host.peer in addresses
 
     def _has_room(self, member: Process, node: Process) -> bool:
         leader = member.leading
@@ -311,6 +321,8 @@ class BelongingSimulation:
         if rng.random() < 0.2:
             self._refound(first, None)
         self.start(first)
+        await asyncio.sleep(TICK_S)
+        self._snapshot = replace(first.disk)
         for host in others:
             host.join = (first.client,) if rng.random() < 0.7 else tuple(client_of(n) for n in (1, 2, 3))
         for host in others[: rng.choice((0, 1, 2, 2, 2, 2, 4))]:
@@ -329,7 +341,14 @@ class BelongingSimulation:
             self._recover,
             self._power_cut,
         ]
-        accidents += [self._wipe_all, self._pose, self._answer_for, self._write, self._replace_all]
+        accidents += [
+            self._wipe_all,
+            self._pose,
+            self._answer_for,
+            self._write,
+            self._replace_all,
+            self._roll_back,
+        ]
         for _ in range(ACCIDENTS):
             await asyncio.sleep(rng.choice((0.1, 1, 3, 8, PATIENCE_S + 2)))
             self._is_busy = rng.random() < 0.7
@@ -406,6 +425,14 @@ class BelongingSimulation:
         host.disk, host.join = replace(source.disk, path=self._new_disk().path), (source.client,)
         shutil.copytree(source.disk.path, host.disk.path, dirs_exist_ok=True)
         self.start(host)
+
+    async def _roll_back(self, _host: Host) -> None:
+        """The first host goes back to a snapshot from before the cluster grew."""
+        first = self.hosts[0]
+        self.stop(first)
+        self.note("rolled back", "h1 goes back to a snapshot")
+        first.disk, first.join = replace(self._snapshot, path=self._new_disk().path), ()
+        self.start(first)
 
     async def _move(self, host: Host) -> None:
         """Two machines come back with each other's address."""
