@@ -168,6 +168,10 @@ class ConsensusNode(Generic[M]):
             self.machine = machine(self._store)
             self._buffered = as_buffered(self.machine)
             self.replica = start_replica(config, self.log_store, self.machine)
+            stored = self.replica.status().applied_configuration
+            self._known_ids = {each.id for each in config.cluster.members} | (
+                stored.ids() if stored else set()
+            )
             self._rollback_note = RollbackNote(config.node.data_dir, self.replica.membership)
             self._states.clean(number)
             self._opened = opened.pop_all()
@@ -602,7 +606,11 @@ class ConsensusNode(Generic[M]):
         if self.failure is not None or status.state_is_wrong:
             return
         applied = status.applied_index
-        if housekeeping.flush_is_due(applied, status.durable.index, now_s) and self._buffered is not None:
+        # `respraft repair` finds the other members in the settings, and in the state on disk.
+        ids = status.applied_configuration.ids() if status.applied_configuration else frozenset()
+        has_new_members, self._known_ids = not ids <= {self.node_id, *self._known_ids}, self._known_ids | ids
+        is_due = housekeeping.flush_is_due(applied, status.durable.index, now_s) or has_new_members
+        if is_due and self._buffered is not None:
             self.driver.wake()
             snapshots.want_flush(compact_all=False)
         if housekeeping.is_quiet(now_s):

@@ -98,9 +98,7 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
 
 
 def _check(disk: Disk, note: Rejoin, insist: bool) -> None:
-    decision = decide(
-        Program.REPAIR, disk, Settings(has_contacts=bool(note.contacts), insists=insist), Heard()
-    )
+    decision = decide(Program.REPAIR, disk, Settings(contacts=len(note.contacts), insists=insist), Heard())
     if decision.act is Act.REFUSE:
         raise RepairRefused(decision.reason)
 

@@ -92,7 +92,7 @@ def _serve(disk: Disk, settings: Settings, heard: Heard) -> Decision:
         return msgspec.structs.replace(_join(disk, settings, heard), sets_aside=True)
     if disk.is_listed or disk.is_alone:
         return _run(disk, settings, heard)
-    if settings.has_contacts:
+    if settings.contacts:
         return _join(disk, settings, heard)
     # A node that has crashed while it founded a cluster has the id that it has given itself.
     is_new = disk.is_untouched and not disk.is_repaired and disk.node_id in (NOBODY, settings.node_id or 1)
@@ -226,6 +226,13 @@ def _join(disk: Disk, settings: Settings, heard: Heard) -> Decision:
     members = [answer for answer in heard.answers if answer.members]
     # Beside another cluster, a lone founder has probably lost its disk. With a second member it would stay.
     members = [answer for answer in members if not answer.is_lone_founder] or members
+    if members and members[0].is_lone_founder and disk.is_repaired and settings.contacts > 1:
+        return Decision(
+            Act.WAIT,
+            f"only the node at {members[0].address} answers, and that has founded a new cluster, as after "
+            "the loss of its disk. Start the other members. To join that node instead, start this one with "
+            "an empty data directory and --join",
+        )
     if (member := next(filter(takes_members, members), None)) is not None:
         return Decision(Act.JOIN, member=member)
     if members:
@@ -320,7 +327,7 @@ def _repair(disk: Disk, settings: Settings) -> Decision:
             f"the data in {disk.path} is intact: start this node with `respraft server`. To replace the data "
             "nevertheless, add --even-if-whole",
         )
-    if not settings.has_contacts:
+    if not settings.contacts:
         return Decision(
             Act.REFUSE,
             "no other member of the cluster is known: neither cluster.members in the configuration nor the "

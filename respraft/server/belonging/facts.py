@@ -62,8 +62,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     node_id: NodeId = NOBODY
     cluster_id: str = ""
     init: bool = False
-    has_contacts: bool = False
-    """The node has addresses at which to join."""
+    contacts: int = 0
+    """The number of addresses at which the node would join."""
     can_form: bool = False
     """It is the first of `cluster.members`, and all of them are connected and empty."""
     rejoins_after_removal: bool = False

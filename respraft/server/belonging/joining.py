@@ -311,7 +311,8 @@ class Joining:
 
     def _decide(self, heard: Heard, *, can_form: bool = False, has_seen: bool = False) -> Decision:
         settings = replace(settings_of(self._node, self._addresses), can_form=can_form)
-        return decide(Program.SERVER, disk_of(self._node, has_seen_cluster=has_seen), settings, heard)
+        disk = disk_of(self._node, has_seen_cluster=has_seen, is_repaired=bool(self._in_place_at))
+        return decide(Program.SERVER, disk, settings, heard)
 
     def _adopt(self, member: Answer) -> None:
         """Choose an id in the cluster of this member. Raises ReplyError if it is the wrong cluster."""

@@ -40,7 +40,7 @@ def settings_of(node: ConsensusNode[Any], contacts: Sequence[str] = ()) -> Setti
         node_id=config.node.id,
         cluster_id=config.cluster.id,
         init=config.cluster.init,
-        has_contacts=bool(contacts),
+        contacts=len(contacts),
         can_form=node.replica.membership.can_form,
         rejoins_after_removal=config.cluster.rejoin_after_removal,
     )

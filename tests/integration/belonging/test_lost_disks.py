@@ -115,6 +115,16 @@ def test_a_snapshot_from_before_the_cluster_grew_serves_no_proxy_and_yields(tmp_
         assert_rejoins(cluster)
 
 
+def test_after_a_crash_a_repair_knows_the_members_that_have_joined_later(tmp_path):
+    with Grown(tmp_path) as cluster:
+        cluster.start(1).start(2).ask(2, "SET", "before", "node 3")
+        before = cluster.status(2)["applied_index"]
+        with cluster.start(3).client(2) as client:
+            eventually(lambda: client.info("raft")["raft_snapshot_last_idx"] > before)
+        cluster.kill(2)
+        assert address(cluster, 3) in done("repair", "--rejoin", "--even-if-whole", *cluster.config(2))
+
+
 def test_restore_asks_the_members_of_the_backup_and_a_forced_one_never_yields(tmp_path):
     with Grown(tmp_path) as cluster:
         (backups := tmp_path / "backups").mkdir()

@@ -76,9 +76,11 @@ def test_an_empty_node_does_not_join_a_lone_founder_while_another_cluster_answer
     lone = Answer(
         contact=Contact("a:1"), node_id=1, leader_id=1, members=(Listed(1, "a:2"),), is_lone_founder=True
     )
-    assert serve(Disk(), lone, has_contacts=True).member == lone
-    assert serve(Disk(), lone, CLAIM, has_contacts=True).act is Act.WAIT
-    assert serve(Disk(), lone, replace(CLAIM, leader_id=2), has_contacts=True).member.cluster_id == "old"
+    assert serve(Disk(), lone, contacts=2).member == lone
+    assert serve(Disk(is_repaired=True), lone, contacts=1).member == lone
+    assert serve(Disk(is_repaired=True), lone, contacts=2).act is Act.WAIT
+    assert serve(Disk(), lone, CLAIM, contacts=2).act is Act.WAIT
+    assert serve(Disk(), lone, replace(CLAIM, leader_id=2), contacts=2).member.cluster_id == "old"
 
 
 def test_one_address_of_a_stored_member_makes_a_node_that_member():
