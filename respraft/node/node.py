@@ -139,6 +139,8 @@ class ConsensusNode(Generic[M]):
         self._watching: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
         self.callers: Final = Callers(time.monotonic)
+        self.when_refused: Callable[[NodeId], None] = lambda _peer: None
+        """Is called whenever the node at a peer's address refuses this one."""
         self._needs_login: Callable[[], bool] = lambda: False
         self._announcer = StatusLog(config, clock=time.monotonic)
         self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
@@ -434,6 +436,7 @@ class ConsensusNode(Generic[M]):
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
         self.driver.wake()
+        self.when_refused(peer)
         if objection.older_copy:
             self.replica.membership.give_up_vote()
             give_up_copy(self.config.node.data_dir, objection.text)

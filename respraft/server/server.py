@@ -310,7 +310,7 @@ class Server:
 
     def _create_cluster_work(self) -> None:
         node, bus = self.node, self.bus
-        self.cluster = Cluster(node)
+        self.cluster = Cluster(node, self.place.is_young)
         self._peer_port = PeerPort(partial(run_for_node, self))
         self.backups = BackupSource(node.states)
         self.replica_waits = ReplicaWaits(

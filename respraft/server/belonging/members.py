@@ -92,8 +92,10 @@ def voters_of(node: ConsensusNode[Any]) -> tuple[NodeId, ...]:
 class Cluster:
     """Changes members and leader. A refusal is a ReplyError, which is raised or becomes the reply."""
 
-    def __init__(self, node: ConsensusNode[Any]) -> None:
+    def __init__(self, node: ConsensusNode[Any], is_young: Callable[[], bool]) -> None:
+        """`is_young`: see `place.YOUNG_S`."""
         self._node = node
+        self._is_young = is_young
         self._login = partial(login_of, node)
         self._tasks: set[asyncio.Task[None]] = set()
         self._joining = False
@@ -129,6 +131,8 @@ class Cluster:
         if isinstance(action, AddMember) and self.is_announcing():
             # The new member would wait for this node at its old address, and so block the move for ever.
             raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
+        if isinstance(action, AddMember) and self._is_young():
+            raise ReplyError("INPROG", "this node has just founded its cluster. Try again")
         return self._change(action, then)
 
     def announce(self, action: MoveMember) -> Deferred:

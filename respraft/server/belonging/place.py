@@ -42,6 +42,9 @@ START_S: Final = 2.0
 LOOK_S: Final = 3.0
 """Between two looks, unless a new node dials."""
 
+YOUNG_S: Final = 1.5
+"""A new founder adds no member for so long, because it could not yield then. Former peers dial sooner."""
+
 PAUSE_S: Final = 0.05
 
 _REFUSALS: Final = (Cause.CLUSTER_ID, Cause.NODE_ID, Cause.REFUSED)
@@ -60,6 +63,8 @@ class Place:
         self._news = asyncio.Event()
         self._logged = Decision(Act.RUN)
         self._alarm_s = math.inf
+        self._young_until_s = -math.inf
+        self._refusing: set[NodeId] = set()  # At the last look.
 
     async def before_start(self) -> None:
         """Raise StartRefused if another process runs as this node. Call it before the node listens."""
@@ -83,6 +88,11 @@ class Place:
                 found(node, "")
             except ReplyError as error:
                 raise StartRefused(f"cannot found a cluster: {error.text}") from error
+            self._young_until_s = asyncio.get_running_loop().time() + YOUNG_S
+
+    def is_young(self) -> bool:
+        """See `YOUNG_S`."""
+        return asyncio.get_running_loop().time() < self._young_until_s
 
     def rivals(self) -> tuple[NodeId, ...]:
         """See `Decision.rivals`."""
@@ -95,6 +105,7 @@ class Place:
     async def watch(self, start_again: Callable[[], None]) -> None:
         """Look for other clusters until this node yields. Raises StartRefused beside a twin."""
         self._node.callers.when_new = self._news.set
+        self._node.when_refused = lambda peer: None if peer in self._refusing else self._news.set()
         while self._yielded is None:
             self._news.clear()
             if self._node.replica.membership.newest is not None and not self._node.replica.membership.removed:
@@ -129,7 +140,9 @@ class Place:
     def _contacts(self) -> list[Contact]:
         disk = disk_of(self._node)
         configuration = disk.configuration
-        refusing = {each.peer for each in self._node.network.status().values() if each.cause in _REFUSALS}
+        links = self._node.network.status().values()
+        self._refusing = {each.peer for each in links if each.refusal}
+        refusing = {each.peer for each in links if each.cause in _REFUSALS}
         contacts = [
             Contact(each.client, each.peer, member=each.id)
             for each in (configuration.members if configuration is not None else ())
@@ -192,9 +205,8 @@ class Place:
             _log.warning("%s", decision.reason)
         now_s = asyncio.get_running_loop().time()
         if decision.rivals != self._logged.rivals:
-            self._alarm_s = (
-                now_s + LOOK_S / 2 if decision.rivals else math.inf
-            )  # An emptied node yields at once.
+            # An emptied node yields before that.
+            self._alarm_s = now_s + LOOK_S / 2 if decision.rivals else math.inf
         if now_s >= self._alarm_s:
             self._alarm_s = math.inf
             _log.error(

@@ -125,6 +125,17 @@ def test_after_a_crash_a_repair_knows_the_members_that_have_joined_later(tmp_pat
         assert address(cluster, 3) in done("repair", "--rejoin", "--even-if-whole", *cluster.config(2))
 
 
+def test_a_second_emptied_node_does_not_join_the_first_before_that_has_yielded(tmp_path):
+    with Grown(tmp_path) as cluster:
+        cluster.grow().lose_disk(1)
+        cluster.lose_disk(2)
+        cluster.launch(2)
+        cluster.wait_for_log(2, "cannot join the cluster yet")
+        cluster.launch(1)
+        cluster.wait_for_log(1, "knows no leader")
+        assert cluster.status(2)["members"] == []
+
+
 def test_restore_asks_the_members_of_the_backup_and_a_forced_one_never_yields(tmp_path):
     with Grown(tmp_path) as cluster:
         (backups := tmp_path / "backups").mkdir()

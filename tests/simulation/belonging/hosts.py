@@ -133,6 +133,7 @@ class Process:
         self.refusals: dict[int, SimpleNamespace] = {}
         self.leading: Process | None = None
         self.refused = ""
+        self.when_refused = lambda _peer: None
         self.removed = self.can_form = self.listens = False
         self.place = Place(self)
         self._tasks = [world.spawn(self._run())]
@@ -274,6 +275,7 @@ class Process:
             self.refusals[node_id] = SimpleNamespace(
                 peer=node_id, cause=cause, refusal=refusal.text, connected=False
             )
+            self.when_refused(node_id)
 
     def followers(self) -> "list[Process]":
         return [each for each in self.links.values() if each.listens and each.links.get(self.node_id) is self]
@@ -311,6 +313,8 @@ class Process:
             case ["RAFT.NODE", "ADD", node_id, peer, client, "INCARNATION", incarnation, *replaces]:
                 if not (self.serves and self.leading.serves):
                     raise ReplyError("CLUSTERDOWN", "no leader")
+                if self.place.is_young():
+                    raise ReplyError("INPROG", "it has just founded its cluster")
                 member = Member(int(node_id), peer, client, int(incarnation, 16), voter=True)
                 return self.leading.add(AddMember(member, int(replaces[1]) if replaces else 0))
         raise AssertionError(f"unexpected request: {words}")
