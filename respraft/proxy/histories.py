@@ -67,7 +67,9 @@ def _doubt_at_start(address: str, status: Status, nodes: Sequence[Node]) -> str:
         if other.history in (status.ancestors or ()):
             is_clear = not other.leader
         else:
-            is_clear = has_most and status.history not in (other.ancestors or ())
+            # The other cluster may have lost the disks at most addresses. A login hides its members.
+            is_stranger = bool(other.members) and address not in other.members
+            is_clear = has_most and is_stranger and status.history not in (other.ancestors or ())
         if not is_clear:
             return (
                 f"{address} and {node.address} belong to different clusters. Stop the wrong one, or restart "

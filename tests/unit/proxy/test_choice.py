@@ -212,3 +212,11 @@ def test_it_starts_with_neither_side_of_a_split_brain(leftovers, used):
     network = three()
     network.fields = {1: {"history": 8, "ancestors": (7,)}, 2: leftovers, 3: leftovers}
     assert network.used_after(60) == used
+
+
+@pytest.mark.parametrize(("members", "used"), [(["3", "4"], 1), (["1", "2", "3"], None), ([], None)])
+def test_most_addresses_decide_at_its_start_only_if_the_other_cluster_does_not_list_them(members, used):
+    network = three()
+    network.round_trips_s[3] = 0.00001
+    network.fields = {1: {"history": 8}, 2: {"history": 8}, 3: {**LEADERLESS, "members": members}}
+    assert network.used_after(60) == used
