@@ -160,6 +160,7 @@ def _look(config: Config, log: LogStore) -> Survivor:
     disk = Disk(
         path=str(config.node.data_dir),
         node_id=identity.node_id,
+        cluster_id=identity.cluster_id,
         configuration=configuration if configuration.members else None,
         yielded=read_yielded(config.node.data_dir),
         has_moves=len(configuration.members) == 1 and bool(logged_moves(config, log).last_index),

@@ -65,10 +65,10 @@ def decide(program: Program, disk: Disk, settings: Settings, heard: Heard) -> De
         case Program.SERVER:
             return _serve(disk, settings, heard)
         case Program.RESTORE:
-            return _found_anew(heard)
+            return _found_anew(disk, heard)
         case Program.RECOVER:
             obstacle = _obstacle_to_recovery(disk)
-            return Decision(Act.REFUSE, obstacle) if obstacle else _found_anew(heard)
+            return Decision(Act.REFUSE, obstacle) if obstacle else _found_anew(disk, heard)
         case Program.REPAIR:
             return _repair(disk, settings)
 
@@ -267,10 +267,13 @@ def takes_members(answer: Answer) -> bool:
 # -- Restore, recover and repair ---------------------------------------------------------------------
 
 
-def _found_anew(heard: Heard) -> Decision:
+def _found_anew(disk: Disk, heard: Heard) -> Decision:
     """WAIT is for a sign of life that may pass: a leader may just have ended, and a node may be starting."""
-    founders = [each for each in heard.answers if each.is_lone_founder and each.state != "refused"]
-    answers = [each for each in heard.answers if not each.is_lone_founder and each.state != "refused"]
+    serving = [each for each in heard.answers if each.members and each.state != "refused"]
+    strangers = [
+        each for each in serving if each.is_lone_founder or disk.cluster_id not in ("", each.cluster_id)
+    ]
+    answers = [each for each in serving if each not in strangers]
     for answer in answers:
         if answer.leader_id == answer.node_id != NOBODY:
             return _beside(
@@ -286,11 +289,11 @@ def _found_anew(heard: Heard) -> Decision:
             return _beside(
                 Act.WAIT, f"is running: {answer.address} follows the leader, node {answer.leader_id}"
             )
-    if founders:
+    if stranger := next((each for each in strangers if each.leader_id or each.is_lone_founder), None):
         return _beside(
             Act.REFUSE,
-            f"is running at {founders[0].address}, on one node that has founded it with an empty data "
-            "directory. If that node has lost its disk, stop it, and try again",
+            f"is running at {stranger.address}, but it was founded without this data. If its nodes have "
+            "lost their disks, do not repair this one: stop them, and try again",
         )
     if closed := [each.text for each in heard.silences if each.lack is Lack.CLOSED]:
         return _beside(Act.WAIT, f"may be running: {min(closed)}")

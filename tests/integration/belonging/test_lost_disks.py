@@ -172,7 +172,7 @@ def test_a_proxy_stays_with_its_cluster_and_follows_its_recovery(tmp_path):
             eventually(lambda: "has founded a cluster alone" in new.http("/readyz")[1])
         with proxy.client() as client, pytest.raises(redis.RedisError, match="no node is ready"):
             client.set("lock", "second", nx=True)
-        assert "If that node has lost its disk, stop it" in refused("recover", "--yes", *cluster.config(2))
+        assert "do not repair this one" in refused("recover", "--yes", *cluster.config(2))
         cluster.kill(1)
         done("recover", "--yes", *cluster.config(2))
         cluster.start(2)

@@ -87,3 +87,9 @@ def test_one_address_of_a_stored_member_makes_a_node_that_member():
     stored = [Member(1, "127.0.0.1:2", "127.0.0.1:1", 11, voter=True), Member(2, "b:2", "", 12, voter=True)]
     assert is_at_home(("localhost:2", "c:1"), stored) and is_at_home(("c:2", "127.0.0.1:1"), stored)
     assert not is_at_home(("c:2", ""), stored)
+
+
+def test_recover_does_not_advise_giving_the_only_data_up_for_a_new_cluster():
+    survivor = Disk(node_id=1, cluster_id="mine", configuration=Configuration((OWN, replace(OWN, id=2))))
+    decision = decide(Program.RECOVER, survivor, Settings(), Heard([replace(CLAIM, leader_id=2)]))
+    assert decision.act is Act.REFUSE and "do not repair this one" in decision.reason
