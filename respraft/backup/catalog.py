@@ -176,6 +176,8 @@ class History:
     """The backups that have turned out to be unusable."""
     others: dict[str, int] = field(default_factory=dict)
     """The `other_groups` of all its backups."""
+    peers: set[str] = field(default_factory=set)
+    """The peer addresses of the nodes that have saved them."""
     cuts: dict[Stamp, str] = field(default_factory=dict)
     """The entries that a replay did not get past, and why."""
     logged: list[Span] = field(default_factory=list)
@@ -263,6 +265,7 @@ class Catalog:
             history.cluster_id = manifest.cluster_id
             history.group = point.share.group if point.share else history.group
             history.others |= other_groups(point)
+            history.peers |= {manifest.peer} - {""}
 
     def _infer_groups(self) -> None:
         """Number the histories that have no backup with a map, such as that of an emptied group."""

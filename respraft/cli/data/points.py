@@ -60,7 +60,12 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
 
 
 def _found(arguments: argparse.Namespace, state: Replayed, config: Config) -> Founder:
-    return restore_state(state.path, state.history.cluster_id, config, asking_members(arguments, config))
+    return restore_state(
+        state.path,
+        state.history.cluster_id,
+        config,
+        asking_members(arguments, config, later=state.history.peers),
+    )
 
 
 def _summary(state: Replayed, target: Target, as_of: str) -> str:

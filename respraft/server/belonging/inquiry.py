@@ -15,7 +15,8 @@ from typing import Any, Final, NamedTuple, Self
 import msgspec
 from msgspec import msgpack
 
-from respraft.config import Config, parse_address
+from respraft.config import Config, ConfigError, parse_address
+from respraft.config.defaults import PEER_OFFSET
 from respraft.config.values import address_of
 from respraft.net.certificates import Certificates
 from respraft.net.resolver import RESOLVER, LookupFailed
@@ -232,3 +233,12 @@ def _answer(contact: Contact, status: dict[bytes, Any]) -> Answer:
         life=int(status.get(b"life", b"0"), 16),
         is_lone_founder=bool(status.get(b"lone_founder")),
     )
+
+
+def usual_client(peer: str) -> str:
+    """Return the default client address for a peer address. "": there is none."""
+    with contextlib.suppress(ConfigError):
+        host, port = parse_address(peer)
+        if port > PEER_OFFSET:
+            return address_of(host, port - PEER_OFFSET)
+    return ""

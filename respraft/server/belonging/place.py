@@ -18,9 +18,6 @@ from typing import Any, Final
 
 import msgspec
 
-from respraft.config import ConfigError, parse_address
-from respraft.config.defaults import PEER_OFFSET
-from respraft.config.values import address_of
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import Caller
@@ -29,7 +26,7 @@ from respraft.replica.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
 from respraft.server.belonging.decision import Act, Decision, decide
 from respraft.server.belonging.facts import Answer, Contact, Heard, Program
-from respraft.server.belonging.inquiry import Inquiry
+from respraft.server.belonging.inquiry import Inquiry, usual_client
 from respraft.server.belonging.joining import client_addresses, found
 from respraft.server.belonging.node_client import NoAnswer
 from respraft.server.belonging.own import disk_of, has_writes, settings_of
@@ -151,7 +148,7 @@ class Place:
         for caller in self._node.callers.present():
             if caller.is_trusted and (disk.is_alone or caller.origin != disk.origin):
                 contacts.append(
-                    Contact(caller.client or _usual_client(caller.peer), caller.peer, caller=caller)
+                    Contact(caller.client or usual_client(caller.peer), caller.peer, caller=caller)
                 )
         return contacts
 
@@ -215,12 +212,3 @@ class Place:
                 " and ".join(map(str, decision.rivals)),
             )
         self._logged = Decision(Act.RUN, decision.reason or self._logged.reason, rivals=decision.rivals)
-
-
-def _usual_client(peer: str) -> str:
-    """Return the default client address for a peer address. Releases before 0.7.0 do not tell theirs."""
-    with contextlib.suppress(ConfigError):
-        host, port = parse_address(peer)
-        if port > PEER_OFFSET:
-            return address_of(host, port - PEER_OFFSET)
-    return ""

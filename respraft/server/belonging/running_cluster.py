@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -32,7 +32,7 @@ from respraft.server.belonging.facts import (
     Silence,
     is_at_home,
 )
-from respraft.server.belonging.inquiry import Credentials, Inquiry, addresses_of
+from respraft.server.belonging.inquiry import Credentials, Inquiry, addresses_of, usual_client
 from respraft.storage.state_interface import StateStore
 
 ANSWER_S: Final = 3.0
@@ -69,9 +69,16 @@ def refuse_if_running(
         warn(f"warning: {warning}")
 
 
-def refuse_beside_members(config: Config, warn: Callable[[str], None], store: StateStore) -> None:
-    """Do the same for the members in the state of a backup, if the node takes the address of one of them."""
-    members = configuration_in(store).members
+def refuse_beside_members(
+    config: Config, warn: Callable[[str], None], store: StateStore, later: Collection[str] = ()
+) -> None:
+    """Do the same for the members in the state of a backup, if the node takes the address of one of them.
+
+    `later` has the peer addresses in other backups of that cluster, which may have grown since.
+    """
+    members = list(configuration_in(store).members)
+    unknown = sorted({*later} - {each.peer for each in members})
+    members += [Member(NOBODY, peer, usual_client(peer), 0, voter=True) for peer in unknown]
     if len(members) > 1 and is_at_home(config.announced, members):
         known = {*[each.peer for each in config.cluster.members], config.announced[0]}
         if others := [each for each in members if each.peer not in known]:

@@ -10,9 +10,9 @@ PASSWORD = "pa55"
 
 
 class Grown(Cluster):
-    def __init__(self, directory: Path, *, secret=SECRET, password="", code=REPOSITORY):
+    def __init__(self, directory: Path, *, secret=SECRET, password="", code=REPOSITORY, **others):
         """With the code of a release, the ports are the default distance apart."""
-        settings = {"cluster": {"secret": secret}, "client": {"requirepass": password}}
+        settings = {"cluster": {"secret": secret}, "client": {"requirepass": password}, **others}
         super().__init__(directory, nodes=0, settings=settings)
         self.login = {"password": password or None}
         for number in (1, 2, 3):

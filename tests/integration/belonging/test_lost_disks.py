@@ -8,7 +8,7 @@ import redis
 
 from tests.integration.belonging.grown import PASSWORD, Grown
 from tests.integration.cluster import REPOSITORY
-from tests.integration.commands import address, done, in_process, refused
+from tests.integration.commands import address, done, in_process, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 from tests.integration.releases import COMMITS, code_of
@@ -146,6 +146,21 @@ def test_restore_asks_the_members_of_the_backup_and_a_forced_one_never_yields(tm
         done("restore", backups / "night.backup", *cluster.config(1), "--even-if-running")
         cluster.start(1).wait_for_log(1, "another cluster runs on node")
         assert says_split_brain(cluster, 1) and cluster.ask(1, "GET", "lock") == b"first"
+
+
+def test_the_restore_of_a_point_before_the_growth_asks_the_nodes_of_later_backups(tmp_path):
+    backups = tmp_path / "backups"
+    with Grown(tmp_path, backup={"directory": str(backups), "archive": True}) as cluster:
+        cluster.start(1)
+        eventually(lambda: any(backups.glob("*-node-1-*.backup")))
+        cluster.ask(1, "SET", "early", "write")
+        index = cluster.status(1)["applied_index"]
+        cluster.start(2).start(3)
+        eventually(lambda: any(backups.glob("*-node-2-*.backup")))
+        assert cluster.stop(1) == 0
+        cluster.wipe(1)
+        ended = respraft("restore", backups, "--before", index, *cluster.config(1))
+        assert ended.returncode == 2 and "the cluster is running" in ended.stderr
 
 
 @pytest.mark.requires_tool("redis-cli")
