@@ -1,5 +1,7 @@
 """The rules that say which cluster a node belongs to, where accidents of the simulator seldom lead."""
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 
@@ -93,3 +95,8 @@ def test_recover_does_not_advise_giving_the_only_data_up_for_a_new_cluster():
     survivor = Disk(node_id=1, cluster_id="mine", configuration=Configuration((OWN, replace(OWN, id=2))))
     decision = decide(Program.RECOVER, survivor, Settings(), Heard([replace(CLAIM, leader_id=2)]))
     assert decision.act is Act.REFUSE and "do not repair this one" in decision.reason
+
+
+def test_a_founder_reports_a_caller_that_it_may_not_ask():
+    heard = Heard(callers=[dataclasses.replace(CALLER, is_trusted=False)])
+    assert decide(Program.SERVER, FOUNDER, Settings(), heard).rivals == (2,)
