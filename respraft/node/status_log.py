@@ -16,6 +16,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId, Term
 from respraft.raft.ready import Role
 from respraft.replica.status import ReplicaStatus
+from respraft.storage.rejoin import NOTE as REJOIN
 
 REMIND_S: Final = 60.0
 """Time between two log lines about the same lasting problem."""
@@ -133,6 +134,8 @@ class StatusLog:
             missing = [str(each) for each in listed if each != node_id and each not in connected]
             if self._config.cluster.join and node_id not in listed:
                 return "this node serves no clients until it has joined the cluster at cluster.join"
+            if (self._config.node.data_dir / REJOIN).exists():
+                return "this node serves no clients until it has joined its cluster again"
             if not listed:
                 return (
                     "this node belongs to no cluster and serves no clients. Send it RAFT.CLUSTER INIT to "
