@@ -175,11 +175,11 @@ class Place:
     async def _yield(self, yielded: Yielded, start_again: Callable[[], None]) -> None:
         node = self._node
         self._store(yielded)
-        is_durable = False
-        while not is_durable:
+        has_all = False  # The log on disk, and a backup of the state, have each write.
+        while not has_all:
             await asyncio.sleep(PAUSE_S)
             raft = node.replica.status().raft
-            is_durable = raft.stable_index >= raft.last_index
+            has_all = min(raft.stable_index, node.replica.applied_index) >= raft.last_index
         disk = disk_of(node, yielded=yielded, has_writes=has_writes(node.log_store))
         decision = decide(Program.SERVER, disk, settings_of(node), Heard())
         if decision.sets_aside and self._store(msgspec.structs.replace(yielded, rejoins=True)):
