@@ -90,7 +90,7 @@ def test_status_is_a_map_in_resp3_and_names_with_values_in_resp2() -> None:
     )
     reply = encode({b"voter": True}, RESP3)
     server.caller.protocol = RESP3
-    assert server.wire(b"RAFT.STATUS").startswith(b"%21\r\n$7\r\nnode_id\r\n:1\r\n")
+    assert server.wire(b"RAFT.STATUS").startswith(b"%24\r\n$7\r\nnode_id\r\n:1\r\n")
     assert reply.removeprefix(b"%1\r\n") in server.wire(b"RAFT.STATUS")
 
 
