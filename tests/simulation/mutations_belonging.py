@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from respraft.node.node import ConsensusNode
 from respraft.proxy import histories
+from respraft.proxy.nodes import Nodes
 from respraft.raft.configuration import Configuration
 from respraft.replica import bootstrap
 from respraft.server.belonging import decision, facts, own, running_cluster
@@ -121,6 +122,13 @@ BELONGING_MUTATIONS: Final = (
         "if all(",
         "if False and all(",
         "does not use",
+    ),
+    _mutation(
+        "a proxy uses an old copy of the first node",
+        Nodes._is_own,
+        " and not is_outgrown",
+        "",
+        "writes to an old copy",
     ),
     _mutation(
         "a starting proxy takes any lone founder",

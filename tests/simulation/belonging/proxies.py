@@ -57,6 +57,7 @@ class SimulatedProxy:
         self.is_running = True
         self.used = 0
         """The origin of the cluster that has got its last write."""
+        self._wrote_to_others = False  # Than the founder of that cluster.
         self._members: list[str] = []  # Of that cluster.
         self._reached: set[str] = set(given)
         self._seen_s: dict[
@@ -106,6 +107,9 @@ class SimulatedProxy:
         self._judge()
         node = self.nodes.current and self.world.reach(None, self.nodes.current.address)
         if writes and node and node.serves and node.disk.origin == self.used:
+            is_old_copy = node.disk.is_lone_founder and self._wrote_to_others
+            assert not is_old_copy, f"{self.name} writes to an old copy of the first node"
+            self._wrote_to_others |= node.node_id != 1
             node.write()
             self.world.counts["proxied writes"] += 1
 
@@ -139,6 +143,7 @@ class SimulatedProxy:
                 f"{self.name} takes an unrelated cluster, to which only some of its addresses lead"
             )
         self.used, self._members, self._reached = new, [], set(self.given)
+        self._wrote_to_others = False
 
     def known(self) -> list[str]:
         return list(dict.fromkeys([*self.given, *self._members]))
@@ -165,6 +170,8 @@ class SimulatedProxy:
         has_leader = any(node and node.serves and node.disk.origin == self.used for node in found.values())
         for node in serving if self.nodes.current is None else ():
             origin = node.disk.origin
+            if node.disk.is_lone_founder and origin == self.used and origin in self.world.grown:
+                continue  # An old copy.
             if (
                 origins == {origin}
                 or origin == self.used

@@ -59,6 +59,8 @@ class BelongingSimulation:
         self.is_default_off = False
         self.counts: Counter[str] = Counter()
         self.hosts: list[Host] = []
+        self.grown: set[int] = set()
+        """The clusters that have had several members."""
         self._parents: dict[int, int] = {}
         self._proxies: list[SimulatedProxy] = []
         self._backups: list[Disk] = []
@@ -239,6 +241,7 @@ class BelongingSimulation:
                 node.dial(self.rng)
                 node.leading = None
                 if node.newest and len(node.newest.members) > 1:
+                    self.grown.add(node.disk.origin)
                     self._listed |= {each.peer for each in node.newest.members}
             for leader in [node for node in nodes if node.may_lead()]:
                 leader.commit()
