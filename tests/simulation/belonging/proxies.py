@@ -45,7 +45,7 @@ class Probe:
         self._protocol.data_received(
             wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body
         )
-        self._proxy.was_told(node.host.client, status)
+        self._proxy.was_told(node, status)
 
     def abort(self) -> None:
         """The node does not care."""
@@ -63,6 +63,7 @@ class SimulatedProxy:
         self._seen_s: dict[
             tuple[str, int], list[float]
         ] = {}  # Since and until when a cluster was at an address.
+        self._probed: dict[str, Process] = {}  # The end of a process also ends its probe, and its use.
         self._led_s: dict[int, float] = {}  # When it was last told of a leader.
         self.nodes = Nodes(given, self, bytes(16), lambda: None)
 
@@ -89,13 +90,16 @@ class SimulatedProxy:
 
     # -- The application, and the checks ---------------------------------------------------------------
 
-    def was_told(self, address: str, status: wire.Status) -> None:
+    def was_told(self, node: Process, status: wire.Status) -> None:
+        address = node.host.client
+        self._probed[address] = node
         self._judge()
         if status.leader:
             self._led_s[status.history] = self.now_s()
         if status.history == self.used != 0:
             self._reached.add(address)
-            self._members = status.members if status.leader else self._members
+            if status.leader and not (status.is_lone_founder and self._members):  # That may be an old copy.
+                self._members = status.members
 
     def tick(self, *, writes: bool) -> None:
         now_s = self.now_s()
@@ -106,7 +110,13 @@ class SimulatedProxy:
         self.nodes.tick()
         self._judge()
         node = self.nodes.current and self.world.reach(None, self.nodes.current.address)
-        if writes and node and node.serves and node.disk.origin == self.used:
+        if (
+            writes
+            and node
+            and self._probed[node.host.client] is node
+            and node.serves
+            and node.disk.origin == self.used
+        ):
             is_old_copy = node.disk.is_lone_founder and self._wrote_to_others
             assert not is_old_copy, f"{self.name} writes to an old copy of the first node"
             self._wrote_to_others |= node.node_id != 1
