@@ -90,6 +90,12 @@ class Yielded(msgspec.Struct, frozen=True):
     """Client addresses of its other members."""
     rejoins: bool = False
     """The node has taken no write, so its next start repairs it."""
+    announced: str = ""
+    """The peer address in the node's settings at that time."""
+
+    def place_of(self, announced: str) -> str:
+        """Return the peer address with which the node joins. One that has moved since replaces nobody."""
+        return self.peer if self.peer and announced == self.announced else announced
 
 
 def write_yielded(data_dir: Path, note: Yielded) -> None:

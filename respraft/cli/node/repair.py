@@ -158,7 +158,7 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None, yielde
             break
     found = [*contacts, *config.cluster.join]
     if yielded is not None:  # Its own data knows nothing of the cluster that it joins.
-        known, peer, client = [], yielded.peer or peer, config.announced[1]
+        known, peer, client = [], yielded.place_of(config.announced[0]), config.announced[1]
         found += yielded.contacts
     found += [its_client for _, its_peer, its_client in known if its_peer != peer]
     if before is not None:

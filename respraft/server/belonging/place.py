@@ -174,6 +174,7 @@ class Place:
 
     async def _yield(self, yielded: Yielded, start_again: Callable[[], None]) -> None:
         node = self._node
+        yielded = msgspec.structs.replace(yielded, announced=yielded.announced or node.config.announced[0])
         self._store(yielded)
         has_all = False  # The log on disk, and a backup of the state, have each write.
         while not has_all:

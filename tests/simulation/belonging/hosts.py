@@ -388,4 +388,4 @@ def repair(host: Host, fresh: Disk) -> None:
     """Do what `respraft repair --rejoin` does to a node that has yielded."""
     yielded = read_yielded(host.disk.path)
     host.disk = fresh
-    write_rejoin(fresh.path, Rejoin(0, yielded.peer or host.peer, host.client, yielded.contacts, ""))
+    write_rejoin(fresh.path, Rejoin(0, yielded.place_of(host.peer), host.client, yielded.contacts, ""))
