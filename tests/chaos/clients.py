@@ -26,6 +26,7 @@ Command = tuple[bytes, ...]
 NOT_EXECUTED: Final = ("CLUSTERDOWN", "BUSY", "LOADING", "NOCLUSTER", "OOM")
 """Error codes which promise that the command did nothing."""
 UNKNOWN: Final = "TIMEOUT"
+_DISCARDED: Final = "EXECABORT Transaction discarded because of: "
 
 REPLY_S: Final = 12.0
 """A running node answers within this time in any case: the timeouts in the node are 8 s together."""
@@ -40,6 +41,23 @@ KINDS: Final = (b"r", b"r", b"c", b"e", b"e", b"l")
 """Registers, a counter, keys that expire, a lock: one of each generation."""
 TOTAL: Final = b"total"
 PAIR: Final = (b"{pair}:a", b"{pair}:b")
+
+
+def code_of(reply: object) -> str:
+    """Return the code of an error, or "ok". A transaction that a full disk has refused has the code OOM."""
+    if not isinstance(reply, hiredis.ReplyError):
+        return "ok"
+    return "OOM" if str(reply).startswith(f"{_DISCARDED}OOM ") else str(reply).partition(" ")[0]
+
+
+def as_a_whole(reply: object, *, older: bool) -> object:
+    """Return the reply to EXEC, or the first refusal of a full disk in it.
+
+    Only `older` nodes, below feature level 7, refuse the commands of a transaction one by one.
+    """
+    refusals = [each for each in reply if code_of(each) == "OOM"] if isinstance(reply, list) else []
+    assert older or not refusals, f"a full disk refused a part of a transaction: {reply}"
+    return refusals[0] if refusals else reply
 
 
 @dataclass(slots=True)
@@ -252,7 +270,7 @@ class Client(threading.Thread):
     def _executed(self, command: Command, reply: object) -> bool | None:
         """Tell by its reply whether a command was executed. None: nobody knows."""
         record = self._record
-        code = str(reply).partition(" ")[0] if isinstance(reply, hiredis.ReplyError) else "ok"
+        code = code_of(reply)
         record.codes[code] += 1
         if code in (UNKNOWN, "ok"):
             return None if code == UNKNOWN else True

@@ -6,7 +6,8 @@ from typing import Any, Final
 
 import hiredis
 
-from tests.chaos.clients import Client, Command, Connection, Places, Record
+from tests.chaos.clients import Client, Command, Connection, Record, as_a_whole
+from tests.chaos.world import World
 from tests.support.accounts import Accounts, Customer, Operation, Seen
 
 PIPELINE_MAX: Final = 4
@@ -16,9 +17,10 @@ class AccountClient(Client):
     """One client of the accounts."""
 
     def __init__(
-        self, number: int, places: Places, record: Record, seed: int, think_s: float, accounts: Accounts
+        self, number: int, world: World, record: Record, seed: int, think_s: float, accounts: Accounts
     ) -> None:
-        super().__init__(number, places, record, seed, think_s)
+        super().__init__(number, world, record, seed, think_s)
+        self._older = bool(world.plan.older)
         self._customer = Customer(accounts, b"client-%d" % number, self._rng)
 
     def _bundle(self, connection: Connection) -> None:
@@ -37,6 +39,7 @@ class AccountClient(Client):
         """Take the replies to all commands of an operation. `command` is the last one."""
         reply: Any = replies[-1]
         if operation.atomic:
+            reply = as_a_whole(reply, older=self._older)
             watched = list(operation.watched)
             for account, watch, length in zip(watched, replies[::2], replies[1::2], strict=False):
                 if watch != b"OK" or not isinstance(length, int):
@@ -45,8 +48,6 @@ class AccountClient(Client):
                     operation.watched[account] = Seen(length, 0)
         changed = isinstance(reply, hiredis.ReplyError) and str(reply).startswith("CHANGED ")
         executed = changed or self._executed(command, reply)
-        if executed and operation.atomic and any(str(each).startswith("OOM ") for each in reply or ()):
-            executed = False  # EXEC ran, but its commands were refused: a disk is nearly full.
         if executed:
             heard = reply if operation.atomic else [reply]
             self._customer.answered(operation, heard, next(self._record.stamps))

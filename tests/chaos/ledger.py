@@ -15,7 +15,7 @@ from typing import Any, Final
 import hiredis
 
 from respraft.lua.interpreter import WORK_MAX
-from tests.chaos.clients import Client, Command, Connection, Record
+from tests.chaos.clients import Client, Command, Connection, Record, as_a_whole
 from tests.chaos.world import World
 
 JOURNAL: Final = b"ledger:journal"
@@ -146,7 +146,7 @@ class Clerk(Client):
         replies: list[Any] = list(self._exchange(connection, commands, waits=any(map(any, units))))
         places = []
         for unit, booked, end in zip(units, numbers, itertools.accumulate(map(len, sent)), strict=True):
-            last = list(map(_refusal_of_all, replies[end - 1 : end]))
+            last = [as_a_whole(each, older=bool(self._world.plan.older)) for each in replies[end - 1 : end]]
             executed = self._outcome("writes", any(unit), commands[end - 1], last)
             if executed:
                 reply = replies[end - 1]
@@ -175,13 +175,6 @@ class Clerk(Client):
             outcome = {True: "done", False: "not executed", None: "unknown"}[executed]
             self._ledger.outcomes[f"{kind} {outcome}"] += 1
         return executed
-
-
-def _refusal_of_all(reply: object) -> object:
-    """A full disk refuses the scripts of a transaction one by one. Return that error for their list."""
-    if isinstance(reply, list) and all(str(each).startswith("OOM ") for each in reply):
-        return reply[0]
-    return reply
 
 
 class LongClerk(Clerk):

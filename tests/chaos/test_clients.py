@@ -3,9 +3,10 @@
 import inspect
 
 import pytest
+from hiredis import ReplyError
 
 from tests.chaos import collectors, customers, groups, job_queue, ledger, listeners, workers
-from tests.chaos.clients import Client
+from tests.chaos.clients import Client, as_a_whole, code_of
 
 KINDS = [
     kind
@@ -20,3 +21,18 @@ def test_each_private_method_of_a_client_is_an_override_or_has_a_caller(kind):
     source = inspect.getsource(inspect.getmodule(kind))
     private = [name for name, each in vars(kind).items() if inspect.isfunction(each) and name.startswith("_")]
     assert [name for name in private if not hasattr(Client, name) and f"self.{name}" not in source] == []
+
+
+FULL = ReplyError("OOM command not allowed: the disk of node 2 is nearly full")
+
+
+def test_only_a_full_disk_excuses_a_discarded_transaction():
+    assert code_of(ReplyError(f"EXECABORT Transaction discarded because of: {FULL}")) == "OOM"
+    assert code_of(ReplyError("EXECABORT Transaction discarded because of previous errors.")) == "EXECABORT"
+
+
+def test_only_older_nodes_may_refuse_a_part_of_a_transaction():
+    assert as_a_whole([b"job", 1], older=False) == [b"job", 1]
+    assert as_a_whole([b"job", FULL], older=True) is FULL
+    with pytest.raises(AssertionError, match="a part of a transaction"):
+        as_a_whole([b"job", FULL], older=False)
