@@ -212,7 +212,7 @@ def test_the_same_holds_in_a_worker(shortage: str, keys: list[bytes], calls: int
     keyspace = with_a_job()
     keyspace.apply([b"SADD", b"many", *[b"%d" % number for number in range(calls)]])
     keyspace.apply([b"SHORTAGE", shortage.encode(), b"2"])
-    keyspace.apply(script(POP + f"for i = 1, {calls} do redis.call('SPOP', 'many') end " + ADD))
+    keyspace.apply(script(POP + f"for i = 1, {calls} do redis.call('SREM', 'many', i - 1) end " + ADD))
     assert keyspace.machine.meter.long_commands["write", "completed"]
     assert keyspace("EXISTS jobs many") == (2 if keys == UNCHANGED else 0)
     assert keyspace("EXISTS new") == (keys == MOVED)
