@@ -176,14 +176,7 @@ class Inquiry:
         self, contact: Contact, peer: str, request: Request, dial_ms: int, timeout_s: float
     ) -> Any:
         config, certificates, secret = self._credentials()
-        handshake = Dialing(
-            own=ANONYMOUS,
-            to=NOBODY,
-            check=lambda _peer: None,
-            nonce=secrets.token_bytes(NONCE_BYTES),
-            secret=secret,
-            purpose=FOR_INQUIRY,
-        )
+        handshake = anonymous_handshake(FOR_INQUIRY, secret)
         limits = replace(config.peer, handshake_timeout_ms=dial_ms)
         try:
             link = await dial(peer, handshake, limits, Outgoing(limits.tls, certificates))
@@ -201,6 +194,14 @@ class Inquiry:
             raise
         finally:
             link.end("the request is answered")
+
+
+def anonymous_handshake(purpose: int, secret: bytes | None) -> Dialing:
+    """Return the handshake of a dialer that names no cluster, and takes whichever node answers."""
+    nonce = secrets.token_bytes(NONCE_BYTES)
+    return Dialing(
+        own=ANONYMOUS, to=NOBODY, check=lambda _peer: None, nonce=nonce, secret=secret, purpose=purpose
+    )
 
 
 async def addresses_of(name: str) -> list[str]:

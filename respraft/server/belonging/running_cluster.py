@@ -5,7 +5,6 @@ Members that the answers name are asked, too. If a node tells no status, its pee
 
 import asyncio
 import contextlib
-import secrets
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
@@ -16,7 +15,7 @@ from respraft.config import NO_ADDRESS, Config, ConfigError, parse_address
 from respraft.net.certificates import certificates_of
 from respraft.net.resolver import LookupFailed
 from respraft.net.tls import Outgoing
-from respraft.peer.handshake import ANONYMOUS, FOR_IDENTIFICATION, NONCE_BYTES, Dialing
+from respraft.peer.handshake import FOR_IDENTIFICATION
 from respraft.peer.identify import NodeNotFound, identify
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY
@@ -32,7 +31,13 @@ from respraft.server.belonging.facts import (
     Silence,
     is_at_home,
 )
-from respraft.server.belonging.inquiry import Credentials, Inquiry, addresses_of, usual_client
+from respraft.server.belonging.inquiry import (
+    Credentials,
+    Inquiry,
+    addresses_of,
+    anonymous_handshake,
+    usual_client,
+)
 from respraft.storage.state_interface import StateStore
 
 ANSWER_S: Final = 3.0
@@ -145,14 +150,7 @@ class _Survey:
         """Tell whether a node refuses a handshake there. That needs no secret."""
         if address == NO_ADDRESS:
             return False
-        handshake = Dialing(
-            own=ANONYMOUS,
-            to=NOBODY,
-            check=lambda _peer: None,
-            nonce=secrets.token_bytes(NONCE_BYTES),
-            secret=None,
-            purpose=FOR_IDENTIFICATION,
-        )
+        handshake = anonymous_handshake(FOR_IDENTIFICATION, secret=None)
         peer = self._config.peer
         tls = Outgoing(peer.tls, self._certificates)
         short = replace(peer, handshake_timeout_ms=int(ANSWER_S * 500))  # For connecting, and for the answer.
