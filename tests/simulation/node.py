@@ -51,8 +51,8 @@ TRIALS_FROM_SEED = 120
 mutations, and more messages would move those."""
 
 
-class ProcessDied(Exception):
-    """The power failed during a step."""
+class ProcessDied(BaseException):
+    """The power failed during a step. No `except Exception` in the product may survive that."""
 
 
 class World(Protocol):

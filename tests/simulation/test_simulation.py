@@ -63,6 +63,13 @@ def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_a_power_failure_inside_a_command_is_no_internal_error() -> None:
+    """In this run, it strikes while a read waits for the disk and sends keepalives."""
+    result = run_seed(133)
+    assert result.passed, result.failure
+
+
+@pytest.mark.slow
 def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog, monkeypatch) -> None:
     """This run also has a second ruling on a skipped entry, after the first one was compacted."""
     _without_draws_for_large_data(monkeypatch)
