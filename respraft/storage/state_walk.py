@@ -49,6 +49,8 @@ STEPS_BYTES_MAX: Final = 4 << 20
 _STEP_BYTES: Final = 600
 """Memory of a step besides its keys and its value, if it is the only one of its iteration."""
 
+_NOT_KEPT: Final = object()
+
 
 class Walker:
     """Any thread may use it. Make a new one after each change of the database."""
@@ -70,8 +72,9 @@ class Walker:
         rows: Iterator[Any] | None = None
         key: bytes | None = None
         while True:
-            if kept is not None and key in kept:
-                row, rows = kept[key], None
+            row: Any = _NOT_KEPT if kept is None else kept.get(key, _NOT_KEPT)
+            if row is not _NOT_KEPT:
+                rows = None
             else:
                 if rows is None and reverse:
                     rows = self.backwards(low, high if key is None else key, values=values)
@@ -171,6 +174,8 @@ class Walker:
         if size <= STEP_BYTES_MAX:
             with self._lock:
                 if self._step_bytes > STEPS_BYTES_MAX:
+                    for steps in self._steps.values():
+                        steps.clear()  # Open iterations, also of other threads, still refer to them.
                     self._steps, self._step_bytes = {}, 0
                 self._steps.setdefault(call, {})[key] = row
                 self._step_bytes += size

@@ -1,6 +1,7 @@
 """Iterations jump over deleted rows, and still yield exactly the rows that are there."""
 
 import random
+import tracemalloc
 from contextlib import closing
 from itertools import islice
 
@@ -12,7 +13,7 @@ from respraft.storage.key_ranges import KeyRanges
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_copy import CopyStateStore
-from respraft.storage.state_walk import STEP_BYTES_MAX, Walker
+from respraft.storage.state_walk import STEP_BYTES_MAX, STEPS_BYTES_MAX, Walker
 
 BOUNDS = st.sampled_from([bytes([number]) for number in range(8)])
 
@@ -107,6 +108,26 @@ def test_remembered_steps_change_no_iteration(store):
         rows = sorted((row for row in model.items() if low <= row[0] < high), reverse=reverse)[:most]
         found = list(islice(walker.walk(low, high, reverse=reverse, values=values), most))
         assert found == (rows if values else [each for each, _ in rows])
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_open_iterations_hold_no_steps_beyond_the_limit(store, reverse):
+    size = STEP_BYTES_MAX // 2
+    keys = sorted(map(key, range(STEPS_BYTES_MAX // size - 4)), reverse=reverse)
+    change(store, dict.fromkeys(keys, bytes(size)))
+    walker, begun = Walker(store._database, slow_s=0), []
+    tracemalloc.start()
+    try:
+        for high in (b"l", b"m", b"n", b"o"):  # The steps of each range nearly reach the limit.
+            assert [each for each, _ in walker.walk(b"k", high, reverse=reverse, values=True)] == keys
+            begun.append(walker.walk(b"k", high, reverse=reverse, values=True))
+            next(begun[-1])
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < 1.25 * STEPS_BYTES_MAX
+    for rows in begun:
+        assert [each for each, _ in rows] == keys[1:]
 
 
 @pytest.mark.parametrize("cleared", [[], [(key(0), key(10))]])
