@@ -25,6 +25,7 @@ from respraft.rdb.values import encode_list, encode_text
 from respraft.replica.state_machine import ContinueLater
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
+from respraft.storage import state_walk
 from respraft.storage.state import RocksStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.support.tally import check_tally
@@ -245,8 +246,11 @@ def node(store, monkeypatch):
         (budget, "PINNED_BYTES_MAX", LIMIT // 2),
         (keyspace, "PINNED_BYTES_MAX", LIMIT // 2),
         (member_rows, "AT_ONCE_BYTES_MAX", LIMIT // 4),
+        (state_walk, "STEPS_BYTES_MAX", LIMIT // 4),
     ):
         monkeypatch.setattr(module, name, size)
+    # A store caches its slow steps. All count as slow, so that no peak depends on the host or another test.
+    monkeypatch.setattr(store, "_walker", state_walk.Walker(store._database, slow_s=0))
     return Node(store)
 
 
