@@ -230,6 +230,8 @@ class Compat:
         self.refuses_whole: Final = level >= 7
         """A refusal that Redis does not have undoes and refuses the whole transaction or script
         (`ReplyError.refuses_whole`)."""
+        self.detects_silence: Final = level >= 7
+        """Followers give up a silent leader before their election timeout (`raft/silence.py`)."""
         self.reports_critical_disks: Final = level >= 7
         """There is SHORTAGE CRITICAL (`engine/disk_full.py`)."""
 

@@ -17,7 +17,7 @@ from respraft.config.file import text_of, values_in
 from respraft.config.groups import for_group
 from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.members import members_of
-from respraft.config.schema import SECTIONS, Config, OfRedis
+from respraft.config.schema import SECTIONS, TIMERS, Config, OfRedis
 from respraft.config.secrets import cluster_secrets, read_secrets
 from respraft.config.values import (
     PORT_MAX,
@@ -145,6 +145,7 @@ def _configure(
             **{section: kind(**tables[section]) for section, kind in SECTIONS.items()},
             file=path,
             origins=origins,
+            automatic_timers=origins.keys().isdisjoint(TIMERS),
             raw_password=raw_password,
             warnings=tuple(warnings),
             redis=redis.rest if redis else OfRedis(),

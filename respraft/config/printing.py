@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from respraft.config import schema
 from respraft.config.keys import KEYS, Key
-from respraft.config.schema import SECTIONS, Config, MemberConfig
+from respraft.config.schema import SECTIONS, TIMERS, Config, MemberConfig
 
 _COMMENT_WIDTH: Final = 108
 
@@ -71,7 +71,8 @@ def example() -> str:
         parts.append(f"\n{_comment(section)}[{section}]\n")
         for name, key in KEYS.items():
             if key.section == section:
-                parts.append(f"\n{_comment(name)}{_line(key, _EXAMPLES.get(name, key.field.default))}")
+                line = _line(key, _EXAMPLES.get(name, key.field.default))
+                parts.append(f"\n{_comment(name)}{'# ' if name in TIMERS else ''}{line}")
     return "".join(parts)
 
 
@@ -83,7 +84,9 @@ def effective(config: Config) -> str:
         parts.append(f"\n[{section}]\n")
         for key in (key for key in KEYS.values() if key.section == section):
             name = key.field.name
-            if not key.is_secret:
+            if config.automatic_timers and str(key) in TIMERS:
+                parts.append(f"# {_line(key, getattr(table, name))}")
+            elif not key.is_secret:
                 parts.append(_line(key, getattr(table, name)))
             elif getattr(table, name) and not getattr(table, f"{name}_file"):
                 parts.append(f"# {name} is set, and not shown.\n")

@@ -604,18 +604,23 @@ class ClusterConfig:
         check_distinct("cluster.members", "address", addresses)
 
 
+TIMERS: Final = ("raft.heartbeat_ms", "raft.election_timeout_ms")
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftConfig:
     """[raft]: timing and size limits of the consensus core. Use the same values on every node."""
 
     heartbeat_ms: int = limit(100, TICK_MS, 60_000)
-    """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms."""
+    """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms. If neither
+    this nor `election_timeout_ms` is set, a server sends one every 50 ms."""
 
     election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
     """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:
     the exact time is random. So this value limits the pause when a leader fails. If disks or the network are
     slow, a candidate waits longer for its votes. A multiple of 10 ms. To change it, restart the nodes
-    one by one."""
+    one by one. If neither this nor `heartbeat_ms` is set, a server gives up a silent leader after 200 ms, or
+    after up to 650 ms if heartbeats have been late."""
 
     read_mode: str = "read-index"
     """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of
@@ -867,6 +872,8 @@ class Config:
     """The file that it was read from."""
     origins: Mapping[str, str] = field(default_factory=dict, compare=False)
     """The file, flag or variable of each key that somebody has set."""
+    automatic_timers: bool = field(default=False, compare=False)
+    """It is a server's, and nobody has set one of `TIMERS`. So there is a silence timeout."""
     raw_password: str = field(default="", repr=False, compare=False)
     """`client.requirepass` with the BOM or the blanks that its file has. It is a password too."""
     warnings: tuple[str, ...] = field(default=(), compare=False)

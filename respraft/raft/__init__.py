@@ -44,8 +44,9 @@ hears no majority for an election timeout steps down.
 heartbeat, to elect no other leader for a while. Leases rely on clocks that run at about the same speed.
 
 **Failover.** If a follower knows that its leader's process has ended, it does not wait for its election
-timeout (`election.py`). A leader that shuts down transfers leadership (`transfer.py`): it takes no proposals
-until its successor has the whole log, and then tells the successor to start an election.
+timeout (`election.py`). Nor does it if the leader is silent for longer than it has announced (`silence.py`).
+A leader that shuts down transfers leadership (`transfer.py`): it takes no proposals until its successor has
+the whole log, and then tells the successor to start an election.
 
 **Time.** Each entry carries a timestamp of the leader. These timestamps never decrease and never jump, also
 when the leader changes or wall clocks are set (`clock.py`).
@@ -62,7 +63,7 @@ but never campaigns. A change of the voters goes through a joint configuration, 
 new voters must agree. New members catch up as learners before they get a vote (`membership.py`).
 
 Read the modules in this order: `message`, `ready`, `log`, `state`, `follower`, `leader`, `election`,
-`backoff`, `membership`, `transfer`, `lease`, `vouching`, `node`.
+`backoff`, `silence`, `membership`, `transfer`, `lease`, `vouching`, `node`.
 
 **What this package does not do:**
 

@@ -1,8 +1,8 @@
 """The campaign timeout: how long a candidate waits for its votes where disks or the network are slow.
 
-The *election timeout* says when a leader counts as silent, and never changes. If elections had to end within
-it, a cluster whose syncs take longer would never have a leader. So a candidate also waits for the voters that
-have granted its pre-vote, because they are alive. It waits at most for the longer of these times:
+The *election timeout* says when a node without a leader campaigns, and is fixed. If elections had to end
+within it, a cluster whose syncs take longer would never have a leader. So a candidate also waits for the
+voters that have granted its pre-vote, because they are alive. It waits at most for the longer of these times:
 
 * A multiple of the time that its own vote took to reach the disk. So if all disks are equally slow, the first
   election succeeds.
@@ -10,7 +10,7 @@ have granted its pre-vote, because they are alive. It waits at most for the long
   ends when a leader is known.
 
 A long campaign timeout costs nothing once the fault is over, because the wait ends with the last answer.
-Voters keep their election timeout, so a candidate that dies is replaced as fast as a leader.
+Voters keep their election timeout, so a candidate that dies is replaced when that ends.
 
 Safety depends on none of these times.
 """

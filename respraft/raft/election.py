@@ -12,6 +12,10 @@ timeout refuses both kinds of votes. The exception is an election that this lead
 They all notice it at about the same time, so each one first waits 0 to 50 ms at random. A node that grants a
 pre-vote draws this time again. For one election timeout, a failed attempt is repeated after 50 to 100 ms.
 
+**A silent leader** is treated in the same way when its silence timeout ends (`silence.py`). If two followers
+then ask each other for pre-votes, only one goes on, so that they do not split the vote: the one with the
+longer log, or else with the lower id.
+
 **Lost messages.** After each heartbeat interval, a node that campaigns asks the voters again that have not
 answered. Otherwise one lost message, for example while a link is set up, would cost a whole election timeout.
 
@@ -45,6 +49,11 @@ def tick(state: RaftState) -> None:
     rollback.tick(state)
     if state.bound_by_earlier_process:
         state.bind(0)  # The time is known now, so the earlier process's promise gets an end.
+    if state.silence.ticks and state.leader != NOBODY and state.ticks >= state.election_tick:
+        if not state.silence.has_ended(state.clock.monotonic_ms):
+            return
+        state.silence.give_up(state.leader)
+        peer_gone(state, state.leader)
     # Requests would pile up behind a disk that hangs.
     is_held = state.ticks >= state.election_tick and state.is_writing_vote()
     if state.role is not Role.FOLLOWER and state.ticks >= state.ask_tick and not is_held:
@@ -117,8 +126,11 @@ def on_pre_vote_request(state: RaftState, request: PreVoteRequest) -> None:
     `request.term` is the term that the sender would campaign in. A refusal carries this node's term, so that
     a sender with an older term learns it.
     """
+    is_rival = _is_rival(state, request)
+    goes_first = is_rival and _goes_first(state, request)
     granted = (
         request.term > state.term
+        and not goes_first
         and not state.has_live_leader()
         and not state.is_bound()
         and not _is_electing(state)
@@ -129,6 +141,28 @@ def on_pre_vote_request(state: RaftState, request: PreVoteRequest) -> None:
         state.draw_short_timeout()
     term = request.term if granted else state.term
     state.send(request.sender, PreVoteResponse(state.node_id, term, granted))
+    if goes_first:
+        # The rival may have refused while it still waited for the leader.
+        state.votes_received.pop(request.sender, None)
+        state.ask_tick = state.ticks
+    elif is_rival and granted:
+        state.become_follower(state.term, NOBODY)
+
+
+def _is_rival(state: RaftState, request: PreVoteRequest) -> bool:
+    """Whether this node asks for the same term, soon after it has lost its leader.
+
+    Later, no node goes first, because that one may be unable to reach a majority.
+    """
+    is_soon = state.silence.is_on and state.ticks < state.short_timeouts_until_tick
+    return is_soon and state.role is Role.PRE_CANDIDATE and request.term == state.term + 1
+
+
+def _goes_first(state: RaftState, rival: PreVoteRequest) -> bool:
+    log = state.log
+    if rival.last_index == log.last_index and rival.last_term == log.last_term:
+        return state.node_id < rival.sender
+    return not log.is_up_to_date(rival.last_index, rival.last_term)
 
 
 def on_pre_vote_response(state: RaftState, response: PreVoteResponse) -> None:

@@ -59,6 +59,8 @@ def on_heartbeat(state: RaftState, request: HeartbeatRequest) -> None:
     usually ask for the same time.
     """
     _hear_leader(state, request.sender)
+    state.silence.follow(request.silence_ms, state.clock.monotonic_ms)
+    _restart_timeout(state)
     state.clock.follow(request.time_ms)
     state.bind(request.promise_ms)
     state.distance_ms = request.distance_us / 1000
@@ -132,7 +134,12 @@ def _hear_leader(state: RaftState, sender: NodeId) -> None:
         state.become_follower(state.term, sender)
     state.leader_heard_tick = state.ticks
     state.short_timeouts_until_tick = 0
-    state.election_tick = state.ticks + state.timeout_ticks
+    state.silence.hear_leader(state.clock.monotonic_ms)
+    _restart_timeout(state)
+
+
+def _restart_timeout(state: RaftState) -> None:
+    state.election_tick = state.ticks + (state.silence.ticks or state.timeout_ticks)
 
 
 def _refuse(state: RaftState, request: AppendRequest) -> None:

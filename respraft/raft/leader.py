@@ -120,7 +120,7 @@ def idle_ticks(state: RaftState) -> int:
             return 0
     # A heartbeat that is due leaves in this turn.
     due_ticks = state.heartbeat_tick - state.ticks
-    return (due_ticks if due_ticks > 0 else state.heartbeat_ticks) - 1
+    return (due_ticks if due_ticks > 0 else state.round_ticks) - 1
 
 
 def on_append_response(state: RaftState, response: AppendResponse) -> None:
@@ -292,7 +292,7 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
         _confirm_reads(state)
     now_ms = state.clock.monotonic_ms
     if state.ticks >= state.heartbeat_tick:
-        state.heartbeat_tick = state.ticks + state.heartbeat_ticks
+        state.heartbeat_tick = state.ticks + state.round_ticks
         state.echo_due_ms = inf
         asked = list(state.peers)
     elif state.reads.under_way:
@@ -302,32 +302,28 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
         state.echo_due_ms = now_ms + (ECHO_TIMEOUT_FACTOR * slowest_ms if slowest_ms < inf else 0.0)
     else:
         return
-    commit_index = state.log.commit_index
-    time_ms, promise_ms = state.clock.now_ms(), state.lease.promise_ms
+    time_ms = state.clock.now_ms()
     state.lease.round_sent(round_number, now_ms)
     state.clock.round_sent(round_number)
     for peer_id in asked:
         peer = state.peers[peer_id]
         peer.echoes.sent(round_number, now_ms)
-        commit = min(peer.match_index, commit_index)
-        distance_us = int(1000 * _distance_of(state, peer_id, peer))
-        state.send(
-            peer_id,
-            HeartbeatRequest(
-                state.node_id, state.term, commit, round_number, time_ms, promise_ms, distance_us
-            ),
-        )
+        state.send(peer_id, _heartbeat(state, peer_id, round_number, time_ms, state.lease.promise_ms))
 
 
 def keepalives(state: RaftState) -> list[tuple[NodeId, Message]]:
     """Return a heartbeat for each peer that belongs to no round, and asks for no promise."""
-    messages: list[tuple[NodeId, Message]] = []
-    for peer_id, peer in state.peers.items():
-        commit = min(peer.match_index, state.log.commit_index)
-        distance_us = int(1000 * _distance_of(state, peer_id, peer))
-        request = HeartbeatRequest(state.node_id, state.term, commit, 0, state.clock.now_ms(), 0, distance_us)
-        messages.append((peer_id, request))
-    return messages
+    return [(peer_id, _heartbeat(state, peer_id, 0, state.clock.now_ms(), 0)) for peer_id in state.peers]
+
+
+def _heartbeat(state: RaftState, to: NodeId, number: int, time_ms: int, promise_ms: int) -> HeartbeatRequest:
+    peer = state.peers[to]
+    commit = min(peer.match_index, state.log.commit_index)
+    distance_us = int(1000 * _distance_of(state, to, peer))
+    silence_ms = state.silence.offer_ms(peer.echoes.least_ms, state.clock.monotonic_ms)
+    return HeartbeatRequest(
+        state.node_id, state.term, commit, number, time_ms, promise_ms, distance_us, silence_ms
+    )
 
 
 def _as_distance(state: RaftState, least_ms: float) -> float:

@@ -182,6 +182,7 @@ class HeartbeatRequest(msgspec.Struct, tag=7, array_like=True, frozen=True):
     * `time_ms` is the log's time on the leader. A later leader continues from there.
     * `promise_ms`: with its answer, the follower promises to elect nobody for this long (`lease.py`).
     * `distance_us`: the follower's `RaftState.distance_ms`, which the leader has measured.
+    * `silence_ms`: the follower may give up this leader if it hears nothing for this long (`silence.py`).
     """
 
     sender: NodeId
@@ -191,6 +192,7 @@ class HeartbeatRequest(msgspec.Struct, tag=7, array_like=True, frozen=True):
     time_ms: TimeMs
     promise_ms: PromiseMs = 0  # 0: the leader uses no lease.
     distance_us: Count = 0  # Releases before 0.5.0 ignore it.
+    silence_ms: Count = 0  # 0: the election timeout counts. Releases before 0.7.0 ignore it.
 
 
 class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True, omit_defaults=True):

@@ -76,7 +76,9 @@ class RaftNode(RaftState):
             return leader.idle_ticks(self)
         # Ticks that were left out also count if the whole host was paused meanwhile. That must not be enough
         # for an election.
-        return max(0, min(self.election_tick - self.ticks - 1, self.election_ticks // 2))
+        return max(
+            0, min(self.election_tick - self.ticks - 1, (self.silence.ticks or self.election_ticks) // 2)
+        )
 
     def pass_ticks(self, count: int) -> None:
         """Note that ticks have passed which `idle_ticks` has allowed to leave out."""
@@ -89,6 +91,8 @@ class RaftNode(RaftState):
             Violation: No correct peer sends this now. Nothing has changed. End the link.
         """
         violations.check(self, message)
+        if message.sender == self.silence.suspect:
+            self.silence.hear_suspect(self.clock.monotonic_ms)
         if isinstance(message, HeartbeatRequest):
             rollback.look_for_proof(self, message)
         if message.term != self.term and not _is_hypothetical(message):

@@ -46,6 +46,7 @@ from respraft.raft.progress import Progress
 from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import HardState, LogWrite, Role, Rollback
+from respraft.raft.silence import Silence
 
 SHORT_TIMEOUT_TICKS: Final = 5
 """50 ms. When the leader's process has ended, a follower waits at most this long before it campaigns, and at
@@ -110,10 +111,11 @@ class RaftState:
         self.promise_ms = hard_state.promise_ms  # Length of the promise that ends last.
         # An earlier process may have made a promise. It counts from when this process first knows the time.
         self.bound_by_earlier_process = hard_state.promise_ms > 0
-        self.short_timeouts_until_tick = 0  # Set when the leader's process has ended.
+        self.short_timeouts_until_tick = 0  # Set when the leader's process has ended, or is silent.
         self.heartbeat_tick = 0  # When a leader sends its next heartbeat.
         self.election_ticks = config.election_ticks
         self.heartbeat_ticks = config.heartbeat_ticks
+        self.silence = Silence(config)
         self.reset_election_timer()
 
         self.votes_received: dict[NodeId, bool] = {}  # In the current election, including its own.
@@ -196,6 +198,11 @@ class RaftState:
         """The end of the log, durable or not."""
         return self.log.last_index
 
+    @property
+    def round_ticks(self) -> int:
+        """The time from one heartbeat of a leader to the next."""
+        return self.silence.heartbeat_ticks if self.silence.is_on and self.peers else self.heartbeat_ticks
+
     def may_campaign(self) -> bool:
         """Whether this node may start an election.
 
@@ -270,6 +277,7 @@ class RaftState:
         self.durable_messages.clear()
         self.accepted = None
         self.agreed_index = self.vouched_index = self.leaders_index = 0
+        self.silence.ticks = 0
         if self.ticks >= self.short_timeouts_until_tick:  # A short attempt may fail in any cluster.
             self.backoff.count_term()
 

@@ -263,6 +263,7 @@ class Replica:
             self._look_at_health()
         self.leading.refresh()  # The tick may have ended this node's leadership.
         core.vouches = self.compat.followers_commit
+        core.silence.is_on = self._config.automatic_timers and self.compat.detects_silence
         self._proposer.window.distance_ms = self._barrier.window.distance_ms = core.distance_ms
         self.leading.append_time(self._now_ms)
         if core.takes_proposals and not self.gate.is_closed and self._closed() is None:
@@ -552,7 +553,7 @@ class Replica:
     def keepalives(self, monotonic_ms: float, wall_ms: int) -> Sequence[Outgoing]:
         """Return `RaftNode.keepalives` if they are due. This may be called in the middle of a command."""
         clock = self._core.clock
-        is_due = monotonic_ms - clock.monotonic_ms >= self._config.raft.heartbeat_ms
+        is_due = monotonic_ms - clock.monotonic_ms >= self._core.round_ticks * TICK_MS
         if not is_due or monotonic_ms - self._now_ms > KEEPALIVE_MS_MAX:
             return ()
         clock.observe(monotonic_ms, wall_ms)
