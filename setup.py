@@ -183,6 +183,7 @@ MODULES: Final = (
     "respraft/server/clients/multi.py",
     "respraft/server/clients/wait_queues.py",
     "respraft/server/connections/connection.py",
+    "respraft/server/connections/continuity.py",
     "respraft/server/connections/link.py",
     "respraft/server/connections/pending.py",
     "respraft/server/connections/pipeline.py",

@@ -313,7 +313,8 @@ class Connection(asyncio.Protocol):
             self._carried.clear()
 
     def _refresh_seen(self) -> None:
-        """Take a newer revision from the probe. No write of this connection may be in doubt."""
+        """Take a newer revision from the probe."""
+        assert self._ever_sent <= self._kept.start, "rule 5: the revision precedes each write in doubt"
         status = None if self.node is None else self.node.status
         if status is not None and status.history == self._history and status.revision > self._seen:
             self._seen = status.revision
@@ -341,6 +342,8 @@ class Connection(asyncio.Protocol):
 
     def link(self) -> None:
         """Begin the next link, or wait for a node."""
+        assert self.node is None and self.cause is None, "rule 1: an open connection has one link at a time"
+        assert not self._is_fragile, "rule 6: what cannot be continued is closed"
         proxy, nodes = self._proxy, self._proxy.nodes
         proxy.unlinked[self] = None
         died = self._died()

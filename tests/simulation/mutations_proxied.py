@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from respraft.engine.context import Context
 from respraft.engine.ledger import Ledger
+from respraft.server.connections.link import Link
 from respraft.server.connections.proxied import ProxiedConnection
 from respraft.server.connections.resumption import Resumption
 from respraft.server.pubsub.recent_messages import RecentMessages
@@ -27,10 +28,11 @@ def _mutation(breaks: str, function: Callable[..., Any], old: str, new: str, sho
 
 
 def _writes_do_not_wait() -> Sequence[Replacement]:
-    """The second edit removes a safeguard, which closes a connection whose record is ahead of its proxy."""
+    """The later edits remove safeguards: an assertion, and the check for a record that is ahead."""
     goes_on = "if record and position_of(record) > stamp.position: return self._await_messages()"
     return [
         _edited(ProxiedConnection._propose, "bundle.writes and not self._link.is_acknowledged", "False"),
+        _edited(Link.stamp, "kind != WRITES", "True"),
         _edited(Resumption._read_record, "if record is None", f"{goes_on}\n        if record is None"),
     ]
 

@@ -1,13 +1,47 @@
-"""A node's end of a link: what it has got from the proxy, and the next frame (`proxy/wire.py`)."""
+"""A node's end of a link: its phase, what it has got from the proxy, and the next frame (`proxy/wire.py`).
+
+    GREETED ──> RESUMING ──> (NAMING) ──> REPLAYING ──> ON_TRIAL ──> SERVING      each of them ──> ENDED
+       ├──> SERVING, for a new connection
+       └──> PROBE
+
+The assertions name the rules of `proxy/__init__.py`.
+"""
 
 from collections import deque
+from enum import Enum
+from typing import Final
 
 from respraft.proxy import wire
+from respraft.replica.stamp import RESUME, WRITES, Stamp
+
+
+class Phase(Enum):
+    GREETED = 0  # The first frame tells whether this is a link or a probe.
+    PROBE = 1
+    RESUMING = 2  # The barrier, the login and the fence. The proxy sends no bytes yet.
+    NAMING = 3  # The subscriptions come next.
+    REPLAYING = 4  # The next commands have run on an earlier node.
+    ON_TRIAL = 5  # Commands run. For all the proxy knows, its kept bytes have ended the last node.
+    SERVING = 6
+    ENDED = 7
+
+
+_NEXT: Final = {
+    Phase.GREETED: (Phase.PROBE, Phase.RESUMING, Phase.SERVING),
+    Phase.RESUMING: (Phase.NAMING, Phase.REPLAYING),
+    Phase.NAMING: (Phase.REPLAYING,),
+    Phase.REPLAYING: (Phase.ON_TRIAL,),
+    Phase.ON_TRIAL: (Phase.SERVING,),
+}
 
 
 class Link:
     def __init__(self, hello: wire.Hello) -> None:
         self.hello = hello
+        self.phase = Phase.GREETED
+        self.runs_commands = False
+        self.is_open = False
+        """Frames flow. Only `enter` changes these three."""
         self.received: int = hello.kept_offset
         self.granted: int = hello.kept_offset if hello.resumes else wire.WINDOW_BYTES
         self.proxy_has_seen = 0
@@ -27,6 +61,16 @@ class Link:
         self._acknowledged = 0
         self._awaited = 0  # The frame with the last checkpoint.
 
+    def enter(self, phase: Phase) -> None:
+        assert phase is Phase.ENDED or phase in _NEXT.get(self.phase, ()), f"{phase} follows {self.phase}"
+        self.phase = phase
+        self.runs_commands = phase is Phase.ON_TRIAL or phase is Phase.SERVING
+        self.is_open = self.runs_commands or phase is Phase.NAMING or phase is Phase.REPLAYING
+
+    @property
+    def has_ended(self) -> bool:
+        return self.phase is Phase.ENDED
+
     @property
     def is_acknowledged(self) -> bool:
         """Whether the proxy has the last checkpoint."""
@@ -38,6 +82,14 @@ class Link:
 
     def acknowledge(self, frames: int, seen: int) -> None:
         self._acknowledged, self.proxy_has_seen = frames, min(seen, wire.NUMBER_MAX)
+
+    def stamp(self, user: bytes, protocol: int, kind: int) -> Stamp:
+        """Return what the next writes carry. A blocked client may be tried until its socket has closed."""
+        assert kind != WRITES or self.is_acknowledged, "rule 2: writes wait for the acknowledgement"
+        is_in_turn = self.phase is Phase.RESUMING if kind == RESUME else self.runs_commands
+        assert is_in_turn or self.has_ended, "rule 4: the fence precedes all writes of a link"
+        hello = self.hello
+        return Stamp(hello.connection + user, hello.epoch, self.answered, self.proxy_has_seen, protocol, kind)
 
     def add(self, data: bytes) -> None:
         """Add whole replies or messages."""
@@ -54,6 +106,7 @@ class Link:
 
     def checkpoint(self, answered: int) -> None:
         """Let the next frame be one that later writes wait for."""
+        assert answered >= self.answered, "an answered command stays answered"
         self.answered, self._awaited = answered, self._frames + 1
         self.flags |= wire.FRAME
 

@@ -24,11 +24,10 @@ from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import OK
 from respraft.resp.requests import RequestLimits
 from respraft.server.commands.views import Ask
-from respraft.server.connections import carried_state
-from respraft.server.connections.carried_state import State, capture, decode_state, is_administrative
 from respraft.server.connections.connection import GIVEN_UP_MS, LOCAL_COMMANDS_MAX, ClientConnection
+from respraft.server.connections.continuity import Continuity
 from respraft.server.connections.interface import Owner, Registry
-from respraft.server.connections.link import Link
+from respraft.server.connections.link import Link, Phase
 from respraft.server.connections.pending import HeldBack, Submitted
 from respraft.server.connections.resumption import Resumption
 from respraft.server.pubsub.subscriptions import NAMES_BYTES_MAX
@@ -52,29 +51,15 @@ class ProxiedConnection(ClientConnection):
         self._proxies = server.proxies
         self._reader = FrameReader(wire.TO_NODE)
         self._link = Link(_NO_HELLO)
+        self._continuity = Continuity(server, self._link)
         self._first_position = 0
-        self._resumption: Resumption | None = None
-        self._awaits_names = False
-        self._is_on_trial = False  # For all the proxy knows, its kept bytes have ended the last node.
-        self._is_open = False  # Frames flow.
-        self._has_ended_link = False
+        self._resumption: Resumption | None = None  # From RESUMING to REPLAYING.
         self._is_final = True  # If the node closes the link, the proxy must not resume.
         self._depth = 0  # Calls under way that send a frame when they end.
         self._flush_is_due = False
         self._is_feeding = False  # Some received bytes are neither in the queue nor in the parser.
         self._quiet_s = 0
 
-        self._state = State()
-        self._may_have_changed = False
-        self._is_too_large = False
-        self._is_bound = False  # It gets messages that only this node has.
-        self._revision_before = 0  # Of the last local command.
-        self._names: list[tuple[wire.Name, bool]] = []  # Changes since the last checkpoint.
-        self._subscribes = False
-        self._cursor: wire.Cursor | None = None
-        self._has_missed = False  # A message came while it was closing.
-
-        self._administers = False  # The present command must not run again.
         self._parked: Bundle | Deferred | None = None  # Waits for the acknowledgement.
         self._writes: list[Command] = []  # Of the bundle in flight.
         self._age_ms = 0
@@ -86,32 +71,36 @@ class ProxiedConnection(ClientConnection):
         self._depth += 1
         try:
             for fields, body in self._reader.feed(data):
-                if not self._has_ended_link:
+                if not self._link.has_ended:
                     self._take_frame(fields[0], fields[2], fields[3], fields[4], body)
         except msgspec.DecodeError:
             self._refuse_frame()
         finally:
             self._depth -= 1
-        needed = self._reader.needed
-        if needed > FRAME_BYTES_MAX and not (self._awaits_names and needed <= 3 * NAMES_BYTES_MAX):
+        if self._reader.needed > (
+            3 * NAMES_BYTES_MAX if self._link.phase is Phase.NAMING else FRAME_BYTES_MAX
+        ):
             self._refuse_frame()
         self._flush()
 
     def _take_frame(self, kind: int, frames: int, seen: int, age_ms: int, body: bytes) -> None:
         link = self._link
         if link.hello is _NO_HELLO and kind == wire.PROBE:
+            if link.phase is Phase.GREETED:
+                link.enter(Phase.PROBE)
             self.name, self.last_active_ms = b"respraft-proxy", self._server.now_ms
             self._proxies.add(self, body[:16], is_probe=True)
             self._send_status(wire.SERVED)
-        elif link.hello is _NO_HELLO and kind == wire.HELLO:
+        elif link.phase is Phase.GREETED and kind == wire.HELLO:
             self._begin(wire.decode_hello(body), seen)
-        elif not self._is_open or (kind != wire.NAMES and link.received + len(body) > link.granted):
+        elif not self._link.is_open or (kind != wire.NAMES and link.received + len(body) > link.granted):
             self._refuse_frame()
-        elif kind == wire.NAMES and self._awaits_names and self._resumption is not None:
-            self._awaits_names = False
+        elif kind == wire.NAMES and link.phase is Phase.NAMING:
+            assert self._resumption is not None, "it lasts until the replay ends"
+            link.enter(Phase.REPLAYING)
             self._resumption.subscribe(wire.decode_names(body))
-            self._names.clear()
-            self._subscribes = True
+            self._continuity.names.clear()
+            self._continuity.subscribes = True
             self._catch_up()
         else:
             link.acknowledge(frames, seen)
@@ -143,13 +132,13 @@ class ProxiedConnection(ClientConnection):
 
     def eof_received(self) -> bool:
         """The proxy has left this link."""
-        self._is_open, self._has_ended_link = False, True
+        self._link.enter(Phase.ENDED)
         super().abort()
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
         server = self._server
-        self._is_open, self._has_ended_link = False, True
+        self._link.enter(Phase.ENDED)
         self._proxies.remove(self)
         server.accounts.passwords.pop(self, None)
         server.subscriptions.journals.pop(self, None)
@@ -177,11 +166,11 @@ class ProxiedConnection(ClientConnection):
         server, proxies = self._server, self._proxies
         self._link, self._first_position = Link(hello), hello.kept_position
         self._link.acknowledge(0, seen)
-        self._state = decode_state(hello.state) if hello.state else State(is_logged_in=hello.is_open)
+        self._continuity = Continuity(server, self._link)
         proxies.add(self, hello.proxy, is_probe=False)
         self.renew_check()
         server.accounts.passwords[self] = b""
-        server.subscriptions.journals[self] = self._names
+        server.subscriptions.journals[self] = self._continuity.names
         server.blocked.proxied[self] = self
         if proxies.has_closed(hello):
             self._end_link(Cause.NODE, True)
@@ -189,24 +178,32 @@ class ProxiedConnection(ClientConnection):
             self._end_link(Cause.REFUSED, False)
         elif hello.resumes:
             self._resumption = Resumption(
-                server, self, hello, self._state, stamp=self.stamp, ready=self._open, end=self._end_link
+                server,
+                self,
+                hello,
+                self._continuity.state,
+                stamp=self.stamp,
+                ready=self._open,
+                end=self._end_link,
             )
-            self._is_on_trial = True
+            self._link.enter(Phase.RESUMING)
             self._resumption.begin()
         else:
             self._open()
 
     def _open(self) -> None:
         """Let the proxy send."""
-        if self._has_ended_link:
+        if self._link.has_ended:
             return
-        link, state = self._link, self._state
-        self._is_open = self._may_have_changed = True
-        self._awaits_names = link.hello.cursor is not None and self.authenticated
+        link = self._link
+        if link.phase is Phase.GREETED:
+            link.enter(Phase.SERVING)
+        else:
+            link.enter(
+                Phase.NAMING if link.hello.cursor is not None and self.authenticated else Phase.REPLAYING
+            )
         link.news().node = self._proxies.node_id()
-        if state.is_logged_in != self.authenticated:
-            self._carry(msgspec.structs.replace(state, is_logged_in=self.authenticated))
-            link.checkpoint(link.answered)
+        self._continuity.note_login(self.authenticated)
         if self.authenticated:
             self._proxies.trust(link.hello.proxy)
         self._catch_up()
@@ -215,12 +212,13 @@ class ProxiedConnection(ClientConnection):
     def _catch_up(self) -> None:
         """Give the resumption the commands that an earlier node has run."""
         resumption = self._resumption
-        if resumption is None or self._awaits_names:
+        if resumption is None or self._link.phase is not Phase.REPLAYING:
             return
         count = resumption.take(self._queue.commands)
         self._queue.skip(count)
         self.commands_total += count
-        if resumption.is_done:
+        if resumption.is_done and not self._link.has_ended:
+            self._link.enter(Phase.ON_TRIAL)
             self._resumption = None
             if self._first_position + self.commands_total > self._link.answered:
                 self._link.add(self._conclude(resumption.reply) or b"")
@@ -232,13 +230,13 @@ class ProxiedConnection(ClientConnection):
 
     def abort(self) -> None:
         transport = self._transport
-        if self._link.hello is _NO_HELLO or self._has_ended_link or transport is None:
-            self._has_ended_link = True
+        if self._link.hello is _NO_HELLO or self._link.has_ended or transport is None:
+            self._link.enter(Phase.ENDED)
             super().abort()
             return
         is_behind = self.output_bytes > FRAME_BYTES_MAX
         # A full node evicts clients without a login, and so also one that is about to repeat its own.
-        self._end_link(Cause.NODE, self._is_final and self._is_open, tells=not is_behind)
+        self._end_link(Cause.NODE, self._is_final and self._link.is_open, tells=not is_behind)
         self._queue.clear()
         self._count_held(0)
         if is_behind or self._never_logged_in:
@@ -270,9 +268,10 @@ class ProxiedConnection(ClientConnection):
 
     def _end_link(self, cause: Cause, is_final: bool, tells: bool = True) -> None:
         """Send the last frame, with the last checkpoint. Later replies are dropped."""
-        if self._has_ended_link:
+        if self._link.has_ended:
             return
-        self._is_open, self._has_ended_link, self._closing, self._quiet_s = False, True, True, 0
+        self._link.enter(Phase.ENDED)
+        self._closing, self._quiet_s = True, 0
         # If its own bytes have ended it, they do so again after a resume, which brings the lost replies.
         is_own = self._ended or self.last_local == b"QUIT" or self._parser.error is not None
         if is_final and cause is Cause.NODE and not is_own:
@@ -290,11 +289,11 @@ class ProxiedConnection(ClientConnection):
         return 0 if transport is None else transport.get_write_buffer_size() + self._link.output_bytes
 
     def push(self, data: bytes) -> None:
-        self._has_missed |= self._closing
+        self._continuity.has_missed |= self._closing
         super().push(data)
 
     def _send(self, transport: asyncio.Transport, data: bytes) -> None:
-        if self._is_open:
+        if self._link.is_open:
             self._link.add(data)
             self._flush_soon()
 
@@ -305,12 +304,12 @@ class ProxiedConnection(ClientConnection):
             self._proxies.call_soon(self._flush)
 
     def _flush(self) -> None:
-        if self._depth or not self._is_open or self._transport is None:
+        if self._depth or not self._link.is_open or self._transport is None:
             return
         self._flush_is_due = False
         self._checkpoint()
-        if self._is_on_trial and self._is_at_rest():
-            self._is_on_trial = False
+        if self._link.phase is Phase.ON_TRIAL and self._is_at_rest():
+            self._link.enter(Phase.SERVING)
             self._link.flags |= wire.SERVED
         if self._reading:
             self._link.grant()
@@ -323,74 +322,44 @@ class ProxiedConnection(ClientConnection):
         server, link = self._server, self._link
         if self._pending is not None:
             return self in server.blocked or self in server.replica_waits or self in server.pause
-        return self._resumption is None and link.received >= link.hello.sent and self._queue.empty
+        return link.received >= link.hello.sent and self._queue.empty
 
     def _frame(self) -> bytes:
-        link = self._link
-        if self._administers or self._is_bound or self._is_too_large or self._names:
-            link.flags |= wire.FRAGILE
-        elif self._subscribes:
-            is_exact = not (self._has_missed or self._messages)
-            cursor = self._server.subscriptions.cursor_of(self) if is_exact else None
-            if cursor is None:
-                link.flags |= wire.FRAGILE
-            elif cursor != self._cursor:
-                link.news().cursor = cursor
-            self._cursor = cursor
-        return link.take_frame()
+        self._continuity.describe(self, bool(self._messages))
+        return self._link.take_frame()
 
     def _checkpoint(self) -> None:
         """Note what is answered, unless a command is under way."""
         pending, link, queue = self._pending, self._link, self._queue
         is_between = pending is None or (isinstance(pending, HeldBack) and not pending.commands)
-        if not is_between or not self._is_open or self._resumption is not None:
+        if not is_between or not link.runs_commands:
             return
         needed = position = self._first_position + self.commands_total
         if position > link.answered:
             link.checkpoint(position)
-            link.seen, self._administers = self._proxies.newest_revision(), False
-            if self._may_have_changed:
-                self._capture(position)
+            link.seen, self._continuity.administers = self._proxies.newest_revision(), False
+            if self._continuity.may_have_changed:
+                self._continuity.capture(self)
         if queue.transaction is not None:
-            needed = self._state.multi or 0
+            needed = self._continuity.state.multi or 0
         if not (self._is_feeding or self._closing) and self._parser.error is None:
             link.release(
                 queue.input_bytes + self._parser.pending_bytes, position + len(queue.commands), needed
             )
 
-    def _capture(self, position: int) -> None:
-        server = self._server
-        state = capture(self, self._state, server.accounts.passwords[self], position, self._revision_before)
-        if state != self._state:
-            self._carry(state)
-            if self.authenticated:
-                self._proxies.trust(self._link.hello.proxy)
-        self._may_have_changed = self.transaction is not None or self.reply_mode == "skip"
-        self._is_bound = self.tracking is not None or self in server.monitors or self in server.change_feed
-        if self._names:
-            self._link.news().names += self._names
-            self._names.clear()
-            self._subscribes = server.subscriptions.has(self)
-
-    def _carry(self, state: State) -> None:
-        self._state, encoded = state, wire.encode(state)
-        self._is_too_large = len(encoded) > carried_state.STATE_BYTES_MAX
-        if not self._is_too_large:
-            self._link.news().state = encoded
-
     def tick(self) -> None:
         """Send what keeps a waiting connection resumable: a recent revision, and a recent cursor."""
         server, link = self._server, self._link
         self._quiet_s += 1
-        if self._has_ended_link and self._quiet_s == LINGER_S and self._transport is not None:
+        if self._link.has_ended and self._quiet_s == LINGER_S and self._transport is not None:
             self._transport.close()
-        elif self._proxies.is_sharded and self._is_open:
+        elif self._proxies.is_sharded and self._link.is_open:
             self._registry.dismiss(self)
-        if not self._is_open or self._resumption is not None:
+        if not link.runs_commands:
             return
-        if self._subscribes and server.subscriptions.cursor_of(self) != self._cursor:
+        if self._continuity.has_new_cursor(self):
             link.flags |= wire.FRAME
-        is_awaited = link.has_unanswered or self._subscribes or self._is_bound or self._is_too_large
+        is_awaited = link.has_unanswered or self._continuity.is_awaited
         if is_awaited and (link.flags or self._quiet_s >= wire.HEARTBEAT_S):
             is_long = server.holds_writes() or self._registry.long_read_ms(self) > 0
             link.flags |= wire.SERVED if is_long or not isinstance(self._pending, Submitted) else wire.FRAME
@@ -407,14 +376,14 @@ class ProxiedConnection(ClientConnection):
         self._depth += 1
         try:
             self._catch_up()
-            if self._awaits_names:
+            if self._link.phase is Phase.NAMING:
                 self._refuse_frame()
             for _ in range(LOCAL_COMMANDS_MAX):
                 if not queue.commands or self._pending is not None or self._closing:
                     break
                 self._checkpoint()
-                if self._may_have_changed and self._state.instead:
-                    queue.commands[0] = self._state.instead
+                if self._continuity.may_have_changed and self._continuity.state.instead:
+                    queue.commands[0] = self._continuity.state.instead
                 super()._proceed()
                 if self._scheduler.exhausted:
                     break
@@ -424,15 +393,13 @@ class ProxiedConnection(ClientConnection):
         self._flush()
 
     def stamp(self, kind: int) -> Stamp:
-        link = self._link
-        connection = link.hello.connection + self.user.name
-        return Stamp(connection, link.hello.epoch, link.answered, link.proxy_has_seen, self.protocol, kind)
+        return self._link.stamp(self.user.name, self.protocol, kind)
 
     def _submit(
         self, bundle: Bundle, count: int, sent: list[Command] | None, ask: Ask | None
     ) -> ReplyError | None:
         refusal = super()._submit(bundle, count, sent, ask)
-        if self._parked is bundle or self._has_ended_link:  # A proxy that hangs must not hold up others.
+        if self._parked is bundle or self._link.has_ended:  # A proxy that hangs must not hold up others.
             self._count_in_flight(0)
         return refusal
 
@@ -444,8 +411,9 @@ class ProxiedConnection(ClientConnection):
             self._scheduler.submitted(commands)
 
     def _propose(self, bundle: Bundle) -> Refusal | None:
+        assert self._parked is None, "rule 2: at most one bundle is under way"
         self._writes = bundle.writes
-        if self._administers:
+        if self._continuity.administers:
             return self._server.submit(bundle)
         if bundle.writes and not self._link.is_acknowledged:
             self._park(bundle)
@@ -464,7 +432,7 @@ class ProxiedConnection(ClientConnection):
         parked, self._parked = self._parked, None
         if isinstance(parked, Bundle):
             self._propose(parked)
-            self._count_in_flight(0 if self._has_ended_link else parked.count)
+            self._count_in_flight(0 if self._link.has_ended else parked.count)
         elif parked is not None:
             parked.resolve(OK)
 
@@ -473,14 +441,10 @@ class ProxiedConnection(ClientConnection):
             return super()._run_local(definition, args)
         link, blocks = self._link, definition.waits is not None
         if not blocks:
-            self._may_have_changed, self._revision_before = True, self._proxies.newest_revision()
-            self._is_bound |= definition.name == b"RAFT.WATCH"
-            if not self._administers and is_administrative(self._server, self, definition):
-                self._administers = True
-                link.checkpoint(link.answered)
+            self._continuity.runs_local(self, definition)
         elif self._has_gone:  # An element would be lost.
             return self._hang_up()
-        if (blocks or self._administers) and not link.is_acknowledged:
+        if (blocks or self._continuity.administers) and not link.is_acknowledged:
             acknowledged = Deferred()
             self._park(acknowledged)
             self._await(acknowledged, HeldBack([args]))
@@ -491,13 +455,11 @@ class ProxiedConnection(ClientConnection):
         return self._age_ms if self._link.answered == self._link.hello.answered else 0
 
     def has_blocked(self) -> None:
-        if self._is_on_trial:
+        if self._link.phase is Phase.ON_TRIAL:
             self._flush_soon()
 
     def waits_with(self, args: Command) -> None:
-        self._may_have_changed = True
-        self._carry(msgspec.structs.replace(self._state, instead=args))
-        self._link.checkpoint(self._link.answered)
+        self._continuity.replace_command(args)
         self._link.flags |= wire.WANTS_ACK
         self._flush_soon()
 
@@ -515,7 +477,7 @@ class ProxiedConnection(ClientConnection):
         self._flush()
 
     def _bundle_answered(self, pending: Submitted, answer: Answer) -> None:
-        if self._administers:
+        if self._continuity.administers:
             super()._bundle_answered(pending, answer)
             return
         if answer.refusal is not None:
