@@ -38,15 +38,19 @@ is_allowed = False
 """`tests/plugin.py` sets it for each test."""
 
 
-def start(words, environment, stdout, stderr, *, template=0):
+def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
     """Start respraft in a session of its own, with these variables in addition. Return its process."""
     words, environment = [*map(str, words)], {**os.environ, **environment}
     changed = environment.items() ^ _ENVIRONMENT.items()
-    if is_allowed and not any(name.startswith(_READ_BEFORE_MAIN) for name, _ in changed):
+    if (
+        is_allowed
+        and code == REPOSITORY
+        and not any(name.startswith(_READ_BEFORE_MAIN) for name, _ in changed)
+    ):
         return Fork(_template(template % TEMPLATES), words, environment, (stdout, stderr))
     return subprocess.Popen(
         [*PROGRAM, *words],
-        cwd=REPOSITORY,
+        cwd=code,
         env=environment,
         stdin=subprocess.DEVNULL,
         stdout=stdout,

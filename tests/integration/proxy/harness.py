@@ -30,12 +30,16 @@ class ProxyProcess:
     """A proxy that listens, with or without a cluster. Use it as a context manager, or call `close`."""
 
     def __init__(
-        self, addresses: Iterable[str], *options: object, environment: Mapping[str, str] | None = None
+        self,
+        addresses: Iterable[str],
+        *options: object,
+        environment: Mapping[str, str] | None = None,
+        code: Path = forked.REPOSITORY,
     ) -> None:
         self.port, self.http_port = free_ports(2)
         self._output = NamedTemporaryFile("ab", prefix="respraft-proxy-")  # noqa: SIM115
         words = "proxy", "--port", self.port, "--http-listen", self.http_port, *options, *addresses
-        self.process = forked.start(words, environment or {}, self._output, self._output)
+        self.process = forked.start(words, environment or {}, self._output, self._output, code=code)
         try:
             eventually(lambda: self.process.poll() is not None or " listens on " in self.log())
             assert " listens on " in self.log(), self.log()

@@ -1,0 +1,101 @@
+"""Proxies and nodes of 0.6.0 work with those of this release."""
+
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from tests.integration.cluster import REPOSITORY
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
+from tests.integration.proxy.harness import ProxyProcess, addresses_of
+from tests.integration.releases import COMMITS, code_of
+from tests.integration.wire import Connection
+
+pytestmark = pytest.mark.slow
+
+
+@contextmanager
+def writing(proxy, name):
+    """Write all the time, with pipelines and transactions. Each write must run once."""
+    counts, stop = [0, 0], threading.Event()
+
+    def work(number):
+        key = f"{name}:{number}"
+        with proxy.client(protocol=2 + number) as client:
+            while not stop.is_set():
+                count = counts[number]
+                replies = client.pipeline(transaction=number == 0).strlen(key).append(key, "x").execute()
+                assert replies == [count, count + 1]
+                counts[number] += 1
+
+    def go_on():
+        enough = [count + 5 for count in counts]
+        eventually(lambda: any(each.done() for each in workers) or all(map(int.__gt__, counts, enough)))
+
+    with ThreadPoolExecutor() as threads:
+        workers = [threads.submit(work, number) for number in range(2)]
+        try:
+            go_on()
+            yield
+            go_on()
+        finally:
+            stop.set()
+        assert [each.result() for each in workers] == [None, None]
+
+
+def ask(connection, command):
+    connection.send(command)
+    return connection.read()
+
+
+def node_of(connection, cluster):
+    info = ask(connection, "INFO server")
+    return next(each for each, node in cluster.nodes.items() if b"tcp_port:%d\r" % node.client_port in info)
+
+
+@pytest.mark.parametrize(
+    ("is_proxy_old", "old_nodes"),
+    [(True, ()), (False, (1, 2, 3)), (False, (1,))],
+    ids=["old proxy", "old nodes", "one old node"],
+)
+def test_only_a_tracking_client_notices_a_kill_or_a_hang(make_cluster, tmp_path, is_proxy_old, old_nodes):
+    old = code_of(COMMITS["0.6.0"], tmp_path)
+    cluster = make_cluster()
+    for node_id in old_nodes:
+        cluster.nodes[node_id].code = old
+    addresses = addresses_of(cluster.start())
+    with (
+        ProxyProcess(addresses, "--timeout", 90, code=old if is_proxy_old else REPOSITORY) as proxy,
+        ExitStack() as stack,
+    ):
+
+        def connect():
+            return Connection(stack.enter_context(socket.create_connection((LOOPBACK, proxy.port))))
+
+        proxy.wait_usable(3)
+        client, blocked, subscriber, idle = (connect() for _ in range(4))
+        assert ask(subscriber, "SUBSCRIBE faults") == [b"subscribe", b"faults", 1]
+        assert ask(idle, "CLIENT SETNAME idle") == b"OK"
+        for fail, heal in ((cluster.kill, cluster.start), (cluster.pause, cluster.resume)):
+            name = fail.__name__
+            proxy.wait_usable(3)
+            blocked.send("BLPOP jobs 0")
+            tracking = connect()
+            assert ask(tracking, "HELLO 3")[b"proto"] == 3
+            assert [ask(tracking, "CLIENT TRACKING ON"), ask(tracking, "GET cached")] == [b"OK", None]
+            node_id = node_of(tracking, cluster)
+            with writing(proxy, name):
+                fail(node_id)
+                assert isinstance(ask(client, f"PUBLISH faults {name}"), int)
+                assert ask(client, f"RPUSH jobs {name}") == 1
+            assert subscriber.read() == [b"message", b"faults", name.encode()]
+            assert blocked.read() == [b"jobs", name.encode()]
+            while (reply := tracking.read()) != "the connection is closed":
+                assert reply == [b"invalidate", None]
+            heal(node_id)
+        assert ask(subscriber, "PING") == [b"pong", b""]
+        assert [ask(idle, "CLIENT GETNAME"), ask(idle, "LLEN jobs")] == [b"idle", 0]
+        assert "closed a connection (not_resumable)" in proxy.log()
