@@ -234,6 +234,8 @@ class Compat:
         """Followers give up a silent leader before their election timeout (`raft/silence.py`)."""
         self.reports_critical_disks: Final = level >= 7
         """There is SHORTAGE CRITICAL (`engine/disk_full.py`)."""
+        self.keeps_events: Final = level >= 7
+        """There are EVENTS KEEP and DROP (`server/pubsub/event_lease.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -4,6 +4,7 @@
   because it may also change settings of the node (`server/commands/config.py`). Both use the checks here.
 * ACL SETUSER, DELUSER and LOAD change the replicated users, on behalf of the local commands of those names.
 * SHORTAGE BEGIN, CRITICAL and END record that the disk of a node is full (`engine/disk_full.py`).
+* EVENTS KEEP and DROP say whether nodes keep keyspace notifications (`server/pubsub/event_lease.py`).
 * UPKEEP does the work on an index, or the expiry, that needs a worker (`engine/long/upkeep.py`).
 * SCRIPT KILL and FUNCTION KILL are local commands. But transactions of earlier releases may contain them.
 """
@@ -25,12 +26,19 @@ from respraft.engine.acl.users import CONFIGURED_PASSWORD, DEFAULT
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.context import Context
 from respraft.engine.disk_full import report
-from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
+from respraft.engine.effects import KEEPING_CHANGED, SETTINGS_CHANGED, USERS_CHANGED
 from respraft.engine.executor import CallingContext
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
 from respraft.engine.state_machine import EXPIRED_KEYS_MAX
 from respraft.keyspace.indexes import catch_up_in_worker
-from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT, OF_LISTPACKS, QUARANTINE_TIME, has_setting
+from respraft.keyspace.settings import (
+    DEFAULTS,
+    EVENT_LEASE,
+    LONG_TIMEOUT,
+    OF_LISTPACKS,
+    QUARANTINE_TIME,
+    has_setting,
+)
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString
 
@@ -105,6 +113,7 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
             raise refused(name, "there is no such replicated setting")
         ctx.data.settings.change(name, parse_int64(value))
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
+    ctx.report_keeping()
     note_shared(ctx)
     return OK
 
@@ -192,6 +201,23 @@ def critical(ctx: Context, args: Args) -> SimpleString:
 def end(ctx: Context, args: Args) -> SimpleString:
     """Record that a node has free disk space again: SHORTAGE END node."""
     ctx.keyspace.shortages.delete(args[2])
+    return OK
+
+
+@command("EVENTS|KEEP", arity=2, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL, level=7)
+def keep_events(ctx: Context, _args: Args) -> SimpleString:
+    """Begin or renew the event lease."""
+    ctx.data.settings.change(EVENT_LEASE, ctx.revision)
+    ctx.report_keeping()
+    return OK
+
+
+@command("EVENTS|DROP", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL, level=7)
+def drop_events(ctx: Context, args: Args) -> SimpleString:
+    """End the event lease, unless it was renewed meanwhile: EVENTS DROP revision."""
+    if ctx.data.settings.event_lease == parse_int64(args[2]):
+        ctx.data.settings.change(EVENT_LEASE, 0)
+        ctx.notify(KEEPING_CHANGED, "drop", b"")
     return OK
 
 

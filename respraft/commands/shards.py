@@ -243,6 +243,7 @@ def share(ctx: Context, args: Args) -> int:
             settings.change(setting, new.settings.get(setting, default))
     ctx.notify(USERS_CHANGED, "load", b"")
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
+    ctx.report_keeping()
     change_map(ctx, replace(present, shared_version=new.version))
     return new.version
 

@@ -22,6 +22,7 @@ from respraft.engine.effects import (
     EXPIRED_EVENT,
     GENERIC_EVENT,
     HASH_EVENT,
+    KEEPING_CHANGED,
     NEW_EVENT,
     SHARD_MESSAGE,
     Effects,
@@ -158,10 +159,20 @@ class Context:
         self.use(self.database)  # SWAPDB may be among them.
 
     def want_effects(self, kinds: int) -> None:
-        """Collect effects of these kinds, and no others."""
+        """Collect effects of these kinds, and the events that all nodes keep."""
+        settings = self.keyspace.settings
+        if settings.event_lease:
+            kinds |= self.effects.kept_kinds(settings.notify_keyspace_events)
         self.effects.wanted = kinds
         for data in self.keyspace.databases:
             data.on_put = self._notify_change if kinds & (EXPIRED_EVENT | NEW_EVENT) else None
+
+    def report_keeping(self) -> None:
+        """Say which events all nodes keep, and collect them from the next command on."""
+        settings = self.keyspace.settings
+        if settings.event_lease:
+            self.notify(KEEPING_CHANGED, "keep", b"%d" % settings.notify_keyspace_events)
+            self.want_effects(self.effects.wanted)
 
     # For all commands.
 

@@ -64,6 +64,10 @@ MAP_CHANGED: Final = 1 << 19
 HISTORY_ABANDONED: Final = 1 << 20
 """Acknowledged writes were given up (`replica/abandonment.py`)."""
 
+KEEPING_CHANGED: Final = 1 << 21
+"""Which keyspace notifications all nodes keep from here on (`server/pubsub/event_lease.py`). The key is
+`Settings.notify_keyspace_events` in decimal, or empty if they keep none."""
+
 SLOTS_GIVEN: Final = "slots-given"
 SLOTS_TAKEN: Final = "slots-taken"
 """Events of DATABASE_CHANGED. Their key is a range of slots, such as 0-99."""
@@ -72,13 +76,15 @@ SLOTS_TAKEN: Final = "slots-taken"
 class Effects:
     """The effects of the present run. It is also the journal's step that takes back the last effect."""
 
-    __slots__ = ("_collected", "receivers", "wanted")
+    __slots__ = ("_collected", "kept_kinds", "receivers", "wanted")
 
     def __init__(self) -> None:
         self.wanted = 0
         """The kinds of effects that are collected, as a sum of the constants above."""
         self.receivers: Callable[[int, bytes], int] = no_receivers
         """Takes the kind and the channel of a message. Returns how many subscribers get it."""
+        self.kept_kinds: Callable[[int], int] = no_kinds
+        """Takes `Settings.notify_keyspace_events`. Returns the kinds that are wanted under an event lease."""
         self._collected: list[Effect] = []
 
     def add(self, effect: Effect) -> None:
@@ -109,6 +115,11 @@ class Effects:
         if collected:
             self._collected = []
         return collected
+
+
+def no_kinds(_setting: int) -> int:
+    """Keep no events where there is no server."""
+    return 0
 
 
 def no_receivers(_kind: int, _channel: bytes) -> int:

@@ -22,7 +22,7 @@ from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
 from respraft.engine.disk_full import full_node
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_receivers
+from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_kinds, no_receivers
 from respraft.engine.executor import Executor
 from respraft.engine.foresight import Foresight, RowFetch
 from respraft.engine.ledger import record_failure
@@ -138,6 +138,7 @@ class KeyspaceMachine:
         self._wanted_effects = 0
         self._compat = NEW_CLUSTER
         self._receivers: Callable[[int, bytes], int] = no_receivers
+        self._kept_kinds: Callable[[int], int] = no_kinds
         self._long_write: tuple[int, Stopwatch] | None = None  # Of the last one that has begun, by its index.
         self._retired: deque[Iterator[bool]] = deque()  # Each step frees some memory of an earlier keyspace.
         self.expired_keys = 0
@@ -176,7 +177,7 @@ class KeyspaceMachine:
         self._foresight = Foresight(self._keyspace, store, self._executor.resolver)
         self._publishers = Publishers(self._keyspace)
         self._ready_keys = ReadyKeys(self._keyspace, self._rng)
-        self._executor.context.want_effects(self._wanted_effects)
+        self.keep_events(self._kept_kinds)
         self._executor.use_compat(self._compat)
         self._executor.context.effects.receivers = self._receivers
         self._executor.scripting.show = None if self.meter.show is None else self.meter.show_later
@@ -462,6 +463,11 @@ class KeyspaceMachine:
         """Collect effects of these kinds (`effects.py`) from now on, and no others."""
         self._wanted_effects = kinds
         self._executor.context.want_effects(kinds)
+
+    def keep_events(self, kinds: Callable[[int], int]) -> None:
+        """Use a function as `Effects.kept_kinds`."""
+        self._kept_kinds = self._executor.context.effects.kept_kinds = kinds
+        self._executor.context.want_effects(self._wanted_effects)
 
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""

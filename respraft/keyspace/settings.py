@@ -16,8 +16,10 @@ from respraft.rdb.values import node_bytes_max
 
 LONG_TIMEOUT: Final = "long-command-timeout"
 QUARANTINE_TIME: Final = "quarantine-time"
+EVENT_LEASE: Final = "event-lease"
 
 DEFAULTS: Final = {
+    EVENT_LEASE: 0,
     "hash-max-listpack-entries": 512,
     "hash-max-listpack-value": 64,
     "hll-sparse-max-bytes": 3000,
@@ -47,6 +49,8 @@ _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 
 def has_setting(name: str, compat: Compat) -> bool:
     """Tell whether a feature level has a setting that this release knows."""
+    if name == EVENT_LEASE:  # CONFIG neither shows nor sets it.
+        return False
     if name == QUARANTINE_TIME:
         return compat.drops_bad_entries
     return compat.listpacks or name not in OF_LISTPACKS
@@ -55,6 +59,8 @@ def has_setting(name: str, compat: Compat) -> bool:
 class Settings:
     """The present values. All databases of a keyspace share this object."""
 
+    event_lease: int
+    """The revision of the last EVENTS KEEP (`server/pubsub/event_lease.py`). 0: nodes keep no events."""
     hash_max_listpack_entries: int
     hash_max_listpack_value: int
     """Length of the longest field or value."""

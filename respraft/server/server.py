@@ -21,6 +21,7 @@ from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.pieces import ROW_BYTES
+from respraft.keyspace.settings import EVENT_LEASE
 from respraft.keyspace.slots import Slots
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
@@ -81,8 +82,9 @@ from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.overrides import Overrides
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
+from respraft.server.pubsub.event_lease import EventLease
 from respraft.server.pubsub.history_fetch import HistoryFetch
-from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications, present_setting
+from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications
 from respraft.server.pubsub.script_counts import ScriptCounts
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Bus, Topic
@@ -222,10 +224,16 @@ class Server:
             call_soon=self._loop.call_soon,
             when_used=self._subscriptions_used,
             warn=self.limited_log.warn,
+            notifications=KeyspaceNotifications(
+                self.settings, lambda: self.config.client.notify_keyspace_events, self._newest_revision
+            ),
         )
         self.bus.receive(Topic.SUBSCRIBERS, self.subscriptions.remote)
-        self.notifications = KeyspaceNotifications(
-            lambda: present_setting(self.settings(), self.config.client), self.effects
+        self.event_lease = EventLease(
+            stored=lambda: self.settings().get(EVENT_LEASE, 0),
+            is_supported=lambda: self.compat.keeps_events,
+            submit=self._driver.submit,
+            when_delivered=self.effects.when_delivered,
         )
         self._switch_master = SwitchMasterEvents(
             self._loop, self.stats.raft_status, self.subscriptions.publish
@@ -372,6 +380,7 @@ class Server:
         bad_reads = BadReads(node.replica.deaths, keyspace.read_quarantine, bus.sender(Topic.BAD_READS))
         bus.receive(Topic.BAD_READS, bad_reads)
         bus.receive(Topic.REPORTS, self.reports)
+        keyspace.keep_events(self.subscriptions.notifications.kept_kinds)
         keyspace.count_receivers(self.subscriptions.receivers)
         self.replica.count_subscribers(ScriptCounts(self.subscriptions, keyspace.channels_in).for_batch)
         keyspace.meter.attach(on_slow=self.stats.slow_log.add, running_function=self.busy.running_function)
@@ -515,7 +524,7 @@ class Server:
         was_wanted, self.config = self.busy.is_wanted, config
         if self.busy.is_wanted != was_wanted:
             self.clients.renew_checks()
-        self.notifications.follow_setting()
+        self.subscriptions.follow_setting()
         self.stats.slow_log.configure()
         self.tracking.limit(config.client.tracking_keys_max)
 
@@ -622,6 +631,8 @@ class Server:
         self.proxies.tick()
         self._commit_hints.tick()
         self._cache_guard.tick()
+        if self.replica.readiness.is_ready:
+            self.event_lease.tick(has_subscribers=bool(self.subscriptions.event_subscribers))
         self.history_fetch.tick()
         self._older_history.tick()
         self.sentinel_ports.tick()
@@ -725,10 +736,8 @@ class Server:
     def _subscriptions_used(self, used: bool) -> None:
         """Publish this node's own messages only while it has subscribers."""
         if used:
-            self.notifications.start(self.subscriptions.publish)
             self._switch_master.start()
         else:
-            self.notifications.stop()
             self._switch_master.stop()
 
 

@@ -24,6 +24,7 @@ from respraft.node.node import ConsensusNode
 from respraft.server.commands.table import COMMANDS
 from respraft.server.server import Server
 from tests.integration.ports import LOOPBACK, free_ports
+from tests.support.subscriber import SubscriberOfAll
 
 
 def configuration(directory: Path, key_events: str) -> Config:
@@ -44,10 +45,7 @@ async def running(config: Config) -> AsyncIterator[tuple[Server, list[tuple[byte
     try:
         await node.listen()
         server = Server(node, table=COMMANDS, keyspace=node.machine)
-        published: list[tuple[bytes, bytes]] = []
-        server.notifications.start(
-            lambda messages: published.extend([(channel, text) for _, channel, text in messages])
-        )
+        published = SubscriberOfAll(server.subscriptions).messages
         await server.listen(config.client.listen)
         node.start()
         yield server, published

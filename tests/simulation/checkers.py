@@ -618,7 +618,7 @@ class ExactlyOnce:
     def _batch(self, commands: Sequence[list[bytes]], databases: list[int]) -> None:
         for place, command in enumerate(commands):
             database = databases[place] if databases else 0
-            if database not in STRINGS_DATABASES or command[0] == b"SHORTAGE":  # A node repeats its report.
+            if database not in STRINGS_DATABASES or command[0] in (b"SHORTAGE", b"EVENTS"):  # Nodes repeat.
                 continue
             if command[0] == b"INCR":
                 key = b"%s@%d" % (command[1], database)

@@ -179,6 +179,7 @@ def test_a_run_sets_each_copy_of_a_number_and_restores_it() -> None:
 def test_clients_change_each_setting_that_decides_an_encoding() -> None:
     left_out = DEFAULTS.keys() - {name.decode() for name in churn.THRESHOLDS}
     assert left_out == {
+        "event-lease",
         "list-compress-depth",
         "long-command-timeout",
         "quarantine-time",

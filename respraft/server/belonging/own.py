@@ -10,7 +10,14 @@ from respraft.resp.errors import ReplyError
 from respraft.server.belonging.facts import Disk, Settings, is_lone_founder
 from respraft.storage.interface import LogStore
 
-_NO_DATA: Final = ([b"ACL", b"LOAD"], [b"CONFIG", b"SET"], [b"SCRIPT", b"LOAD"], [b"SHORTAGE"], [b"PUBLISH"])
+_NO_DATA: Final = (
+    [b"ACL", b"LOAD"],
+    [b"CONFIG", b"SET"],
+    [b"SCRIPT", b"LOAD"],
+    [b"SHORTAGE"],
+    [b"EVENTS"],
+    [b"PUBLISH"],
+)
 """The beginnings of what a node logs by itself, as for its redis.conf, and of what no client can miss."""
 
 _READ_BYTES: Final = 1 << 20

@@ -20,7 +20,7 @@ from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import RESP2, Encoded, Push, Reply, Several, encode_all
 from respraft.server.clients.pause import Check
-from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, Names
 from respraft.server.runtime.deferred import Deferred
 
@@ -45,19 +45,19 @@ _HELP: Final = (
 
 
 @command("SUBSCRIBE", arity=-2, flags=_FLAGS, elements_max=NAMES_MAX)
-def subscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+def subscribe(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Get the messages of channels."""
     return _subscribe(server, client, args, server.subscriptions.channels)
 
 
 @command("PSUBSCRIBE", arity=-2, flags=_FLAGS, elements_max=NAMES_MAX)
-def psubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+def psubscribe(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Get the messages of all channels that match patterns."""
     return _subscribe(server, client, args, server.subscriptions.patterns)
 
 
 @command("SSUBSCRIBE", arity=-2, flags=_FLAGS, elements_max=NAMES_MAX, keys=ALL)
-def ssubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+def ssubscribe(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Get the messages of shard channels."""
     return _subscribe(server, client, args, server.subscriptions.shard_channels)
 
@@ -147,7 +147,28 @@ def check_subscriber(check: Check, args: Args) -> Definition | ReplyError:
     )
 
 
-def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
+def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names) -> LocalReply:
+    """A proxied client subscribes to keyspace notifications only when all nodes keep them."""
+    subscriptions, lease = server.subscriptions, None
+    if subscriptions.needs_events(client, names, args[1:]):
+        lease = server.event_lease.acquire(is_keeping=subscriptions.notifications.is_keeping)
+    if lease is None:
+        return _subscribe_now(server, client, args, names)
+
+    def proceed(is_acquired: Reply) -> LocalReply:
+        if not is_acquired:  # The proxy tries the next node.
+            client.hand_over()
+            client.abort()
+            return Several([])
+        checked = server.accounts.check_for(client)(args)  # The ACL may have changed.
+        reply = checked if isinstance(checked, ReplyError) else _subscribe_now(server, client, args, names)
+        subscriptions.remote.tell_changes()
+        return reply
+
+    return after(lease, proceed)
+
+
+def _subscribe_now(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
     kind = args[0].lower()
 
     def begin(wanted: Args) -> list[Reply]:

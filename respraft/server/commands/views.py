@@ -37,6 +37,7 @@ from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
+from respraft.server.pubsub.event_lease import EventLease
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
@@ -187,6 +188,10 @@ class ClientView(Protocol):
         """Execute no more commands, and close when everything is sent."""
         ...
 
+    def hand_over(self) -> None:
+        """Let a proxy continue this connection elsewhere if it is closed next."""
+        ...
+
     def abort(self) -> None:
         """Close the connection at once."""
         ...
@@ -214,6 +219,7 @@ class ServerView(Protocol):
     stats: Stats
     monitors: Monitors
     subscriptions: Subscriptions
+    event_lease: EventLease
     change_feed: ChangeFeed
     history_fetch: HistoryFetch
     accounts: Accounts

@@ -24,7 +24,11 @@ from respraft.server.commands.multi import with_local_replies
 from respraft.server.commands.views import ClientView, LocalReply
 from respraft.server.connections.carried_state import State, repeat, restore
 from respraft.server.connections.interface import Owner
-from respraft.server.pubsub.keyspace_notifications import may_get_notifications, present_setting
+from respraft.server.pubsub.keyspace_notifications import (
+    is_event_cursor,
+    may_get_notifications,
+    present_setting,
+)
 from respraft.server.pubsub.remote_subscribers import PATTERN
 
 _SUBSCRIBE: Final = (b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE")
@@ -116,18 +120,24 @@ class Resumption:
     def subscribe(self, names: list[Name]) -> None:
         """Renew the subscriptions, and send the messages that the client has missed."""
         server, client, cursor = self._server, self._client, self._hello.cursor
-        check, setting = (
-            server.accounts.check_for(client),
-            present_setting(server.settings(), server.config.client),
-        )
+        check = server.accounts.check_for(client)
         is_refused = any(isinstance(check([_SUBSCRIBE[kind], name]), ReplyError) for kind, name in names)
         if is_refused or not client.authenticated:
             self._end(Cause.LOGIN, True)
-        elif any(may_get_notifications(name, setting, is_pattern=kind == PATTERN) for kind, name in names):
+        elif self._gets_unkept_messages(names):
             self._end(Cause.FRAGILE, True)
         elif cursor is None or not server.subscriptions.resume(client, names, cursor):
             self._end(Cause.MESSAGES, False)
         client.renew_check()
+
+    def _gets_unkept_messages(self, names: list[Name]) -> bool:
+        """Tell whether the client may have missed invalidations, or notifications outside an event lease."""
+        if any(name.startswith(b"__redis__:") for _, name in names):
+            return True
+        if self._hello.cursor is not None and is_event_cursor(self._hello.cursor):
+            return False
+        setting = present_setting(self._server.settings(), self._server.config.client)
+        return any(may_get_notifications(name, setting, is_pattern=kind == PATTERN) for kind, name in names)
 
     def take(self, commands: list[Args]) -> int:
         """Take kept commands until `is_done`, and return their number."""

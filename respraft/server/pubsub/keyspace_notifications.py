@@ -4,25 +4,36 @@ After SET k v in database 0, subscribers get
 
     channel __keyspace@0__:k      message set
     channel __keyevent@0__:set    message k
+
+Under an event lease (`event_lease.py`), each node keeps the recent notifications together with the published
+messages, in log order. Proxied subscribers of notifications have an *event cursor* into that history. Other
+subscribers have their own history, which is the same on all nodes with or without a lease.
+
+Until CONFIG SET replicates the setting, each node uses its configured one. An event cursor then contains that
+setting, and a node with another one refuses it.
 """
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
 from typing import Final
 
 from respraft.commands.types.table import TYPES
 from respraft.config import ClientConfig
-from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effect_types import Effect, KeyEffect, Message
 from respraft.engine.effects import (
     EXPIRED_EVENT,
     GENERIC_EVENT,
+    KEEPING_CHANGED,
     MESSAGE,
     MODULE_EVENT,
     NEW_EVENT,
     SETTINGS_CHANGED,
+    SHARD_MESSAGE,
 )
-from respraft.node.interface import EffectReceiver
-from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.keyspace.settings import EVENT_LEASE
+from respraft.proxy.wire import NUMBER_MAX, Cursor
+from respraft.server.pubsub.recent_messages import RecentMessages
 
 _EVENTS: Final = {"g": GENERIC_EVENT, "x": EXPIRED_EVENT, "d": MODULE_EVENT, "n": NEW_EVENT} | {
     each.letter: each.event for each in TYPES.values()
@@ -44,6 +55,12 @@ SETTING: Final = "notify-keyspace-events"
 _BITS: Final = "".join(KINDS) + FORMS
 """The letters in the order of their bits. The replicated state has these bits, so new letters come last."""
 
+_PREFIXES: Final = (b"__keyspace@", b"__keyevent@")
+
+_EVENT_CURSOR: Final = 1 << 61
+_COUNTS: Final = 1 << 40
+"""The second number of an event cursor is `_EVENT_CURSOR + setting * _COUNTS + count`."""
+
 
 def normal_form(setting: str) -> str:
     """Return the setting as CONFIG GET shows it: each letter once, in Redis's order."""
@@ -60,79 +77,141 @@ def to_number(setting: str) -> int:
 
 def present_setting(settings: Mapping[str, int], config: ClientConfig) -> str:
     """Return the setting that a node uses: that of the whole cluster, or else that of its configuration."""
-    number = settings.get(SETTING, 0)
+    return _letters(settings.get(SETTING, 0), config.notify_keyspace_events)
+
+
+def _letters(number: int, configured: str) -> str:
     if not number:
-        return config.notify_keyspace_events
+        return configured
     return "".join([letter for bit, letter in enumerate(_BITS) if number & 2 << bit])
 
 
-def may_get_notifications(name: bytes, setting: str, *, is_pattern: bool) -> bool:
-    """Tell whether a subscription may get keyspace notifications or invalidations, which no log has."""
-    if name.startswith((b"__keyspace@", b"__keyevent@", b"__redis__:")):
+@lru_cache(maxsize=1)
+def _kinds(setting: str) -> int:
+    has_channels = "K" in setting or "E" in setting
+    return sum({KINDS.get(letter, 0) for letter in setting.replace("A", ALL)}) if has_channels else 0
+
+
+def may_get_notifications(name: bytes, setting: str = FORMS, *, is_pattern: bool) -> bool:
+    """Tell whether a subscription may get keyspace notifications. The default stands for any setting."""
+    if name.startswith(_PREFIXES):
         return True
+    if not is_pattern:
+        return False
     head = re.split(rb"[*?\[\\]", name, maxsplit=1)[0]
-    may_match = is_pattern and (b"__keyspace@".startswith(head) or b"__keyevent@".startswith(head))
+    may_match = any(prefix.startswith(head) for prefix in _PREFIXES)
     return may_match and (head.startswith(b"__key") or "K" in setting or "E" in setting)
 
 
-class KeyspaceNotifications(EffectReceiver):
-    """Publishes the notifications for the subscribers of this node."""
+def is_event_cursor(cursor: Cursor) -> bool:
+    return bool(cursor[1] & _EVENT_CURSOR)
 
-    def __init__(self, setting: Callable[[], str], effects: EffectQueue) -> None:
-        """Publish nothing before `start`.
+
+class KeyspaceNotifications:
+    """Turns effects into messages for `Subscriptions`, and keeps them under an event lease."""
+
+    def __init__(
+        self,
+        settings: Callable[[], Mapping[str, int]] = dict,
+        configured: Callable[[], str] = str,
+        newest_revision: Callable[[], int] = int,
+    ) -> None:
+        """Begin at the present state. With the defaults, there are no notifications.
 
         Args:
-            setting: Returns the present letters, as in Redis. They have been checked.
-            effects: Where the events come from.
+            settings: Returns the replicated settings. They may be ahead of the effects.
+            configured: Returns the letters of this node's configuration. They have been checked.
+            newest_revision: Returns that of the state.
         """
-        self._setting = setting
-        self._effects = effects
-        # None: nobody has subscribed.
-        self._publish: Callable[[list[tuple[int, bytes, bytes]]], None] | None = None
+        self._settings = settings
+        self._configured = configured
+        self._newest_revision = newest_revision
+        self._recent: RecentMessages | None = None
+        self._own = ""  # The configured letters. They stay the same for all of `_recent`.
+        self.restart()
+
+    @property
+    def is_keeping(self) -> bool:
+        return self._recent is not None
+
+    def restart(self) -> None:
+        """Continue at the present state, because effects were missed."""
+        self._since, self._recent = self._newest_revision(), None
         self.follow_setting()
+        if self._settings().get(EVENT_LEASE):
+            self._recent = RecentMessages(self._since)
 
     def follow_setting(self) -> None:
-        """Publish what the present setting asks for."""
-        letters = self._setting().replace("A", ALL)
-        self._by_key = "K" in letters
-        self._by_event = "E" in letters
-        if self._publish is None:
-            self._effects.listen(self, 0)
-            return
-        kinds = sum({KINDS.get(letter, 0) for letter in letters}) if self._by_key or self._by_event else 0
-        self._effects.listen(self, SETTINGS_CHANGED | kinds, for_clients=True)
+        """Use the present setting. Under a lease, it changes only at its place among the effects."""
+        if self._recent is None:
+            self._own = self._configured()
+            self._use(self._settings().get(SETTING, 0))
 
-    def start(self, publish: Callable[[list[tuple[int, bytes, bytes]]], None]) -> None:
-        """Call `publish` with the messages from now on: kind, channel and text of each one. Used for the
-        first subscriber."""
-        self._publish = publish
-        self.follow_setting()
+    def _use(self, replicated: int) -> None:
+        letters = _letters(replicated, self._own)
+        self._events, self._by_key, self._by_event = _kinds(letters), "K" in letters, "E" in letters
+        self._mark = _EVENT_CURSOR + (0 if replicated else to_number(letters)) * _COUNTS
 
-    def stop(self) -> None:
-        """Publish nothing more. Used when there are no subscribers, so that notifications cost nothing."""
-        self._publish = None
-        self.follow_setting()
+    def kept_kinds(self, replicated: int) -> int:
+        """See `Effects.kept_kinds`."""
+        return MESSAGE | SHARD_MESSAGE | _kinds(_letters(replicated, self._own))
 
-    def on_effects(self, effects: Sequence[KeyEffect]) -> None:
-        """Publish events."""
-        publish = self._publish
-        if publish is None:
-            return  # Another listener has just disconnected the last subscriber.
-        messages: list[tuple[int, bytes, bytes]] = []
-        first_revision = self._effects.first_new_revision
+    def wanted(self, *, has_subscribers: bool) -> int:
+        """Return the kinds of effects that `messages_of` needs next."""
+        is_used = has_subscribers or self._recent is not None
+        return KEEPING_CHANGED | (SETTINGS_CHANGED | MESSAGE | SHARD_MESSAGE | self._events if is_used else 0)
+
+    def messages_of(self, effects: Sequence[Effect], *, has_subscribers: bool) -> list[Message]:
+        """Return the published messages and the notifications of the next effects, in log order."""
+        messages: list[Message] = []
+        kept = 0
         for effect in effects:
-            if effect.kind == SETTINGS_CHANGED:
+            if isinstance(effect, Message):
+                messages.append(effect)
+            elif effect.kind & self._events and (has_subscribers or self._recent is not None):
+                event, key, database = effect.event.encode(), effect.key, effect.database
+                if self._by_key:
+                    channel = b"__keyspace@%d__:%s" % (database, key)
+                    messages.append(Message(MESSAGE, channel, event, effect.revision))
+                if self._by_event:
+                    channel = b"__keyevent@%d__:%s" % (database, event)
+                    messages.append(Message(MESSAGE, channel, key, effect.revision))
+            elif effect.kind == SETTINGS_CHANGED:
                 self.follow_setting()
-                continue
-            if effect.revision < first_revision:
-                continue
-            event = effect.event.encode()
-            if self._by_key:
-                messages.append((MESSAGE, b"__keyspace@%d__:%s" % (effect.database, effect.key), event))
-            if self._by_event:
-                messages.append((MESSAGE, b"__keyevent@%d__:%s" % (effect.database, event), effect.key))
-        publish(messages)
+            elif effect.kind == KEEPING_CHANGED and effect.revision > self._since:
+                self._keep(messages[kept:])
+                kept = len(messages)
+                self._change_keeping(effect)
+        self._keep(messages[kept:])
+        return messages
 
-    def on_effects_missed(self) -> None:
-        """Follow the setting, which may have changed. `Subscriptions` disconnects the subscribers."""
-        self.follow_setting()
+    def _keep(self, messages: list[Message]) -> None:
+        if self._recent is not None:
+            self._recent.add(messages)
+
+    def _change_keeping(self, effect: KeyEffect) -> None:
+        if not effect.key:
+            self._recent = None
+            return
+        self._recent = self._recent or RecentMessages(effect.revision)
+        self._recent.advance(effect.revision)
+        self._use(int(effect.key))
+
+    def tick(self, revision: int) -> None:
+        """See `RecentMessages.tick`."""
+        if self._recent is not None:
+            self._recent.tick(revision)
+
+    @property
+    def cursor(self) -> Cursor:
+        """The event cursor behind all messages so far."""
+        assert self._recent is not None, "only kept events have cursors"
+        revision, count = self._recent.cursor
+        return revision, self._mark + min(count, _COUNTS - 1)
+
+    def after(self, cursor: Cursor) -> list[Message] | None:
+        """Return the messages after an event cursor. None: some may be missing."""
+        setting, count = divmod(cursor[1] - _EVENT_CURSOR, _COUNTS)
+        if self._recent is None or setting not in (0, to_number(self._own)):
+            return None
+        return self._recent.after((cursor[0], NUMBER_MAX if count == _COUNTS - 1 else count))

@@ -38,9 +38,13 @@ class RecentMessages:
         while self._bytes > BYTES_MAX:
             self._drop_first()
 
-    def tick(self, revision: int) -> None:
-        """Note that all messages up to a revision have passed. Call this once a second."""
+    def advance(self, revision: int) -> None:
+        """Note that all messages up to a revision have passed."""
         self.cursor = max(self.cursor, (revision, NUMBER_MAX))
+
+    def tick(self, revision: int) -> None:
+        """Advance, and drop old messages. Call this once a second."""
+        self.advance(revision)
         self._by_second.append(self.cursor)
         if len(self._by_second) > KEPT_S:
             old = self._by_second.popleft()

@@ -16,13 +16,18 @@ from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
-from respraft.engine.effect_types import Message
+from respraft.engine.effect_types import Effect, Message
 from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
 from respraft.engine.patterns import Patterns
 from respraft.node.interface import EffectReceiver
 from respraft.proxy.wire import Cursor, Name
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
+from respraft.server.pubsub.keyspace_notifications import (
+    KeyspaceNotifications,
+    is_event_cursor,
+    may_get_notifications,
+)
 from respraft.server.pubsub.recent_messages import MESSAGE_BYTES, RecentMessages
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, RemoteSubscribers
 from respraft.server.runtime.bus import Send
@@ -125,6 +130,7 @@ class Subscriptions(EffectReceiver):
         call_soon: Callable[[Callable[[], None]], object],
         when_used: Callable[[bool], None],
         warn: Callable[[str], None],
+        notifications: KeyspaceNotifications | None = None,
     ) -> None:
         """Begin without subscribers. Messages are only collected while there are some, or for proxies.
 
@@ -135,7 +141,11 @@ class Subscriptions(EffectReceiver):
             call_soon: Runs a function in the next pass of the event loop.
             when_used: Is told when there is a first subscriber, and when there is none any more.
             warn: Logs a sentence.
+            notifications: Makes the keyspace notifications. None: there are none.
         """
+        self.notifications: Final = notifications or KeyspaceNotifications()
+        self.event_subscribers: Final[dict[Subscriber, set[Name]]] = {}
+        """The proxied clients that may get keyspace notifications, with these subscriptions."""
         self.channels: Final = Names(CHANNEL)
         self.patterns: Final = Names(PATTERN)
         self.shard_channels: Final = Names(SHARD_CHANNEL)
@@ -158,6 +168,8 @@ class Subscriptions(EffectReceiver):
         """Each proxied connection adds a list here, which gets the subscriptions that begin or end."""
         self._recent: RecentMessages | None = None
         self._newest_revision: Callable[[], int] = int
+        self._listens_to = 0
+        self._listen()
 
     def count(self, client: Subscriber, names: Names) -> int:
         """Return how many subscriptions a client has, as SUBSCRIBE counts them."""
@@ -334,14 +346,17 @@ class Subscriptions(EffectReceiver):
                 if not self._output_limits.send(client, data):
                     break
 
-    def on_effects(self, effects: Sequence[Message]) -> None:
-        """Send the messages of a portion."""
+    def on_effects(self, effects: Sequence[Effect]) -> None:
+        """Send the messages and keyspace notifications of a portion."""
         if self._recent is not None:
-            self._recent.add(effects)
+            self._recent.add([each for each in effects if isinstance(each, Message)])
+        messages = self.notifications.messages_of(effects, has_subscribers=self.is_used)
+        if self._wanted() != self._listens_to:
+            self._listen()
         if not self.is_used:
             return
         first = self._effects.first_new_revision
-        self.publish([(each.kind, each.channel, each.text) for each in effects if each.revision >= first])
+        self.publish([(each.kind, each.channel, each.text) for each in messages if each.revision >= first])
 
     def on_effects_missed(self) -> None:
         """Disconnect all subscribers. So they know that they may have missed messages."""
@@ -353,6 +368,13 @@ class Subscriptions(EffectReceiver):
         self._drop_late()
         if self._recent is not None:
             self._recent = RecentMessages(self._newest_revision())
+        self.notifications.restart()
+        self._listen()
+
+    def follow_setting(self) -> None:
+        """Publish the keyspace notifications that the present setting asks for."""
+        self.notifications.follow_setting()
+        self._listen()
 
     # -- For proxies ---------------------------------------------------------------------------------
 
@@ -370,18 +392,29 @@ class Subscriptions(EffectReceiver):
         def delivered(_reply: object) -> None:
             if self._recent is not None:
                 self._recent.tick(revision)
+            self.notifications.tick(revision)
             then()
 
         self._effects.when_delivered().when_resolved(delivered)
 
+    def needs_events(self, client: Subscriber, names: Names, wanted: Iterable[bytes]) -> bool:
+        """Tell whether a client could resume these subscriptions only under an event lease."""
+        if client not in self.journals or names is self.shard_channels:
+            return False
+        return any(may_get_notifications(name, is_pattern=names is self.patterns) for name in wanted)
+
     def cursor_of(self, client: Subscriber) -> Cursor | None:
         """Return up to where a client has got all its messages, and no later ones. None: nowhere."""
         is_late = bool(self._late) and client in self.patterns.by_client
-        return None if self._recent is None or is_late else self._recent.cursor
+        if self._recent is None or is_late:
+            return None
+        has_events = client in self.event_subscribers and self.notifications.is_keeping
+        return self.notifications.cursor if has_events else self._recent.cursor
 
     def resume(self, client: Subscriber, names: list[Name], cursor: Cursor) -> bool:
         """Subscribe a client, and send it the messages after a cursor. Tell whether that was possible."""
-        missed = None if self._recent is None else self._recent.after(cursor)
+        history = self.notifications if is_event_cursor(cursor) else self._recent
+        missed = None if history is None else history.after(cursor)
         if missed is None or (self._late and any(kind == PATTERN for kind, _ in names)):
             return False
         patterns = Patterns()
@@ -423,18 +456,29 @@ class Subscriptions(EffectReceiver):
 
     def _update(self, client: Subscriber, names: Names, name: bytes) -> None:
         """A subscription has begun or ended."""
+        has_begun = name in names.by_client.get(client, ())
         if client in self.journals:
-            self.journals[client].append(((names.kind, name), name in names.by_client.get(client, ())))
+            self.journals[client].append(((names.kind, name), has_begun))
+        if has_begun and self.needs_events(client, names, [name]):
+            self.event_subscribers.setdefault(client, set()).add((names.kind, name))
+        elif client in self.event_subscribers:
+            self.event_subscribers[client].discard((names.kind, name))
+            if not self.event_subscribers[client]:
+                del self.event_subscribers[client]
         self.remote.changed(names.kind, name)
         used = any(each.by_name for each in self._kinds())
         if used != self.is_used:
             self.is_used = used
-            self._listen()
+            self.follow_setting()
             self._when_used(used)
 
+    def _wanted(self) -> int:
+        for_proxies = 0 if self._recent is None else MESSAGE | SHARD_MESSAGE
+        return for_proxies | self.notifications.wanted(has_subscribers=self.is_used)
+
     def _listen(self) -> None:
-        is_wanted = self.is_used or self._recent is not None
-        self._effects.listen(self, MESSAGE | SHARD_MESSAGE if is_wanted else 0, for_clients=self.is_used)
+        self._listens_to = self._wanted()
+        self._effects.listen(self, self._listens_to, for_clients=self.is_used, unfiltered=True)
 
 
 _Outgoing: TypeAlias = defaultdict[Subscriber, list[bytes]]

@@ -66,7 +66,7 @@ class EffectQueue:
         self._on_awaited = on_awaited
         self.awaited = 0
         """The kinds of effects that clients of this node wait for."""
-        self._listeners: dict[EffectReceiver, tuple[int, bool]] = {}
+        self._listeners: dict[EffectReceiver, tuple[int, bool, bool]] = {}
         self._queue: deque[Any] = deque()  # Effects and packs.
         self._packs = 0  # In the queue.
         self._queued_total = 0
@@ -79,7 +79,9 @@ class EffectQueue:
         """Effects with a lower revision may have been delivered before this process started."""
         return self._first_new_revision()
 
-    def listen(self, listener: EffectReceiver, kinds: int, *, for_clients: bool = False) -> None:
+    def listen(
+        self, listener: EffectReceiver, kinds: int, *, for_clients: bool = False, unfiltered: bool = False
+    ) -> None:
         """Deliver effects of these kinds to `listener` from now on.
 
         Args:
@@ -87,13 +89,14 @@ class EffectQueue:
             kinds: 0: deliver no more.
             for_clients: Clients wait for these effects, so they should come soon
                 (`server/cluster/commit_hints.py`).
+            unfiltered: It gets the whole of each portion that has such an effect, which may change its kinds.
         """
         if kinds:
-            self._listeners[listener] = kinds, for_clients
+            self._listeners[listener] = kinds, for_clients, unfiltered
         else:
             self._listeners.pop(listener, None)
         wanted = self.awaited = 0
-        for each, is_awaited in self._listeners.values():
+        for each, is_awaited, _ in self._listeners.values():
             wanted |= each
             if is_awaited:
                 self.awaited |= each
@@ -177,7 +180,7 @@ class EffectQueue:
         else:
             while len(portion) < PORTION and type(queue[0]) is not PackedEffects:
                 portion.append(queue.popleft())
-        for listener, (kinds, _) in list(self._listeners.items()):
+        for listener, (kinds, _, unfiltered) in list(self._listeners.items()):
             effects = [effect for effect in portion if effect.kind & kinds]
             if effects:
-                listener.on_effects(effects)
+                listener.on_effects(portion if unfiltered else effects)

@@ -230,9 +230,7 @@ def test_a_subscriber_is_closed_if_no_node_has_its_messages(at):
     assert client.read() == CLOSED
 
 
-@pytest.mark.parametrize(
-    "line", ["MONITOR", "CLIENT TRACKING ON", "SUBSCRIBE __keyevent@0__:expired", "PSUBSCRIBE __key*__:*"]
-)
+@pytest.mark.parametrize("line", ["MONITOR", "CLIENT TRACKING ON", "SUBSCRIBE __redis__:invalidate"])
 def test_what_only_one_node_knows_is_closed(at, line):
     client = at.connect("HELLO 3", line)
     at.move()

@@ -69,6 +69,7 @@ DEFAULT_SETTINGS: Final = [
         # Redis has no long commands and no RAFT.WATCH, and has letters for keyspace notifications.
         if name
         not in (
+            "event-lease",
             "long-command-timeout",
             "quarantine-time",
             "watch-history-max-revisions",

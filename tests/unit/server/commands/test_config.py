@@ -8,7 +8,7 @@ import pytest
 
 from respraft.commands.internal import REPLICATED
 from respraft.compat import at_level
-from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT
+from respraft.keyspace.settings import DEFAULTS, EVENT_LEASE, LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import busy
 from respraft.resp.replies import encode
@@ -164,7 +164,7 @@ def test_replies_are_those_of_redis() -> None:
 
 @pytest.mark.requires_tool(REFERENCE)
 def test_defaults_are_those_of_redis() -> None:
-    assert {*REPLICATED, KEY_EVENTS} == DEFAULTS.keys()
+    assert {*REPLICATED, KEY_EVENTS, EVENT_LEASE} == DEFAULTS.keys()
     with reference(REFERENCE) as redis:
         for name in OF_REDIS:
             line = b"CONFIG GET " + name.encode()

@@ -4,7 +4,15 @@ import pytest
 
 from respraft.config import KEY_EVENT_LETTERS, ClientConfig
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import EXPIRED_EVENT, HASH_EVENT, SETTINGS_CHANGED, STRING_EVENT
+from respraft.engine.effects import (
+    EXPIRED_EVENT,
+    HASH_EVENT,
+    KEEPING_CHANGED,
+    MESSAGE,
+    SETTINGS_CHANGED,
+    SHARD_MESSAGE,
+    STRING_EVENT,
+)
 from respraft.server.pubsub.keyspace_notifications import (
     FORMS,
     KINDS,
@@ -14,7 +22,10 @@ from respraft.server.pubsub.keyspace_notifications import (
     present_setting,
     to_number,
 )
+from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.effect_queue import EffectQueue
+from tests.support.subscriber import SubscriberOfAll
+from tests.unit.server.commands.fakes import ignore, make_output_limits
 
 
 class Server:
@@ -22,18 +33,23 @@ class Server:
 
     def __init__(self, setting: str, inherited_index: int = 0) -> None:
         self.wanted = 0
-        self.published: list[tuple[bytes, bytes]] = []
         self.queue = EffectQueue(
             want=self.want,
             call_soon=lambda callback: callback(),
             first_new_revision=lambda: inherited_index + 1 << 20,
         )
         self.setting = setting
-        self.events = KeyspaceNotifications(lambda: self.setting, self.queue)
-        self.events.start(self.publish)
-
-    def publish(self, messages: list[tuple[int, bytes, bytes]]) -> None:
-        self.published += [(channel, text) for _, channel, text in messages]
+        self.subscriptions = Subscriptions(
+            self.queue,
+            make_output_limits(),
+            send=ignore,
+            call_soon=ignore,
+            when_used=ignore,
+            warn=ignore,
+            notifications=KeyspaceNotifications(configured=lambda: self.setting),
+        )
+        self.subscriber = SubscriberOfAll(self.subscriptions)
+        self.published = self.subscriber.messages
 
     def want(self, kinds: int) -> None:
         self.wanted = kinds
@@ -64,14 +80,14 @@ def test_a_snapshot_can_change_the_setting() -> None:
 
 @pytest.mark.parametrize("setting", ["", "A", "K", "KEm"])
 def test_a_setting_without_events_or_without_channels_costs_nothing(setting: str) -> None:
-    assert Server(setting).wanted == SETTINGS_CHANGED
+    assert Server(setting).wanted == SETTINGS_CHANGED | KEEPING_CHANGED | MESSAGE | SHARD_MESSAGE
 
 
 def test_events_cost_nothing_when_the_last_subscriber_has_gone() -> None:
     server = Server("KEA")
-    assert server.wanted != 0
-    server.events.stop()
-    assert server.wanted == 0
+    assert server.wanted & STRING_EVENT
+    server.subscriptions.forget(server.subscriber)
+    assert server.wanted == KEEPING_CHANGED
 
 
 def test_events_of_entries_from_before_the_start_are_not_published_again() -> None:
