@@ -232,6 +232,8 @@ class Compat:
         (`ReplyError.refuses_whole`)."""
         self.detects_silence: Final = level >= 7
         """Followers give up a silent leader before their election timeout (`raft/silence.py`)."""
+        self.serves_default_drivers: Final = level >= 7
+        """All nodes have version 1 of `proxy/wire.py`: they answer PING, carry fences and resume tracking."""
         self.reports_critical_disks: Final = level >= 7
         """There is SHORTAGE CRITICAL (`engine/disk_full.py`)."""
         self.keeps_events: Final = level >= 7

@@ -1,13 +1,15 @@
 """One client of a proxy, and its links to one node after the other. The package docstring has the rules."""
 
 import asyncio
+import math
 from typing import Any, Final, Protocol, cast
 
 from respraft.proxy import wire
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.probe import SILENCE_S, Health, Node
+from respraft.proxy.probe import Health, Node
+from respraft.proxy.pulse import BYTES_PER_S, PING_S, PING_S_MAX, Pulse
 from respraft.proxy.stream import Stream
 from respraft.proxy.wire import Cause
 
@@ -18,7 +20,8 @@ UNREAD_BYTES_MAX: Final = 4 << 20
 """A link is not read while its client has more unread replies. So the node's limits for output apply."""
 
 SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
-"""A link that owes a frame for so long is replaced, even if its node answers the probe."""
+"""A link that owes a frame for so long is replaced, even if it takes no PING or its connection is closed by
+that."""
 
 BUSY_S: Final = 5.0
 """A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are
@@ -49,6 +52,14 @@ class Owner(Protocol):
     nodes: Nodes
     unlinked: dict["Connection", None]
     """They call `link` at the next tick."""
+    awaiting: dict["Connection", None]
+    """They call `watch` at each quick tick."""
+
+    def awaits(self, connection: "Connection") -> None: ...
+
+    def may_ping(self) -> bool: ...
+
+    def found_dead_link(self, node: Node) -> None: ...
 
     def admit(self, connection: "Connection") -> bool: ...
 
@@ -91,6 +102,9 @@ class Connection(asyncio.Protocol):
 
         # Since the last progress.
         self._stalled_s: float | None = None
+        self._awaited_s = 0.0  # Since when the next reply is awaited from the present link.
+        self._dwells = False  # It will not come soon.
+        self._dead_links = 0
         self._avoided: set[Node] = set()
         self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
         self._carried: set[tuple[Node, int]] = set()  # They have got unanswered bytes, with their `failures`.
@@ -104,8 +118,8 @@ class Connection(asyncio.Protocol):
         self._is_served = False  # It has made progress.
         self._frames = 0
         self._granted = -1  # -1: it takes nothing yet.
-        self._received_s = 0.0
-        self._heard_s = 0.0  # The same, or since when it owes a frame.
+        self._pulse: Pulse | None = None
+        self._heard_s = 0.0  # Of its last bytes, or since when it owes a frame.
         self._reads_link = True
         self._has_sent_end = False
 
@@ -132,6 +146,8 @@ class Connection(asyncio.Protocol):
         if kept.start == kept.end:
             self._heard_s = now_s
             self._refresh_seen()
+        if kept.start == kept.end or self._dwells:
+            self._await(now_s)
         kept.add(data, now_s)
         self._send(now_s)
         self._regulate()
@@ -199,6 +215,9 @@ class Connection(asyncio.Protocol):
                 if reads_link != self._reads_link:
                     self._reads_link, self._heard_s = reads_link, self._now_s()
                     _set_reading(stream.transport, reads_link)
+                    if self._pulse is not None:
+                        self._pulse.heard(self._heard_s)
+                        self._await(self._heard_s)
         change, self.held_bytes = held - self.held_bytes, held
         if change:
             self._proxy.weigh(change)
@@ -206,7 +225,9 @@ class Connection(asyncio.Protocol):
     # -- The link ------------------------------------------------------------------------------------
 
     def on_open(self, transport: asyncio.Transport) -> None:
+        assert self._pulse is not None, "it has a link"
         self._heard_s = self._now_s()
+        self._pulse.opened(self._heard_s)
         kept = self._kept
         hello = wire.Hello(
             proxy=self._proxy.id,
@@ -223,6 +244,7 @@ class Connection(asyncio.Protocol):
             cursor=self._cursor if self._names else None,
             worked=self._worked,
             sent=self._ever_sent,
+            version=wire.VERSION,
         )
         transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(hello)))
         if not self._resumes:
@@ -231,15 +253,21 @@ class Connection(asyncio.Protocol):
         self._regulate()
 
     def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
-        self._heard_s = self._received_s = now_s = self._now_s()
+        assert self._pulse is not None, "it has a link"
+        self._heard_s = now_s = self._now_s()
+        self._pulse.heard(now_s)
         all_flags = 0
         for (flags, size, news_size, answered, offset, position, granted, seen), body in frames:
+            if flags & wire.PONG:  # Bytes that it has not got yet may end the dwelling.
+                self._dwells = flags & wire.DWELLS != 0 and offset == self._kept.sent
+                continue
             news = wire.decode_news(body[size - news_size :]) if news_size else None
             if size > news_size and self._client is not None:
                 self._client.write(body[: size - news_size] if news_size else body)
                 self._unread = self._client.get_write_buffer_size()
             if answered > self._answered:
                 self._answered, self._answered_s = answered, now_s
+                self._await(now_s)
                 self._note_progress()
             elif flags & wire.SERVED:
                 self._note_progress()
@@ -304,10 +332,15 @@ class Connection(asyncio.Protocol):
             self._kept.rewind()  # Its node has survived these bytes.
             self._move(avoids=True)
 
+    def _await(self, now_s: float) -> None:
+        """Begin the wait for the next reply."""
+        self._awaited_s, self._dwells = now_s, False
+        self._proxy.awaits(self)
+
     def _note_progress(self) -> None:
         self._stalled_s = None
         if not self._is_served:
-            self._is_served = True
+            self._is_served, self._dead_links = True, 0
             self._avoided.clear()
             self._lacking.clear()
             self._carried.clear()
@@ -367,40 +400,85 @@ class Connection(asyncio.Protocol):
             self._resumes, self._is_served = self._ever_sent > 0, False
             node.links += 1
             self._epoch += 1
-            self._stream = Stream(self)
+            self._stream, self._pulse = Stream(self), Pulse(node, self._heard_s)
+            self._await(self._heard_s)
             proxy.host.connect(node.address, self._stream)
 
-    def review(self, failed: set[Node], far: set[Node]) -> None:
-        """Leave a failed node or a silent link. Leave a far node if nothing is under way."""
-        node, now_s = self.node, self._now_s()
+    def watch(self, now_s: float, read_s: float) -> float:
+        """Try a silent link, and replace a dead one. Return for how long the node has kept it waiting.
+
+        What has arrived until `read_s` has been read.
+        """
+        node, pulse, kept = self.node, self._pulse, self._kept
+        expects = (kept.start < kept.end and not self._dwells) or (self._waits and not self._frames)
+        owed_s = math.inf if pulse is None else pulse.owed_s
+        if self.cause is not None or not self._reads_link or not (expects or owed_s < math.inf):
+            self._proxy.awaiting.pop(self, None)
+            return 0.0
+        waited_s = now_s - (self._awaited_s if expects else owed_s)
+        if node is None or pulse is None or waited_s < PING_S:
+            return waited_s
+        if owed_s == math.inf:
+            pause_s = min(max(PING_S + node.distance_s, waited_s / 4), PING_S_MAX)
+            if now_s - max(pulse.heard_s, self._awaited_s) >= pause_s and self._proxy.may_ping():
+                self._ping(now_s)
+        elif not self._is_fragile and pulse.is_dead(read_s, self._patience_s(node)):
+            self._dead_links += 1
+            if not pulse.has_heard:
+                node.unopened_s = now_s
+            self._proxy.found_dead_link(node)
+            self._move(avoids=not pulse.has_heard)
+        return waited_s
+
+    def _patience_s(self, node: Node) -> float:
+        """Return how long the link may be silent. Links that die in a row are probably only slow."""
+        ahead_s = min(self._kept.sent - self._kept.start, wire.WINDOW_BYTES) / BYTES_PER_S
+        return (node.patience_s + node.distance_s + ahead_s) * (1 + self._dead_links)
+
+    def _ping(self, now_s: float) -> None:
+        node, pulse = self.node, self._pulse
+        if node is not None and pulse is not None and node.is_upgraded and pulse.owed_s == math.inf:
+            pulse.owed_s = now_s
+            self._write(self._frame(wire.PING, b""))
+            self._proxy.awaits(self)
+
+    def review(self, now_s: float, heard_s: float) -> bool:
+        """Leave a failed or far node, and try a link that is silent since `heard_s`. Return `_waits`."""
+        node, proxy, waits = self.node, self._proxy, self._waits
         if self._unread:
             self.resume_writing()
         if node is None or self.cause is not None:
-            return
-        is_open = self._stream is not None and self._stream.transport is not None  # The host times the rest.
-        is_owed = is_open and self._reads_link and (self._waits or not self._frames)
-        if self._history != self._proxy.nodes.history and self._ever_sent:
+            return waits
+        is_open = self._stream is not None and self._stream.transport is not None
+        is_owed = is_open and self._reads_link and (waits or not self._frames)
+        if is_owed and self._heard_s < heard_s:
+            self._ping(now_s)
+        if self._history != proxy.nodes.history and self._ever_sent:
             self.close(Cause.HISTORY)
-        elif node in failed and not self._bears_with(node, now_s):
+        elif node in proxy.nodes.failed and not self._bears_with(node, now_s):
             self._move(avoids=False)
         elif is_owed and now_s - self._heard_s >= SILENT_LINK_S and node.status is not None:
             self._move(avoids=True)
-        elif node in far and self._frames and not self._waits:
+        elif node in proxy.nodes.far and self._frames and not waits:
             self._move(avoids=False)
-        elif self._reads_link and (node.health in (Health.ELECTING, Health.USELESS) or not self._frames):
+        elif self._reads_link and (node.health in (Health.AILING, Health.USELESS) or not self._frames):
             self._times_out()
         elif self._is_served:
             self._stalled_s = None
+        return waits
 
     def _bears_with(self, node: Node, now_s: float) -> bool:
         """Tell whether to stay with a node that others leave."""
-        is_recent = now_s - node.health_since_s < BUSY_S
+        is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
         if self._is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES:
             return node.is_usable or is_recent
-        if node.status is not None or not self._frames:
+        has_moved = is_recent and any(each is not node for each, _ in self._carried)
+        if status is not None and not node.is_overdue:
+            return has_moved and status.waits_for_disk  # All disks may be slow.
+        if not self._frames or self._pulse is None:
             return False
         # A large value may fill the network, so that the probe waits.
-        return now_s - self._received_s < SILENCE_S or (is_recent and bool(self._carried))
+        return has_moved or now_s - self._pulse.heard_s < node.patience_s
 
     def _died(self) -> list[Node]:
         """Return the nodes that have failed while they had the next command, once for each time."""
@@ -427,7 +505,7 @@ class Connection(asyncio.Protocol):
         if self._stream is not None and self.node is not None:
             self._stream.close()
             self.node.links -= 1
-        self.node = self._stream = None
+        self.node = self._stream = self._pulse = None
         self._frames, self._granted, self._reads_link, self._has_sent_end = 0, -1, True, False
         self._kept.rewind()
 

@@ -1,12 +1,13 @@
 """The members of the cluster as a proxy sees them, and the choice among them, which is never unsafe."""
 
 import logging
+import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 from respraft.proxy.histories import first_choice, next_choice
 from respraft.proxy.host import Host
-from respraft.proxy.probe import FIRST_ANSWERS, OLDER_NODE, Health, Node
+from respraft.proxy.probe import FIRST_ANSWERS, OLDER_NODE, OVERDUE_S, Health, Node
 from respraft.proxy.wire import Status
 
 NEAR_S: Final = 0.001
@@ -16,7 +17,18 @@ COMPARE_S: Final = 0.2
 """The first choice waits so long for the answers of all nodes."""
 
 ELECTION_S: Final = 0.3
-"""A node is left if it has been without a leader for so long, and another one has a leader."""
+QUICK_ELECTION_S: Final = 0.05
+"""A node is left if it has been ailing for so long, and another one is well. The second time is for nodes
+with a silence timeout."""
+
+TROUBLE_S: Final = 0.2
+LISTENING_S: Final = 0.5
+SLOW_S: Final = 1.0
+IDLE_S: Final = 5.0
+"""Pauses between two questions to a node (`Nodes._pause_s`)."""
+
+UNOPENED_S: Final = 30.0
+"""New links avoid a node for so long after one of them has not got through."""
 
 RETURN_S: Final = 10.0
 """The proxy goes to a nearer node when that has been ready for so long."""
@@ -29,6 +41,9 @@ class Nodes:
         """`changed` is called when connections may have to move, or can."""
         self.current: Node | None = None
         """Gets the new links."""
+        self.failed: set[Node] = set()
+        self.far: set[Node] = set()
+        """Connections leave the failed nodes, and the far ones if nothing is under way."""
         self.history = 0
         """`Status.history` of the nodes in use."""
         self.refusal = ""
@@ -42,20 +57,38 @@ class Nodes:
         self._served: set[int] = set()  # The ids of the nodes that have been ready in the cluster in use.
         self._next, self._next_s = 0, 0.0  # The last choice of a cluster, and since when it stands.
         self._led_s = host.now_s()  # When the cluster in use last seemed to have a leader.
+        self._term, self._term_s = 0, 0.0  # The newest one that has a leader, and since when that is known.
 
     def __iter__(self) -> Iterator[Node]:
         return iter(list(self._nodes.values()))
 
-    def tick(self) -> None:
-        current = self.current
-        is_urgent = current is None or any(
-            node.health != Health.GOOD for node in self if node.links or node is current
+    def tick(self, *, lag_s: float = 0.0, waited_s: float = math.inf, listens: bool = False) -> None:
+        """Ask the nodes, and judge them.
+
+        Args:
+            lag_s: This process has stood still for so long, so answers may be unread.
+            waited_s: The shortest wait among the replies that are overdue.
+            listens: Clients are blocked, or wait for messages.
+        """
+        current, read_s = self.current, self._host.now_s() - lag_s
+        in_trouble = current is None or any(
+            node.health != Health.GOOD or node.is_overdue for node in self if node.links or node is current
         )
         for node in self:
-            node.tick(is_urgent=is_urgent)
+            node.tick(self._pause_s(node, waited_s, in_trouble=in_trouble, listens=listens), read_s)
             if not (node.is_given or node.links or node is self.current or node.address in self._members):
                 self._nodes.pop(node.address).close()
         self._review()
+
+    def _pause_s(self, node: Node, waited_s: float, *, in_trouble: bool, listens: bool) -> float:
+        """Thousands of proxies may ask a node, so each hurries only while that helps a client."""
+        if not node.version or node.status is None:  # It tells of no change by itself.
+            return TROUBLE_S if in_trouble or node.links else SLOW_S
+        if waited_s < math.inf and (in_trouble or node.links):
+            return min(max(OVERDUE_S, waited_s / 8), LISTENING_S)
+        if in_trouble:
+            return TROUBLE_S if listens else SLOW_S
+        return LISTENING_S if listens and node.links else IDLE_S
 
     def problems(self) -> str:
         """Say why there is no node to use."""
@@ -64,24 +97,37 @@ class Nodes:
 
     def pick(self, avoided: Collection[Node]) -> Node | None:
         """Return the node for a link. It is an avoided one only if no other is usable."""
-        if self.current not in avoided:
-            return self.current
-        return self._best([node for node in self if node not in avoided]) or self.current
+        current, since_s = self.current, self._host.now_s() - UNOPENED_S
+        if current is None or (current not in avoided and current.unopened_s < since_s):
+            return current
+        others = [node for node in self if node not in avoided]
+        open_ones = [node for node in others if node.unopened_s < since_s and node.health == Health.GOOD]
+        return self._best(open_ones or others) or current
 
-    def should_leave(self, node: Node) -> bool:
+    def _should_leave(self, node: Node) -> bool:
         """Tell whether a node has failed, and another one has not."""
-        if node.health == Health.ELECTING:
-            since_s = node.health_since_s + ELECTION_S
-            return node.heard_s >= since_s and any(
-                other.health == Health.GOOD and other.heard_s >= since_s for other in self
+        if node.health == Health.AILING:
+            well = [other for other in self if other.health == Health.GOOD and not other.is_overdue]
+            heard_s = max([other.heard_s for other in well], default=-math.inf)
+            if not node.is_quick:
+                return min(node.heard_s, heard_s) >= node.health_since_s + ELECTION_S
+            if node.is_late:  # One command may stall all nodes.
+                return heard_s >= node.owed_s + node.patience_s / 2
+            is_due = (
+                self._host.now_s()
+                >= max(node.health_since_s, self._term_s) + QUICK_ELECTION_S + node.distance_s
             )
+            return is_due and (heard_s >= node.health_since_s or (bool(well) and self._is_outdated(node)))
         return node.health != Health.GOOD and any(other.health < node.health for other in self)
 
-    def is_nearer(self, node: Node, other: Node) -> bool:
+    def _is_nearer(self, node: Node, other: Node) -> bool:
         """Tell whether it pays to go to `node` from a working one."""
         since_s = max(node.health_since_s, other.health_since_s)
         is_steady = node.health == Health.GOOD and self._host.now_s() - since_s >= RETURN_S
         return is_steady and node.round_trip_s + NEAR_S < other.round_trip_s
+
+    def _is_outdated(self, node: Node) -> bool:
+        return node.is_quick and node.status is not None and node.status.term < self._term
 
     def _choose_cluster(self) -> str:
         """Set `history`, and learn the members. Return `Choice.doubt`."""
@@ -130,18 +176,25 @@ class Nodes:
         for address in members:
             if address not in self._nodes:
                 self._nodes[address] = Node(address, self._host, self._proxy_id, self._heard, is_given=False)
-                self._nodes[address].tick(is_urgent=True)
+                self._nodes[address].tick(0.0, 0.0)
 
     def _review(self) -> None:
         """Judge all nodes anew, and choose."""
         doubted, self._doubt = self._doubt, self._choose_cluster()
+        term = max([each.term for _, each in self._own() if each.leader], default=0)
+        if term != self._term:
+            self._term, self._term_s = term, self._host.now_s()
         has_changed = False
         for node in self:
             health = self._health_of(node)
             if health != node.health:
                 node.health, node.health_since_s, has_changed = health, self._host.now_s(), True
         before, refusal = self.current, self._refusal()
-        self.current = self._choose()
+        failed = {node for node in self if self._should_leave(node)}
+        has_changed |= failed != self.failed
+        self.failed = failed
+        self.current = current = self._choose()
+        self.far = {node for node in self if current is not None and self._is_nearer(current, node)}
         if self.current is not before or refusal != self.refusal:
             self.refusal, has_changed = refusal, True
             self._log_choice(before)
@@ -157,14 +210,23 @@ class Nodes:
             return Health.USELESS
         if not status.is_ready or node.is_balancer:
             return Health.LAST_RESORT if status.leader else Health.USELESS
-        return Health.GOOD if status.leader else Health.ELECTING
+        return Health.AILING if self._ailment(node, status) else Health.GOOD
+
+    def _ailment(self, node: Node, status: Status) -> str:
+        if not status.leader:
+            return "it has no leader"
+        if node.is_late:
+            return "it does not answer"
+        if status.waits_for_disk:
+            return "it waits for its disk"
+        return "it has missed an election" if self._is_outdated(node) else ""
 
     def _choose(self) -> Node | None:
         current, best = self.current, self._best(list(self))
         if best is None:
             return None
         if current is not None:
-            return best if self.should_leave(current) or self.is_nearer(best, current) else current
+            return best if current in self.failed or self._is_nearer(best, current) else current
         has_all = all(node.answers >= FIRST_ANSWERS or (node.problem and not node.status) for node in self)
         is_due = self.has_served or has_all or self._host.now_s() - best.health_since_s >= COMPARE_S
         return best if is_due else None
@@ -175,6 +237,7 @@ class Nodes:
         if health == Health.USELESS:
             return None
         fit = {node: node.status for node in nodes if node.health == health and node.status is not None}
+        fit = {node: status for node, status in fit.items() if not node.is_overdue} or fit
         given = {status.node for node, status in fit.items() if node.is_given}
         fit = {node: status for node, status in fit.items() if node.is_given or status.node not in given}
         near_s = min(node.round_trip_s for node in fit) + NEAR_S
@@ -201,8 +264,8 @@ class Nodes:
             return "it belongs to another cluster"
         if status.history == self.history != 0 and not self._is_own(status):
             return "it runs on an old copy of its disk, from before the cluster grew"
-        if not status.leader:
-            return "it has no leader"
+        if ailment := self._ailment(node, status):
+            return ailment
         if self._doubt and not self.history:
             return "it may belong to another cluster"
         if node.is_balancer:

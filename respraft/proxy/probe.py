@@ -6,19 +6,28 @@ import math
 from collections.abc import Callable
 from typing import Any, Final
 
+from respraft.compat import at_level
 from respraft.proxy import wire
 from respraft.proxy.host import Host
 from respraft.proxy.stream import Stream
 
-QUICK_S: Final = 0.2
-SLOW_S: Final = 1.0
-"""Between two questions: to a node in use and during a failure, and otherwise."""
+OVERDUE_S: Final = 0.05
+"""The proxy begins to look closely at a reply or an answer that takes so long."""
+
+LATE_S: Final = 0.25
+LATE_S_MAX: Final = 0.5
+"""A node with a silence timeout is *late* if an answer takes so long, besides two round trips. Then others
+are preferred. The longer time counts after a false alarm."""
+
+ALARM_S: Final = 60.0
+"""For so long."""
 
 SILENCE_S: Final = 1.0
 """A node that takes longer to answer counts as failed."""
 
 RECONNECT_S: Final = 5.0
-"""After so long a silence the probe connects anew, because TCP retransmits ever more seldom."""
+"""After so long a silence the probe connects anew, because TCP retransmits ever more seldom. If a node is
+late, it does so at once, and doubles the pause up to this."""
 
 FIRST_ANSWERS: Final = 4
 """So many questions follow each other at once, to measure the distance."""
@@ -30,7 +39,7 @@ class Health(enum.IntEnum):
     """The lower, the better."""
 
     GOOD = 0
-    ELECTING = 1  # Ready, but without a leader.
+    AILING = 1  # Ready, but late, or without the newest leader, or it waits for its disk.
     LAST_RESORT = 2  # It has a leader but is not ready, or its address is that of a load balancer.
     USELESS = 3
 
@@ -48,6 +57,10 @@ class Node:
         self.is_balancer = False
         self.status: wire.Status | None = None
         """None: it does not answer."""
+        self.last_status: wire.Status | None = None
+        self.is_late = False
+        self.owed_s = math.inf
+        """Since when it owes an answer."""
         self.problem = ""
         """Why not; "" before the first result."""
         self.failures = 0
@@ -57,6 +70,12 @@ class Node:
         self.round_trip_s = math.inf
         """The shortest of those, so that load does not count as distance."""
         self.heard_s = -math.inf
+        self.alive_s = -math.inf
+        """When the last question was asked that it has answered."""
+        self.opened = -math.inf, -math.inf
+        """Of the last link that has got through: when it was dialled, and when it got through."""
+        self.unopened_s = -math.inf
+        """When a link has last failed to get through, although the probe worked."""
         self.health = Health.USELESS
         self.health_since_s = host.now_s()
         self.links = 0
@@ -67,22 +86,57 @@ class Node:
         self._asked_s = -math.inf
         self._is_asking = False
         self._failures_before = 0  # When the present connection began.
+        self._failures_heard = 0  # At the last answer.
+        self._reconnect_s = RECONNECT_S
+        self._alarm_s = -math.inf  # Of the last false alarm.
 
     @property
     def is_usable(self) -> bool:
         return self.health < Health.USELESS
 
-    def tick(self, *, is_urgent: bool) -> None:
-        """Ask if it is time, and notice silence."""
-        waited_s = self._host.now_s() - self._asked_s
+    @property
+    def version(self) -> int:
+        return 0 if self.last_status is None else self.last_status.version
+
+    @property
+    def is_quick(self) -> bool:
+        return self.last_status is not None and self.last_status.is_quick
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether all nodes of its cluster have version 1. A link may lead to another one than the probe."""
+        return self.last_status is not None and at_level(self.last_status.level).serves_default_drivers
+
+    @property
+    def distance_s(self) -> float:
+        """What the network adds to each wait."""
+        return min(2 * self.round_trip_s, SILENCE_S)
+
+    @property
+    def patience_s(self) -> float:
+        """How long an answer of this node may take."""
+        if not self.is_quick:
+            return SILENCE_S
+        return (LATE_S_MAX if self._host.now_s() - self._alarm_s < ALARM_S else LATE_S) + self.distance_s
+
+    @property
+    def is_overdue(self) -> bool:
+        return self._host.now_s() - self.owed_s >= OVERDUE_S + self.distance_s
+
+    def tick(self, pause_s: float, read_s: float) -> None:
+        """Ask if the last question is `pause_s` old, and notice silence. All until `read_s` has been read."""
         if not self._is_asking:
-            if waited_s >= (QUICK_S if is_urgent or self.links else SLOW_S):
+            if self._host.now_s() - self._asked_s >= pause_s:
                 self._ask()
-        elif waited_s >= SILENCE_S:
-            if waited_s >= RECONNECT_S:
-                self.close()
-            if self.status is not None or not self.problem:
-                self._fail("it does not answer")
+            return
+        if self.is_quick and not self.is_late and read_s - self.owed_s >= self.patience_s:
+            self.is_late, self._reconnect_s = True, self.patience_s
+        if read_s - self._asked_s >= self._reconnect_s:
+            self._reconnect_s = min(2 * self._reconnect_s, RECONNECT_S)
+            self.close()
+            self._ask()
+        if read_s - self.owed_s >= SILENCE_S and (self.status is not None or not self.problem):
+            self._fail("it does not answer")
 
     def close(self) -> None:
         if self._stream is not None:
@@ -91,6 +145,7 @@ class Node:
 
     def _ask(self) -> None:
         self._asked_s, self._is_asking = self._host.now_s(), True
+        self.owed_s = min(self.owed_s, self._asked_s)
         if self._stream is None:
             self._stream, self._failures_before = Stream(self), self.failures
             self._host.connect(self.address, self._stream)
@@ -104,20 +159,33 @@ class Node:
 
     def on_open(self, transport: asyncio.Transport) -> None:
         self._asked_s = self._host.now_s()
+        if not self.is_late:
+            self.owed_s = self._asked_s
         transport.write(wire.GREETING + self._question)
 
     def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
         for fields, body in frames:
-            self.status, self.heard_s = wire.decode_status(body), self._host.now_s()
-            self.failures = self._failures_before  # It was only busy.
+            self._take(wire.decode_status(body))
             if fields[0] & wire.SERVED:  # Otherwise the node has sent it unasked.
                 took_s = self.heard_s - self._asked_s
                 self.round_trip_s = min(self.round_trip_s, took_s) if self.answers else took_s
-                self._is_asking = False
+                was_busy = self.is_late and took_s >= OVERDUE_S  # Otherwise the old connection was dead.
+                if was_busy and self.heard_s - self.owed_s < LATE_S_MAX + self.distance_s:
+                    self._alarm_s = self.heard_s
+                self._is_asking = self.is_late = False
+                self.alive_s, self.owed_s, self._reconnect_s = self._asked_s, math.inf, RECONNECT_S
                 self.answers += 1
                 if self.answers < FIRST_ANSWERS:
                     self._ask()
             self._heard(self)
+
+    def _take(self, status: wire.Status) -> None:
+        last = self.last_status
+        if last is not None and last.starts == status.starts != 0 and last.node == status.node:
+            self._failures_before = self._failures_heard
+        self.failures = self._failures_heard = self._failures_before  # It was only busy.
+        self.status = self.last_status = status
+        self.heard_s = self._host.now_s()
 
     def on_lost(self, reason: str) -> None:
         has_worked = self.answers >= FIRST_ANSWERS
@@ -125,4 +193,5 @@ class Node:
         if has_worked:  # Perhaps only this connection has ended, as after CLIENT KILL.
             self._ask()
         else:
+            self.owed_s = math.inf
             self._fail(reason)

@@ -1,18 +1,32 @@
 """All connections of a proxy, with their limits and their counters."""
 
 import logging
+import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from respraft.proxy.connection import Connection
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.probe import SILENCE_S, Health
+from respraft.proxy.probe import OVERDUE_S, Health, Node
+from respraft.proxy.pulse import PING_S_MAX
 from respraft.proxy.wire import Cause
 
 TICK_S: Final = 0.1
+QUICK_TICK_S: Final = 0.025
+"""While replies are awaited."""
+
+LOOK_S: Final = 20e-6
+"""Quick ticks are at least so far apart for each connection that they look at."""
+
+PINGS_PER_S: Final = 200
+"""So an overloaded node gets little further work. Clients that dwell may use half of them."""
+
+SUSPICION_S: Final = 1.0
+"""Links seldom die alone. For so long after one has, all others that wait are tried, without that limit."""
 
 REVIEW_S: Final = 0.5
 """All connections are looked at so often, and whenever the health of a node changes."""
@@ -50,10 +64,17 @@ class Proxy:
         self.nodes = Nodes(addresses, host, self.id, self._review)
         self.connections: dict[Connection, None] = {}
         self.unlinked: dict[Connection, None] = {}
+        self.awaiting: dict[Connection, None] = {}
         self.buffered_bytes = 0
         self.counters: Final = Counters()
         self._is_draining = self._is_stopped = False
-        self._ticked_s = self._reviewed_s = host.now_s()
+        self._ticked_s = -math.inf
+        self._due_s = self._reviewed_s = host.now_s()
+        self._ticks = 0  # Only the newest timer counts.
+        self._is_hurried = False
+        self._listeners = 0  # Connections that expect something, as of the last review.
+        self._pings_left = 0.0
+        self._suspected_s = -math.inf
 
     @property
     def waiting(self) -> int:
@@ -61,7 +82,7 @@ class Proxy:
         return len(self.unlinked)
 
     def start(self) -> None:
-        self._tick()
+        self._tick(self._ticks)
 
     def accept(self) -> Connection:
         """Make the protocol object for a new client."""
@@ -90,27 +111,37 @@ class Proxy:
         for node in self.nodes:
             node.close()
 
-    def _tick(self) -> None:
-        if self._is_stopped:
+    def _schedule(self) -> None:
+        self._ticks += 1
+        self._is_hurried = bool(self.awaiting)
+        pause_s = min(max(QUICK_TICK_S, LOOK_S * len(self.awaiting)), TICK_S) if self.awaiting else TICK_S
+        self._due_s = self.host.now_s() + pause_s
+        self.host.call_later(pause_s, partial(self._tick, self._ticks))
+
+    def _tick(self, number: int) -> None:
+        if self._is_stopped or number != self._ticks:
             return
-        self.host.call_later(TICK_S, self._tick)
-        before_s, self._ticked_s = self._ticked_s, self.host.now_s()
-        if self._ticked_s - before_s >= SILENCE_S / 2:  # This process has stood still, so answers are unread.
-            return
-        self.nodes.tick()
-        in_trouble = any(node.links and node.health != Health.GOOD for node in self.nodes)
-        if in_trouble or self._ticked_s - self._reviewed_s >= REVIEW_S:
-            self._review()
-        else:
-            self._link_waiting()
+        now_s, nodes = self.host.now_s(), self.nodes
+        lag_s = max(0.0, now_s - self._due_s)
+        self._schedule()
+        is_whole = now_s - self._ticked_s >= TICK_S - QUICK_TICK_S / 2
+        if is_whole:
+            self._ticked_s, self._pings_left = now_s, PINGS_PER_S * TICK_S
+        waits_s = [connection.watch(now_s, now_s - lag_s) for connection in list(self.awaiting)]
+        waited_s = min([each for each in waits_s if each >= OVERDUE_S], default=math.inf)
+        if is_whole or waited_s < math.inf:
+            nodes.tick(lag_s=lag_s, waited_s=waited_s, listens=self._listeners > 0)
+        if is_whole:
+            in_trouble = any(node.links and node.health != Health.GOOD for node in nodes)
+            if in_trouble or now_s - self._reviewed_s >= REVIEW_S:
+                self._review()
+            else:
+                self._link_waiting()
 
     def _review(self) -> None:
-        self._reviewed_s = self.host.now_s()
-        nodes, current = self.nodes, self.nodes.current
-        failed = {node for node in nodes if nodes.should_leave(node)}
-        far = {node for node in nodes if current is not None and nodes.is_nearer(current, node)}
-        for connection in list(self.connections):
-            connection.review(failed, far)
+        self._reviewed_s = now_s = self.host.now_s()
+        heard_s = max(self._suspected_s, now_s - max(PING_S_MAX, 2 * self._listeners / PINGS_PER_S))
+        self._listeners = sum([connection.review(now_s, heard_s) for connection in list(self.connections)])
         self._link_waiting()
 
     def _link_waiting(self) -> None:
@@ -128,6 +159,21 @@ class Proxy:
         self.counters.accepted += 1
         self.connections[connection] = None
         return True
+
+    def awaits(self, connection: Connection) -> None:
+        self.awaiting[connection] = None
+        if not self._is_hurried:
+            self._schedule()
+
+    def may_ping(self) -> bool:
+        self._pings_left -= 1
+        return self._pings_left >= 0 or self.host.now_s() - self._suspected_s < SUSPICION_S
+
+    def found_dead_link(self, node: Node) -> None:
+        if self.host.now_s() - self._suspected_s >= SUSPICION_S:
+            self._suspected_s, self._reviewed_s = self.host.now_s(), -math.inf
+            text = f"a link to {node.address} is silent, although that node answers. Look at the network"
+            self.host.log(logging.WARNING, text)
 
     def resumed(self) -> None:
         self.counters.resumed += 1

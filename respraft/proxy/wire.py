@@ -9,7 +9,7 @@ the kept offset on, where the command with the kept position begins. It sends no
 So a node never stops reading a link, and acknowledgements pass waiting commands.
 
 A *probe* is a connection that only asks for the node's `Status`. Structs are MessagePack maps, so later
-releases can add fields.
+releases can add fields. Both ends tell their `VERSION`, and the other one uses only what that has.
 """
 
 import enum
@@ -20,6 +20,9 @@ import msgspec
 
 GREETING: Final = b"*respraft-proxy 1\r\n"
 """A protocol error for Redis and for older nodes, so they execute nothing of what follows."""
+
+VERSION: Final = 1
+"""0.6.0 has version 0, which ends with the kind DRAIN and the flag SERVED."""
 
 TO_NODE: Final = struct.Struct("<BLQQQ")
 TO_PROXY: Final = struct.Struct("<BQLQQQQQ")
@@ -37,6 +40,8 @@ END: Final = 6
 """The client has closed its side."""
 DRAIN: Final = 7
 """The proxy stops. Its client still waits for the replies."""
+PING: Final = 8
+"""Asks for a PONG, at any time after HELLO."""
 
 FRAME: Final = 0x80
 """Among all flags, so that no frame begins like a Redis reply."""
@@ -45,6 +50,10 @@ FRAGILE: Final = 2
 """No other node could continue from this frame."""
 SERVED: Final = 4
 """The client waits for its own reasons, as with BLPOP, and not for consensus."""
+PONG: Final = 8
+"""The frame does not count. It has only flags, and as its kept offset the end of the received bytes."""
+DWELLS: Final = 0x10
+"""With PONG: no reply is to be expected soon, and no write is under way."""
 
 WINDOW_BYTES: Final = 1 << 20
 """A node grants so much beyond what it has. A new connection may send as much before the first frame."""
@@ -105,6 +114,7 @@ class Hello(msgspec.Struct, frozen=True):
     """The epoch of the last link that has worked. What a node does to an earlier one concerns nobody."""
     sent: Number = 0
     """Earlier links have got the bytes up to this offset."""
+    version: int = 0
 
 
 class News(msgspec.Struct, omit_defaults=True):
@@ -123,7 +133,7 @@ class News(msgspec.Struct, omit_defaults=True):
 
 
 class Status(msgspec.Struct, frozen=True):
-    """The answer to PROBE, in the place of the replies."""
+    """The answer to PROBE, in the place of the replies. From version 1, it also comes when it changes."""
 
     node: int
     history: int
@@ -144,6 +154,15 @@ class Status(msgspec.Struct, frozen=True):
     its disk."""
     peer_port: int = 0
     """If the node has a cluster secret. Other nodes ask there, when they know only the client address."""
+    version: int = 0
+    level: int = 6
+    """The cluster's feature level."""
+    term: int = 0
+    is_quick: bool = False
+    """The node has a silence timeout (`raft/silence.py`), so the proxy may have one too."""
+    waits_for_disk: bool = False
+    starts: int = 0
+    """Counts the processes of the node."""
 
 
 def probe_of(proxy: bytes) -> bytes:

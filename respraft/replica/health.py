@@ -169,7 +169,7 @@ class Health:
                 problem,
                 writes_log,
                 can_lead,
-                self._usual_us(),
+                self.usual_us(),
                 self._own.ready,
                 min(core.log.commit_index, core.log.stable_index),
                 self.snapshot_index,
@@ -250,11 +250,12 @@ class Health:
         """Return how long all but one of the last probes of the log's disk have taken. 0: unknown."""
         return sorted(self._speeds_us)[1] if len(self._speeds_us) == SPEED_SAMPLES else 0
 
-    # -- Private -------------------------------------------------------------------------------------
-
-    def _usual_us(self) -> int:
+    def usual_us(self) -> int:
+        """Return the median of those times. 0: unknown."""
         speeds = self._speeds_us
         return max(1, sorted(speeds)[len(speeds) // 2]) if speeds else 0
+
+    # -- Private -------------------------------------------------------------------------------------
 
     def _probe_waited_ms(self, part: str) -> int:
         return self.now_ms - self._probes.get(part, self.now_ms)

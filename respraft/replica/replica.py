@@ -640,6 +640,11 @@ class Replica:
         return self.samples.take()
 
     @property
+    def term(self) -> int:
+        """The newest term that this node knows."""
+        return self._core.term
+
+    @property
     def leader(self) -> NodeId:
         """Return the leader that this node knows; NOBODY: none."""
         return self._core.leader

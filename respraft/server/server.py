@@ -283,7 +283,9 @@ class Server:
             is_lone_founder=partial(founded_alone, self.node),
             peer_port=parse_address(self.config.announced[0])[1] if self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
+            has_automatic_timers=self.config.automatic_timers,
             call_soon=self._loop.call_soon,
+            call_later=self._loop.call_later,
         )
         self.syncs = Syncs()
         self.held = HeldClients(self._loop, self.effects)

@@ -6,7 +6,7 @@ from typing import Final, Protocol
 
 from respraft.compat import HOW_TO_RAISE, at_level
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.proxy.wire import Hello, Status
+from respraft.proxy.wire import VERSION, Hello, Status
 from respraft.replica.replica import Replica
 from respraft.server.pubsub.subscriptions import Subscriptions
 
@@ -16,6 +16,15 @@ CLOSED_MAX: Final = 10_000
 EXPECTED_S: Final = 60
 """A node keeps recent messages for so long after its start, and after the last proxy has gone."""
 
+LOOK_S: Final = 0.025
+TOLD_AT_ONCE: Final = 100
+"""So often a node looks whether its status has changed, and tells so many proxies. Thousands at once would
+delay the election that they are told of."""
+
+DISK_MS: Final = 250
+DISK_FACTOR: Final = 4
+"""A node sends proxies away when it has waited so long for its disk, and so many times as long as usual."""
+
 _SHARDED: Final = "the cluster is sharded. Connect to its nodes with a driver in Cluster mode"
 
 
@@ -24,7 +33,7 @@ class OfProxy(Protocol):
 
     def tick(self) -> None: ...
 
-    def tell_members(self) -> None: ...
+    def tell_status(self) -> None: ...
 
 
 class Proxies:
@@ -38,7 +47,9 @@ class Proxies:
         is_lone_founder: Callable[[], bool],
         peer_port: int,
         will_be_sharded: bool,
+        has_automatic_timers: bool,
         call_soon: Callable[[Callable[[], None]], object],
+        call_later: Callable[[float, Callable[[], None]], object],
     ) -> None:
         self.links: dict[OfProxy, bytes] = {}
         self.probes: dict[OfProxy, bytes] = {}
@@ -55,6 +66,10 @@ class Proxies:
         self._closed: OrderedDict[bytes, int] = OrderedDict()  # With the epochs of their links.
         self._members: list[str] = []  # Until the next tick.
         self._alone_s = 0
+        self._has_automatic_timers = has_automatic_timers
+        self._call_later = call_later
+        self._told: tuple[object, ...] | None = None  # As of the last look. None: no look is scheduled.
+        self._untold: list[OfProxy] = []  # The one that has asked last comes last.
         self._keep_messages()
 
     def __contains__(self, client: object) -> bool:
@@ -107,9 +122,54 @@ class Proxies:
             ancestors=newest.ancestors if newest is not None else (),
             is_lone_founder=self._is_lone_founder(),
             peer_port=self._peer_port,
+            version=VERSION,
+            level=replica.compat.level,
+            term=replica.term,
+            is_quick=self._is_quick(),
+            waits_for_disk=self._waits_for_disk(),
+            starts=replica.identity.start_counter,
         )
 
+    def _is_quick(self) -> bool:
+        return self._has_automatic_timers and self._replica.compat.detects_silence
+
+    def _waits_for_disk(self) -> bool:
+        health = self._replica.health
+        is_long = health.waited_ms >= DISK_MS and health.waited_ms * 1000 >= DISK_FACTOR * health.usual_us()
+        return is_long and self._is_quick()
+
+    def _note_changes(self) -> None:
+        """Let all proxies be told if the status has changed, apart from its revision."""
+        replica = self._replica
+        told = (
+            replica.leader,
+            replica.term,
+            replica.readiness.is_ready,
+            replica.compat,
+            replica.membership.newest,
+            self.is_sharded,
+            self._waits_for_disk(),
+        )
+        if told != self._told:
+            self._told, self._untold, self._members = told, list(self.probes), []
+
+    def _look(self) -> None:
+        if not self.probes:
+            self._told, self._untold = None, []
+            return
+        self._call_later(LOOK_S, self._look)
+        self._note_changes()
+        for _ in range(min(TOLD_AT_ONCE, len(self._untold))):
+            if (probe := self._untold.pop()) in self.probes:
+                probe.tell_status()
+
     def add(self, client: OfProxy, proxy: bytes, *, is_probe: bool) -> None:
+        """Note a new link, or a question of a probe."""
+        if is_probe:
+            if self._told is None:
+                self._call_later(LOOK_S, self._look)
+            self.probes.pop(client, None)
+            self._note_changes()  # Its answer may show a state that ends before the next look.
         (self.probes if is_probe else self.links)[client] = proxy
         if self._alone_s:
             self._alone_s = 0
@@ -127,7 +187,7 @@ class Proxies:
         if proxy not in self._trusted:
             self._trusted.add(proxy)
             for probe in [probe for probe, each in self.probes.items() if each == proxy]:
-                probe.tell_members()
+                probe.tell_status()
 
     def note_closed(self, hello: Hello) -> None:
         self._closed[hello.connection] = max(hello.epoch, self._closed.get(hello.connection, 0))

@@ -28,7 +28,7 @@ from respraft.server.connections.connection import GIVEN_UP_MS, LOCAL_COMMANDS_M
 from respraft.server.connections.continuity import Continuity
 from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.link import Link, Phase
-from respraft.server.connections.pending import HeldBack, Submitted
+from respraft.server.connections.pending import HeldBack, Invalidations, Submitted
 from respraft.server.connections.resumption import Resumption
 from respraft.server.pubsub.subscriptions import NAMES_BYTES_MAX
 from respraft.server.runtime.deferred import Deferred
@@ -93,6 +93,8 @@ class ProxiedConnection(ClientConnection):
             self._send_status(wire.SERVED)
         elif link.phase is Phase.GREETED and kind == wire.HELLO:
             self._begin(wire.decode_hello(body), seen)
+        elif kind == wire.PING and link.hello is not _NO_HELLO:
+            self._pong()
         elif not self._link.is_open or (kind != wire.NAMES and link.received + len(body) > link.granted):
             self._refuse_frame()
         elif kind == wire.NAMES and link.phase is Phase.NAMING:
@@ -112,9 +114,26 @@ class ProxiedConnection(ClientConnection):
             elif kind == wire.DRAIN:
                 self.finish()
             elif body:
+                if len(body) >= wire.DATA_BYTES_MAX and link.hello.version:  # A PING may be far behind.
+                    self._pong()
                 link.received += len(body)
                 self._age_ms, self._has_gone = age_ms, kind == wire.LAST_DATA and age_ms >= GIVEN_UP_MS
                 ClientConnection.data_received(self, body)
+
+    def _pong(self) -> None:
+        if self._transport is not None and not self._behind:  # Otherwise other frames are on their way.
+            flags = wire.FRAME | wire.PONG | (wire.DWELLS if self._dwells() else 0)
+            self._transport.write(wire.TO_PROXY.pack(flags, 0, 0, 0, self._link.received, 0, 0, 0))
+
+    def _dwells(self) -> bool:
+        pending, blocked = self._pending, self._server.blocked
+        if pending is None:
+            return self._link.runs_commands and self._queue.empty
+        if isinstance(pending, Submitted):
+            return self._registry.long_read_ms(self) > 0
+        if self._may_wait:
+            return self in blocked and blocked.is_idle(self)
+        return self._parked is None and not isinstance(pending, Invalidations)
 
     def _refuse_frame(self) -> None:
         self._warn("closed: it has greeted as a proxy, but sends something else")
@@ -145,7 +164,7 @@ class ProxiedConnection(ClientConnection):
         super().connection_lost(exc)
         server.blocked.proxied.pop(self, None)
 
-    def tell_members(self) -> None:
+    def tell_status(self) -> None:
         self._send_status(0)
 
     def _send_status(self, flags: int) -> None:

@@ -76,6 +76,9 @@ class Switchboard:
     async def _link(self, reader, writer, hello):
         while True:
             (flags, size, news_size, answered, *rest), body = await _frame(reader, wire.TO_PROXY)
+            if flags & wire.PONG:
+                writer.write(wire.TO_PROXY.pack(flags, size, news_size, answered, *rest))
+                continue
             output = body[: size - news_size]
             news = wire.decode_news(body[size - news_size :]) if news_size else wire.News()
             is_new = answered > hello.answered

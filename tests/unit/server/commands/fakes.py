@@ -416,6 +416,8 @@ class FakeServer:
             is_lone_founder=bool,
             peer_port=0,
             will_be_sharded=False,
+            has_automatic_timers=False,
+            call_later=ignore,
             call_soon=ignore,
         )
         self.pause = Pause(timers, ignore, says_reads)
