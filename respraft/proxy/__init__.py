@@ -17,7 +17,9 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
 5. Records expire. A stamp has a revision that the *proxy* has seen, and that precedes each write whose reply
    it lacks. Without a record, the stamp is refused if a record after that revision may have expired.
 6. What cannot be continued exactly is closed.
+7. When a client leaves without its replies, later writes of all clients wait until its own have run or are
+   fenced (`order.py`).
 
-`wire.py` has the frames, `connection.py` one client, `histories.py` the choice of the cluster, and `nodes.py`
-that of the node. `server/connections/proxied.py` is the other end.
+`wire.py` has the frames, `connection.py` one client, `histories.py` the choice of the cluster, `nodes.py`
+that of the node, and `pulse.py` finds dead links. `server/connections/proxied.py` is the other end.
 """

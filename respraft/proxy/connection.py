@@ -4,17 +4,25 @@ import asyncio
 import math
 from typing import Any, Final, Protocol, cast
 
+import msgspec
+
 from respraft.proxy import wire
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.probe import Health, Node
+from respraft.proxy.older_nodes import HARMLESS_BYTES_MAX, is_harmless
+from respraft.proxy.order import BACKLOG_S, GIVEN_UP_S, ON_PURPOSE_S, Departure, Leave, Order
+from respraft.proxy.probe import SILENCE_S, Health, Node
 from respraft.proxy.pulse import BYTES_PER_S, PING_S, PING_S_MAX, Pulse
 from respraft.proxy.stream import Stream
 from respraft.proxy.wire import Cause
 
 UNSENT_BYTES_MAX: Final = 1 << 20
 """A client is not read while more of its bytes wait for a node's grant."""
+
+STUCK_BYTES_MAX: Final = 80 << 20
+"""The same while its node takes none, and half of the proxy's buffers are free. Only a client that is read to
+its end can be seen to give up."""
 
 UNREAD_BYTES_MAX: Final = 4 << 20
 """A link is not read while its client has more unread replies. So the node's limits for output apply."""
@@ -29,9 +37,6 @@ heavy, or if another node has fallen silent over them."""
 
 HEAVY_BYTES: Final = 8 << 20
 """So many unanswered bytes can stall a node, and are slow to send again."""
-
-GIVEN_UP_S: Final = 0.5
-"""A client that closes its side after it has waited so long for a node has gone. Its commands are dropped."""
 
 LACKING_S: Final = 2.0
 """If the usable nodes lack messages of a subscriber, it waits so long for the others."""
@@ -50,6 +55,8 @@ class Owner(Protocol):
     host: Host
     limits: Limits
     nodes: Nodes
+    order: Order
+    buffered_bytes: int
     unlinked: dict["Connection", None]
     """They call `link` at the next tick."""
     awaiting: dict["Connection", None]
@@ -84,9 +91,18 @@ class Connection(asyncio.Protocol):
         self._kept = KeptBytes()
         self._ever_sent = 0  # Some node may have the bytes up to this offset.
         self._reads_client = True
+        self._read_again_s = 0.0
         self._has_ended = False  # No more bytes come.
         self._end_kind = wire.END
         self._unread = 0  # Bytes of replies, as of the last look.
+
+        # The order among connections.
+        self._order = proxy.order
+        self._mark = 0  # `Order.mark` of its last bytes, while that may hold them.
+        self._exposed = 0  # Some node may have had the bytes up to this offset without a hold.
+        self._leave: Leave | None = None
+        self._departure: Departure | None = None  # It holds others.
+        self._backlog_s = math.inf  # `Order.backlog_s` when the client left.
 
         # The last checkpoint.
         self._history = 0
@@ -122,6 +138,10 @@ class Connection(asyncio.Protocol):
         self._heard_s = 0.0  # Of its last bytes, or since when it owes a frame.
         self._reads_link = True
         self._has_sent_end = False
+        self._granted_s = 0.0  # When the grant has last risen.
+        self._held_mark = 0  # The node holds its writes for this mark.
+        self._is_logged_in = False
+        self._fences: dict[Departure, bytes] = {}  # Those that it carries.
 
     @property
     def _waits(self) -> bool:
@@ -149,21 +169,20 @@ class Connection(asyncio.Protocol):
         if kept.start == kept.end or self._dwells:
             self._await(now_s)
         kept.add(data, now_s)
+        self._mark = self._order.mark
         self._send(now_s)
         self._regulate()
 
     def eof_received(self) -> bool:
-        stalled_s = self._stalled_s
-        if not self._frames and stalled_s is not None and self._now_s() - stalled_s >= GIVEN_UP_S:
-            self.close(Cause.CLIENT)
-        self.finish(wire.END)
+        self._client_left()
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._client = None
-        self.close(Cause.CLIENT)
+        self._client, self._unread = None, 0
         self._regulate()
-        self._proxy.forget(self)
+        self._client_left()
+        if self.cause is not None:
+            self._proxy.forget(self)
 
     def resume_writing(self) -> None:
         self._unread = 0 if self._client is None else self._client.get_write_buffer_size()
@@ -184,12 +203,17 @@ class Connection(asyncio.Protocol):
         self.cause = cause
         self._unlink()
         self._proxy.unlinked.pop(self, None)
+        self._order.held.pop(self, None)
         self._proxy.closed(cause)
+        self._fence_or_settle()
         if self._client is not None:
             if error and not self._ever_sent:
                 self._client.write(f"-{' '.join(error.split())}\r\n".encode())
             self._client.close()
         self._kept, self._names = KeptBytes(), {}
+        if self._client is None:
+            self._regulate()
+            self._proxy.forget(self)
 
     def abort(self, cause: Cause) -> None:
         """End the connection, and drop its unread replies."""
@@ -202,16 +226,17 @@ class Connection(asyncio.Protocol):
     def _regulate(self) -> None:
         """Decide which of both sockets are read, and count the memory."""
         client, kept, stream = self._client, self._kept, self._stream
-        held = 0 if client is None else kept.memory_bytes + self._unread
-        if client is not None and self.cause is None:
-            reads_client = kept.end - kept.sent <= UNSENT_BYTES_MAX
-            if reads_client != self._reads_client:
-                self._reads_client = reads_client
+        held = kept.memory_bytes + (0 if client is None else self._unread)
+        if self.cause is None:
+            has_room = kept.end - kept.sent <= UNSENT_BYTES_MAX
+            reads_client = has_room or self._reads_ahead()
+            if reads_client != self._reads_client and client is not None and self._leave is None:
+                self._reads_client, self._read_again_s = reads_client, self._now_s()
                 _set_reading(client, reads_client)
             if stream is not None and stream.transport is not None:
                 held += stream.reader.held
                 # Some drivers read no reply until they have sent their whole pipeline.
-                reads_link = self._unread <= UNREAD_BYTES_MAX or not reads_client
+                reads_link = self._unread <= UNREAD_BYTES_MAX or not has_room
                 if reads_link != self._reads_link:
                     self._reads_link, self._heard_s = reads_link, self._now_s()
                     _set_reading(stream.transport, reads_link)
@@ -222,14 +247,128 @@ class Connection(asyncio.Protocol):
         if change:
             self._proxy.weigh(change)
 
+    def _reads_ahead(self) -> bool:
+        proxy, kept = self._proxy, self._kept
+        is_stuck = min(self._now_s() - self._granted_s, self._stuck_s(self._now_s())) >= PING_S
+        has_room = (
+            kept.end - kept.sent <= STUCK_BYTES_MAX
+            and 2 * proxy.buffered_bytes < proxy.limits.buffer_bytes_max
+        )
+        return is_stuck and has_room and not self._dwells
+
+    # -- The order among connections (`order.py`) ----------------------------------------------------
+
+    def _client_left(self) -> None:
+        """The client has closed its side, or reset the connection."""
+        now_s, kept = self._now_s(), self._kept
+        if kept.start < kept.end:
+            if self._leave is None:
+                self._leave, self._backlog_s = self._judge_leave(now_s), self._order.backlog_s
+            self._proxy.awaits(self)
+            self._follow_departure(now_s)
+        self.finish(wire.END)
+
+    def _judge_leave(self, now_s: float) -> Leave:
+        last_s = max(self._kept.arrivals_s()[1], self._read_again_s)
+        if now_s - last_s < ON_PURPOSE_S:
+            return Leave.ON_PURPOSE
+        return Leave.UNCLEAR if now_s - max(last_s, self._answered_s) < GIVEN_UP_S else Leave.GIVEN_UP
+
+    def _stuck_s(self, now_s: float) -> float:
+        """Return for how long the next command has been waiting."""
+        return now_s - max(self._kept.arrivals_s()[0], self._answered_s)
+
+    def _follow_departure(self, now_s: float) -> None:
+        """Decide whether the unanswered commands of a client that has left go on, and hold others."""
+        node, order, is_stuck = self.node, self._order, self._stuck_s(now_s) >= GIVEN_UP_S
+        has_node = self._granted >= 0 and node is not None and node.status is not None and node.status.leader
+        has_given_up = self._leave is Leave.GIVEN_UP
+        dwells = not self._mark and (self._dwells or self._seems_to_dwell(now_s))
+        if not self._reads_link:  # It has only closed its side, or its replies would soon meet a reset.
+            if is_stuck:
+                self._leave = Leave.UNCLEAR if has_given_up else self._leave
+                self._settle()
+        elif self._leave is Leave.ON_PURPOSE and (dwells or not (is_stuck or self._departure)):
+            self._settle()
+        elif has_given_up and is_stuck and (not has_node or (self._mark and self._is_in_backlog)):
+            self.close(Cause.CLIENT)
+        elif self._departure is None:
+            self._departure = order.depart()
+            self._departure.is_firm = has_given_up
+            self._await(now_s)  # END ends most dwelling.
+        elif is_stuck and dwells and order.held:
+            self.close(Cause.CLIENT)
+
+    def _seems_to_dwell(self, now_s: float) -> bool:
+        """Without PING, a dead link cannot be told from a slow command."""
+        node, patience_s = self.node, PING_S if self._leave is Leave.GIVEN_UP else 2 * SILENCE_S
+        if node is None or node.is_upgraded or node.health != Health.GOOD:
+            return False
+        return now_s - max(self._awaited_s, node.health_since_s) >= patience_s
+
+    @property
+    def _is_in_backlog(self) -> bool:
+        return self._order.backlog_s - self._backlog_s >= BACKLOG_S
+
+    def _settle(self) -> None:
+        departure, self._departure = self._departure, None
+        if departure is not None:
+            self._order.settle([departure])
+
+    def _fence_or_settle(self) -> None:
+        """The connection has ended."""
+        if self._exposed <= self._kept.start:
+            self._settle()
+            return
+        epoch = self._epoch + 1
+        hello = msgspec.structs.replace(self._hello(), epoch=epoch, worked=epoch, resumes=True, cursor=None)
+        self._order.fence(self._departure or self._order.depart(), hello, self._seen)
+
+    def _is_held(self, mark: int) -> bool:
+        return self._order.holds(mark, only_firm=self._leave is not Leave.GIVEN_UP and self._is_in_backlog)
+
+    def _may_send(self) -> bool:
+        """Let the node hold the writes of marked bytes. Tell whether the bytes may leave."""
+        kept = self._kept
+        if self._held_mark and not self._is_held(self._held_mark):
+            self._held_mark, self._exposed = 0, max(self._exposed, kept.sent)
+            self._write(self._frame(wire.RELEASE, b""))
+        if not self._is_held(self._mark):
+            self._mark = 0
+            self._order.held.pop(self, None)
+            self._await(self._now_s())
+            return True
+        self._order.held[self] = None
+        if self.node is None or kept.sent >= min(kept.end, self._granted):
+            return True
+        if not self.node.version and not self._held_mark:
+            is_short = kept.start == kept.sent and kept.end - kept.sent <= HARMLESS_BYTES_MAX
+            return is_short and is_harmless(kept.unsent())
+        if not self._held_mark:
+            self._write(self._frame(wire.HOLD, b""))
+        elif self._held_mark != self._mark and kept.start < kept.sent:
+            return False  # Otherwise each new departure would hold its earlier writes too.
+        self._held_mark = self._mark
+        return True
+
+    def release(self) -> None:
+        """See `order.Held`."""
+        self._send(self._now_s())
+
+    def carry(self) -> None:
+        """See `order.Held`."""
+        status = None if self.node is None else self.node.status
+        is_free = self._is_logged_in and self._reads_link and not self._fences
+        if is_free and (self._held_mark or (status is not None and status.leader)):
+            self._fences = self._order.take_fences()
+            if self._fences:
+                self._write(self._frame(wire.FENCE, wire.encode(list(self._fences.values()))))
+
     # -- The link ------------------------------------------------------------------------------------
 
-    def on_open(self, transport: asyncio.Transport) -> None:
-        assert self._pulse is not None, "it has a link"
-        self._heard_s = self._now_s()
-        self._pulse.opened(self._heard_s)
+    def _hello(self) -> wire.Hello:
         kept = self._kept
-        hello = wire.Hello(
+        return wire.Hello(
             proxy=self._proxy.id,
             connection=self.id,
             epoch=self._epoch,
@@ -246,7 +385,12 @@ class Connection(asyncio.Protocol):
             sent=self._ever_sent,
             version=wire.VERSION,
         )
-        transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(hello)))
+
+    def on_open(self, transport: asyncio.Transport) -> None:
+        assert self._pulse is not None, "it has a link"
+        self._heard_s = self._now_s()
+        self._pulse.opened(self._heard_s)
+        transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(self._hello())))
         if not self._resumes:
             self._granted = wire.WINDOW_BYTES
             self._send(self._now_s())
@@ -272,27 +416,34 @@ class Connection(asyncio.Protocol):
             elif flags & wire.SERVED:
                 self._note_progress()
             self._kept.drop(offset)
+            if granted > self._granted:
+                self._granted_s = now_s
             self._kept_position, self._granted, self._seen = position, granted, max(seen, self._seen)
             self._is_fragile = flags & wire.FRAGILE != 0
+            self._is_logged_in = flags & wire.LOGGED_IN != 0
             all_flags |= flags
             if news is not None:
                 self._take_news(news)
                 if news.cause:
-                    self._ended_by_node(_CAUSES.get(news.cause, Cause.NODE), is_final=news.is_final)
+                    self._ended_by_node(news)
                     self._regulate()
                     return
             self._frames += 1
-        if self._carried and len(died := self._died()) >= DEATHS_MAX and self.node not in died:
+        if self._has_ended and self._kept.start == self._kept.end:
+            self.close(Cause.CLIENT)
+        elif self._carried and len(died := self._died()) >= DEATHS_MAX and self.node not in died:
             self._move(avoids=False)  # The link has begun before the probe has noticed the last death.
         elif all_flags & wire.WANTS_ACK:
             self._write(self._frame(wire.DATA, b""))
+        if self._order.due:
+            self.carry()
         self._send(now_s)
         self._regulate()
 
     def on_lost(self, reason: str) -> None:
         if reason.startswith("-") and not self._worked:  # The node has not taken the link of a new client.
             if not self._resumes:  # Otherwise an earlier link has ended without a word, and is in doubt.
-                self._ever_sent = 0
+                self._ever_sent = self._exposed = 0
             if self.node in self._avoided:
                 self.close(Cause.REFUSED, reason[1:])
                 return
@@ -310,6 +461,10 @@ class Connection(asyncio.Protocol):
         self._cursor = news.cursor or self._cursor
         if news.node and not news.cause:
             self._established(news.node)
+        if news.has_fenced is not None:
+            fences, self._fences = self._fences, {}
+            if news.has_fenced:
+                self._order.fenced(fences)
 
     def _established(self, node_id: int) -> None:
         node, self._worked = self.node, self._epoch
@@ -322,7 +477,10 @@ class Connection(asyncio.Protocol):
         if not self._waits:
             self._note_progress()
 
-    def _ended_by_node(self, cause: Cause, *, is_final: bool) -> None:
+    def _ended_by_node(self, news: wire.News) -> None:
+        cause, is_final = _CAUSES.get(news.cause, Cause.NODE), news.is_final
+        if not news.in_doubt and is_final and (self._frames or not self._resumes):
+            self._exposed = 0
         if cause is Cause.MESSAGES and self.node is not None:
             waited_s = self._now_s() - self._lacking.setdefault(self.node, self._now_s())
             is_final |= waited_s >= LACKING_S or all(node in self._lacking for node in self._proxy.nodes)
@@ -355,9 +513,13 @@ class Connection(asyncio.Protocol):
     def _send(self, now_s: float) -> None:
         """Send what the node has granted."""
         kept = self._kept
+        if self.cause is not None or (self._mark and not self._may_send()):
+            return
         while kept.sent < kept.end and kept.sent < self._granted:
             data, arrived_s = kept.take(self._granted)
             self._ever_sent = max(self._ever_sent, kept.sent)
+            if not self._held_mark:
+                self._exposed = max(self._exposed, kept.sent)
             age_ms = int((now_s - max(arrived_s, self._answered_s)) * 1000)
             self._write(self._frame(wire.LAST_DATA if self._has_ended else wire.DATA, data, age_ms))
         if self._has_ended and kept.sent == kept.end and self._granted >= 0 and not self._has_sent_end:
@@ -409,11 +571,16 @@ class Connection(asyncio.Protocol):
 
         What has arrived until `read_s` has been read.
         """
+        if self._leave is not None and self._kept.start < self._kept.end:
+            self._follow_departure(now_s)
+        if not self._reads_client:
+            self._regulate()
         node, pulse, kept = self.node, self._pulse, self._kept
         expects = (kept.start < kept.end and not self._dwells) or (self._waits and not self._frames)
         owed_s = math.inf if pulse is None else pulse.owed_s
         if self.cause is not None or not self._reads_link or not (expects or owed_s < math.inf):
-            self._proxy.awaiting.pop(self, None)
+            if self._departure is None or self.cause is not None:
+                self._proxy.awaiting.pop(self, None)
             return 0.0
         waited_s = now_s - (self._awaited_s if expects else owed_s)
         if node is None or pulse is None or waited_s < PING_S:
@@ -422,7 +589,9 @@ class Connection(asyncio.Protocol):
             pause_s = min(max(PING_S + node.distance_s, waited_s / 4), PING_S_MAX)
             if now_s - max(pulse.heard_s, self._awaited_s) >= pause_s and self._proxy.may_ping():
                 self._ping(now_s)
-        elif not self._is_fragile and pulse.is_dead(read_s, self._patience_s(node)):
+        elif (self._leave is not None or not self._is_fragile) and pulse.is_dead(
+            read_s, self._patience_s(node)
+        ):
             self._dead_links += 1
             if not pulse.has_heard:
                 node.unopened_s = now_s
@@ -449,6 +618,8 @@ class Connection(asyncio.Protocol):
             self.resume_writing()
         if node is None or self.cause is not None:
             return waits
+        if self._order.due:
+            self.carry()
         is_open = self._stream is not None and self._stream.transport is not None
         is_owed = is_open and self._reads_link and (waits or not self._frames)
         if is_owed and self._heard_s < heard_s:
@@ -470,6 +641,8 @@ class Connection(asyncio.Protocol):
     def _bears_with(self, node: Node, now_s: float) -> bool:
         """Tell whether to stay with a node that others leave."""
         is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
+        if self._leave is Leave.GIVEN_UP:
+            return False
         if self._is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES:
             return node.is_usable or is_recent
         has_moved = is_recent and any(each is not node for each, _ in self._carried)
@@ -491,7 +664,9 @@ class Connection(asyncio.Protocol):
         if self._kept.sent > self._kept.start:
             self._carried.add((node, self._node_failures))
         self._unlink()
-        if self._is_fragile:
+        if self._leave is Leave.GIVEN_UP or (self._has_ended and self._kept.start == self._kept.end):
+            self.close(Cause.CLIENT)
+        elif self._is_fragile:
             self.close(Cause.FRAGILE)
         elif avoids and node in self._avoided:
             self._avoided = {node}
@@ -507,6 +682,7 @@ class Connection(asyncio.Protocol):
             self.node.links -= 1
         self.node = self._stream = self._pulse = None
         self._frames, self._granted, self._reads_link, self._has_sent_end = 0, -1, True, False
+        self._held_mark, self._is_logged_in, self._fences, self._dwells = 0, False, {}, False
         self._kept.rewind()
 
     def _times_out(self) -> bool:

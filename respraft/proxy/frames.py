@@ -17,6 +17,11 @@ class FrameReader:
         self.needed = 0
         """Its size, as far as that is known."""
 
+    @property
+    def kind(self) -> int:
+        """The first byte of the incomplete frame."""
+        return self._parts[0][0]
+
     def feed(self, data: bytes) -> list[tuple[Any, bytes]]:
         """Return the fields and the body of each frame that is complete now."""
         if self.held:

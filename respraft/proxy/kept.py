@@ -26,6 +26,13 @@ class KeptBytes:
     def memory_bytes(self) -> int:
         return self.end - self.start + PIECE_OVERHEAD_BYTES * (len(self._sent) + len(self._unsent))
 
+    def arrivals_s(self) -> tuple[float, float]:
+        """Return when the first and the last piece have arrived. There is one."""
+        return (self._sent or self._unsent)[0][1], (self._unsent or self._sent)[-1][1]
+
+    def unsent(self) -> bytes:
+        return b"".join([data for data, _ in self._unsent])
+
     def add(self, data: bytes, now_s: float) -> None:
         self.end += len(data)
         self._unsent.append((data, now_s))

@@ -11,6 +11,7 @@ from typing import Final
 from respraft.proxy.connection import Connection
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.nodes import Nodes
+from respraft.proxy.order import Order
 from respraft.proxy.probe import OVERDUE_S, Health, Node
 from respraft.proxy.pulse import PING_S_MAX
 from respraft.proxy.wire import Cause
@@ -62,6 +63,7 @@ class Proxy:
         self.host = host
         self.limits = limits
         self.nodes = Nodes(addresses, host, self.id, self._review)
+        self.order = Order(host, self.nodes, limits.timeout_s)
         self.connections: dict[Connection, None] = {}
         self.unlinked: dict[Connection, None] = {}
         self.awaiting: dict[Connection, None] = {}
@@ -108,6 +110,7 @@ class Proxy:
         self._is_draining = self._is_stopped = True
         for connection in list(self.connections):
             connection.abort(Cause.CLIENT)
+        self.order.settle(list(self.order.due))
         for node in self.nodes:
             node.close()
 
@@ -132,6 +135,7 @@ class Proxy:
         if is_whole or waited_s < math.inf:
             nodes.tick(lag_s=lag_s, waited_s=waited_s, listens=self._listeners > 0)
         if is_whole:
+            self.order.tick()
             in_trouble = any(node.links and node.health != Health.GOOD for node in nodes)
             if in_trouble or now_s - self._reviewed_s >= REVIEW_S:
                 self._review()

@@ -42,6 +42,11 @@ DRAIN: Final = 7
 """The proxy stops. Its client still waits for the replies."""
 PING: Final = 8
 """Asks for a PONG, at any time after HELLO."""
+HOLD: Final = 9
+RELEASE: Final = 10
+"""Between these two, the node begins no write of the link."""
+FENCE: Final = 11
+"""Keys of records, which are to refuse all writes. `News.has_fenced` answers it, before the next one."""
 
 FRAME: Final = 0x80
 """Among all flags, so that no frame begins like a Redis reply."""
@@ -54,12 +59,17 @@ PONG: Final = 8
 """The frame does not count. It has only flags, and as its kept offset the end of the received bytes."""
 DWELLS: Final = 0x10
 """With PONG: no reply is to be expected soon, and no write is under way."""
+LOGGED_IN: Final = 0x20
+"""The link takes FENCE."""
 
 WINDOW_BYTES: Final = 1 << 20
 """A node grants so much beyond what it has. A new connection may send as much before the first frame."""
 
 DATA_BYTES_MAX: Final = 64 << 10
 """Of one DATA frame."""
+
+FENCES_MAX: Final = 1000
+"""Of one FENCE frame."""
 
 HEARTBEAT_S: Final = 5
 """A link with unanswered commands or subscriptions gets a frame at least this often."""
@@ -130,6 +140,15 @@ class News(msgspec.Struct, omit_defaults=True):
     """The node ends the link."""
     is_final: bool = False
     """It ends the connection, too."""
+    in_doubt: bool = False
+    """A write of this link may still run."""
+    has_fenced: bool | None = None
+
+
+class _Login(msgspec.Struct):
+    """All that a proxy reads of a state."""
+
+    user: bytes = b"default"
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -165,6 +184,11 @@ class Status(msgspec.Struct, frozen=True):
     """Counts the processes of the node."""
 
 
+def user_in(state: bytes) -> bytes:
+    """Return the user in the stamps of all writes that follow a checkpoint with this state."""
+    return (msgspec.msgpack.decode(state, type=_Login) if state else _Login()).user
+
+
 def probe_of(proxy: bytes) -> bytes:
     """Return the frame that asks for a `Status`."""
     return TO_NODE.pack(PROBE, len(proxy), 0, 0, 0) + proxy
@@ -173,5 +197,8 @@ def probe_of(proxy: bytes) -> bytes:
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_hello: Final = msgspec.msgpack.Decoder(Hello).decode
 decode_names: Final = msgspec.msgpack.Decoder(list[Name]).decode
+decode_fences: Final = msgspec.msgpack.Decoder(
+    Annotated[list[bytes], msgspec.Meta(max_length=FENCES_MAX)]
+).decode
 decode_news: Final = msgspec.msgpack.Decoder(News).decode
 decode_status: Final = msgspec.msgpack.Decoder(Status).decode

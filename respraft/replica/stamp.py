@@ -11,6 +11,8 @@ TRY: Final = -2
 """Of a blocking command. It uses up its position only if it finds something."""
 RESUME: Final = -3
 """It only raises the epoch. Its command is a PING."""
+UNRECORDED: Final = 1 << 32
+"""Of an administrative command, which is fenced but never resumed. No try has this place."""
 
 
 class Stamp(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -22,7 +24,7 @@ class Stamp(msgspec.Struct, array_like=True, frozen=True, gc=False):
     seen: Number
     """A revision that the proxy had seen before these writes were proposed."""
     protocol: Annotated[int, msgspec.Meta(ge=2, le=3)]
-    kind: Annotated[int, msgspec.Meta(ge=RESUME, le=1 << 32)]
+    kind: Annotated[int, msgspec.Meta(ge=RESUME, le=UNRECORDED)]
     """One of the constants above, or the place of a try in a transaction that several clients share."""
 
 

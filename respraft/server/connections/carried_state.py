@@ -1,4 +1,4 @@
-"""The state of a proxied connection, which its proxy carries to the next node without looking into it.
+"""The state of a proxied connection, which its proxy carries to the next node. It reads only the user.
 
 That node trusts nothing of it: it repeats the login, and the other commands under the ACL rules.
 """

@@ -96,5 +96,4 @@ class Continuity:
     def _carry(self, state: State) -> None:
         self.state, encoded = state, wire.encode(state)
         self._is_too_large = len(encoded) > carried_state.STATE_BYTES_MAX
-        if not self._is_too_large:
-            self._link.news().state = encoded
+        self._link.news().state = wire.encode(State(user=state.user)) if self._is_too_large else encoded

@@ -45,6 +45,9 @@ class Link:
         self.received: int = hello.kept_offset
         self.granted: int = hello.kept_offset if hello.resumes else wire.WINDOW_BYTES
         self.proxy_has_seen = 0
+        self.is_held = False
+        self.in_doubt = False
+        """A write of the present command may still run."""
         self.answered: int = hello.answered
         self.seen = 0
         """For the proxy. Raise it only while each executed write has its reply here."""
@@ -86,9 +89,11 @@ class Link:
     def stamp(self, user: bytes, protocol: int, kind: int) -> Stamp:
         """Return what the next writes carry. A blocked client may be tried until its socket has closed."""
         assert kind != WRITES or self.is_acknowledged, "rule 2: writes wait for the acknowledgement"
+        assert kind != WRITES or not self.is_held, "rule 7: writes wait for those of departed clients"
         is_in_turn = self.phase is Phase.RESUMING if kind == RESUME else self.runs_commands
         assert is_in_turn or self.has_ended, "rule 4: the fence precedes all writes of a link"
         hello = self.hello
+        self.in_doubt |= kind != RESUME
         return Stamp(hello.connection + user, hello.epoch, self.answered, self.proxy_has_seen, protocol, kind)
 
     def add(self, data: bytes) -> None:

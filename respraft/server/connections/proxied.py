@@ -11,14 +11,14 @@ from typing import Final
 
 import msgspec
 
-from respraft.engine.catalog.definition import Definition
+from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.ledger import is_fenced
 from respraft.proxy import wire
 from respraft.proxy.frames import FrameReader
 from respraft.proxy.wire import Cause
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
-from respraft.replica.stamp import WRITES, Stamp
+from respraft.replica.stamp import UNRECORDED, WRITES, Stamp
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import OK
@@ -26,15 +26,17 @@ from respraft.resp.requests import RequestLimits
 from respraft.server.commands.views import Ask
 from respraft.server.connections.connection import GIVEN_UP_MS, LOCAL_COMMANDS_MAX, ClientConnection
 from respraft.server.connections.continuity import Continuity
+from respraft.server.connections.fences import Fences
 from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.link import Link, Phase
 from respraft.server.connections.pending import HeldBack, Invalidations, Submitted
 from respraft.server.connections.resumption import Resumption
 from respraft.server.pubsub.subscriptions import NAMES_BYTES_MAX
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.refusals import is_refusal
 
 FRAME_BYTES_MAX: Final = 65 << 10
-"""Of all frames but NAMES, which needs a login."""
+"""Of all frames before a login, and of all but NAMES and FENCE."""
 
 LINGER_S: Final = 2
 """After the last frame the proxy closes the link. If the node did so at once, a reset could overtake it."""
@@ -60,7 +62,9 @@ class ProxiedConnection(ClientConnection):
         self._is_feeding = False  # Some received bytes are neither in the queue nor in the parser.
         self._quiet_s = 0
 
-        self._parked: Bundle | Deferred | None = None  # Waits for the acknowledgement.
+        self._parked: Bundle | Deferred | None = None  # Waits for the acknowledgement, or for RELEASE.
+        self._parked_writes = False
+        self._fences: Fences | None = None
         self._writes: list[Command] = []  # Of the bundle in flight.
         self._age_ms = 0
         self._has_gone = False
@@ -77,11 +81,15 @@ class ProxiedConnection(ClientConnection):
             self._refuse_frame()
         finally:
             self._depth -= 1
-        if self._reader.needed > (
-            3 * NAMES_BYTES_MAX if self._link.phase is Phase.NAMING else FRAME_BYTES_MAX
-        ):
+        needed = self._reader.needed
+        if needed > FRAME_BYTES_MAX and not (self._takes_large_frames() and needed <= 3 * NAMES_BYTES_MAX):
             self._refuse_frame()
         self._flush()
+
+    def _takes_large_frames(self) -> bool:
+        return (
+            self._link.is_open and not self._never_logged_in and self._reader.kind in (wire.NAMES, wire.FENCE)
+        )
 
     def _take_frame(self, kind: int, frames: int, seen: int, age_ms: int, body: bytes) -> None:
         link = self._link
@@ -95,6 +103,8 @@ class ProxiedConnection(ClientConnection):
             self._begin(wire.decode_hello(body), seen)
         elif kind == wire.PING and link.hello is not _NO_HELLO:
             self._pong()
+        elif kind == wire.FENCE and link.is_open and self._fences is None:
+            self._carry_fences(wire.decode_fences(body))
         elif not self._link.is_open or (kind != wire.NAMES and link.received + len(body) > link.granted):
             self._refuse_frame()
         elif kind == wire.NAMES and link.phase is Phase.NAMING:
@@ -106,9 +116,12 @@ class ProxiedConnection(ClientConnection):
             self._catch_up()
         else:
             link.acknowledge(frames, seen)
-            if self._parked is not None and link.is_acknowledged:
+            if kind in (wire.HOLD, wire.RELEASE):
+                link.is_held = kind == wire.HOLD
+            if self._parked is not None and not self._must_park(self._parked_writes):
                 self._unpark()
             if kind == wire.END:
+                self._has_gone |= link.is_held and self._server.now_ms - self.last_active_ms >= GIVEN_UP_MS
                 if not ClientConnection.eof_received(self):
                     self._end_link(Cause.CLIENT, True)
             elif kind == wire.DRAIN:
@@ -119,6 +132,17 @@ class ProxiedConnection(ClientConnection):
                 link.received += len(body)
                 self._age_ms, self._has_gone = age_ms, kind == wire.LAST_DATA and age_ms >= GIVEN_UP_MS
                 ClientConnection.data_received(self, body)
+
+    def _carry_fences(self, keys: list[bytes]) -> None:
+        if self.authenticated:
+            self._fences = Fences(self._server, keys, self._tell_fenced)
+            self._fences.submit()
+        else:
+            self._tell_fenced(False)
+
+    def _tell_fenced(self, has_fenced: bool) -> None:
+        self._fences, self._link.news().has_fenced = None, has_fenced
+        self._flush_soon()
 
     def _pong(self) -> None:
         if self._transport is not None and not self._behind:  # Otherwise other frames are on their way.
@@ -158,6 +182,8 @@ class ProxiedConnection(ClientConnection):
     def connection_lost(self, exc: Exception | None) -> None:
         server = self._server
         self._link.enter(Phase.ENDED)
+        if self._link.hello.version and self._link.in_doubt:  # The proxy resends them, or the driver does.
+            server.withdraw(self)
         self._proxies.remove(self)
         server.accounts.passwords.pop(self, None)
         server.subscriptions.journals.pop(self, None)
@@ -296,7 +322,7 @@ class ProxiedConnection(ClientConnection):
         if is_final and cause is Cause.NODE and not is_own:
             self._proxies.note_closed(self._link.hello)
         news = self._link.news()
-        news.cause, news.is_final = cause.value, is_final
+        news.cause, news.is_final, news.in_doubt = cause.value, is_final, self._link.in_doubt
         if tells and self._transport is not None:
             self._transport.write(self._frame())
 
@@ -345,6 +371,8 @@ class ProxiedConnection(ClientConnection):
 
     def _frame(self) -> bytes:
         self._continuity.describe(self, bool(self._messages))
+        if self._authenticated:
+            self._link.flags |= wire.LOGGED_IN
         return self._link.take_frame()
 
     def _checkpoint(self) -> None:
@@ -356,6 +384,7 @@ class ProxiedConnection(ClientConnection):
         needed = position = self._first_position + self.commands_total
         if position > link.answered:
             link.checkpoint(position)
+            link.in_doubt = False
             link.seen, self._continuity.administers = self._proxies.newest_revision(), False
             if self._continuity.may_have_changed:
                 self._continuity.capture(self)
@@ -432,25 +461,31 @@ class ProxiedConnection(ClientConnection):
     def _propose(self, bundle: Bundle) -> Refusal | None:
         assert self._parked is None, "rule 2: at most one bundle is under way"
         self._writes = bundle.writes
-        if self._continuity.administers:
-            return self._server.submit(bundle)
-        if bundle.writes and not self._link.is_acknowledged:
-            self._park(bundle)
+        if bundle.writes and self._must_park(True):
+            self._park(bundle, True)
             return None
+        if self._continuity.administers:
+            if len(bundle.writes) == 1:  # Several could go into different entries, which needs a record.
+                bundle.stamps = [self.stamp(UNRECORDED)]
+            return self._server.submit(bundle)
         if bundle.writes:
             bundle.stamps = [self.stamp(WRITES)]
         if self._server.submit(bundle) is not None:
             self._end_link(Cause.NODE, False)
         return None
 
-    def _park(self, parked: Bundle | Deferred) -> None:
-        self._parked = parked
+    def _must_park(self, writes: bool) -> bool:
+        return not self._link.is_acknowledged or (writes and self._link.is_held)
+
+    def _park(self, parked: Bundle | Deferred, writes: bool) -> None:
+        self._parked, self._parked_writes = parked, writes
         self._link.flags |= wire.WANTS_ACK
 
     def _unpark(self) -> None:
         parked, self._parked = self._parked, None
         if isinstance(parked, Bundle):
-            self._propose(parked)
+            if (refusal := self._propose(parked)) is not None:
+                self._registry.answer_soon(Answer(self, parked.count, (), refusal))
             self._count_in_flight(0 if self._link.has_ended else parked.count)
         elif parked is not None:
             parked.resolve(OK)
@@ -458,14 +493,15 @@ class ProxiedConnection(ClientConnection):
     def _run_local(self, definition: Definition | ReplyError, args: Command) -> bytes | None:
         if isinstance(definition, ReplyError):
             return super()._run_local(definition, args)
-        link, blocks = self._link, definition.waits is not None
+        blocks = definition.waits is not None
+        writes = blocks and definition.kind is not Kind.READ
         if not blocks:
             self._continuity.runs_local(self, definition)
         elif self._has_gone:  # An element would be lost.
             return self._hang_up()
-        if (blocks or self._continuity.administers) and not link.is_acknowledged:
+        if (blocks or self._continuity.administers) and self._must_park(writes):
             acknowledged = Deferred()
-            self._park(acknowledged)
+            self._park(acknowledged, writes)
             self._await(acknowledged, HeldBack([args]))
             return None
         return super()._run_local(definition, args)
@@ -497,7 +533,10 @@ class ProxiedConnection(ClientConnection):
 
     def _bundle_answered(self, pending: Submitted, answer: Answer) -> None:
         if self._continuity.administers:
-            super()._bundle_answered(pending, answer)
+            if answer.replies and is_fenced(answer.replies[0]):
+                self._fenced(has_run=False)
+            else:
+                super()._bundle_answered(pending, answer)
             return
         if answer.refusal is not None:
             error = self._server.refusal_error(answer.refusal)
@@ -521,6 +560,7 @@ class ProxiedConnection(ClientConnection):
         if is_fenced(answer.replies[0]):
             self._fenced(has_run=False)
         else:
+            self._link.in_doubt &= is_refusal(answer.replies[0])
             super()._wait_ended(ask, answer)
 
     def _fenced(self, *, has_run: bool) -> None:
