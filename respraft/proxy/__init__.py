@@ -19,6 +19,7 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
 6. What cannot be continued exactly is closed.
 7. When a client leaves without its replies, later writes of all clients wait until its own have run or are
    fenced (`order.py`).
+8. When the proxy leaves a node, the clients that track keys there drop their caches at once, or are closed.
 
 `wire.py` has the frames, `connection.py` one client, `histories.py` the choice of the cluster, `nodes.py`
 that of the node, and `pulse.py` finds dead links. `server/connections/proxied.py` is the other end.

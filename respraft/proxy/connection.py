@@ -38,6 +38,9 @@ heavy, or if another node has fallen silent over them."""
 HEAVY_BYTES: Final = 8 << 20
 """So many unanswered bytes can stall a node, and are slow to send again."""
 
+CACHING_S: Final = 5.0
+"""A client that tracks keys is closed after so long without a node. It may take silence for a held lock."""
+
 LACKING_S: Final = 2.0
 """If the usable nodes lack messages of a subscriber, it waits so long for the others."""
 
@@ -61,12 +64,16 @@ class Owner(Protocol):
     """They call `link` at the next tick."""
     awaiting: dict["Connection", None]
     """They call `watch` at each quick tick."""
+    caching: dict["Connection", None]
+    """They track keys, and have got replies since `drop_cache`."""
 
     def awaits(self, connection: "Connection") -> None: ...
 
     def may_ping(self) -> bool: ...
 
     def found_dead_link(self, node: Node) -> None: ...
+
+    def links_to(self, node: Node) -> None: ...
 
     def admit(self, connection: "Connection") -> bool: ...
 
@@ -115,12 +122,14 @@ class Connection(asyncio.Protocol):
         self._names: dict[wire.Name, None] = {}
         self._cursor: wire.Cursor | None = None
         self._is_fragile = False
+        self._caches = False
 
         # Since the last progress.
         self._stalled_s: float | None = None
         self._awaited_s = 0.0  # Since when the next reply is awaited from the present link.
         self._dwells = False  # It will not come soon.
         self._dead_links = 0
+        self._nodeless_s = math.inf  # Since when. Replies that need no leader are no progress here.
         self._avoided: set[Node] = set()
         self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
         self._carried: set[tuple[Node, int]] = set()  # They have got unanswered bytes, with their `failures`.
@@ -146,7 +155,7 @@ class Connection(asyncio.Protocol):
     @property
     def _waits(self) -> bool:
         """Whether the client expects something."""
-        return self._kept.start < self._kept.end or bool(self._names) or self._is_fragile
+        return self._kept.start < self._kept.end or bool(self._names) or self._is_fragile or self._caches
 
     # -- The client ----------------------------------------------------------------------------------
 
@@ -203,6 +212,7 @@ class Connection(asyncio.Protocol):
         self.cause = cause
         self._unlink()
         self._proxy.unlinked.pop(self, None)
+        self._proxy.caching.pop(self, None)
         self._order.held.pop(self, None)
         self._proxy.closed(cause)
         self._fence_or_settle()
@@ -409,6 +419,8 @@ class Connection(asyncio.Protocol):
             if size > news_size and self._client is not None:
                 self._client.write(body[: size - news_size] if news_size else body)
                 self._unread = self._client.get_write_buffer_size()
+            if flags & (wire.CACHES | wire.FRAGILE) or self._caches:
+                self._note_caching(flags, has_output=size > news_size)
             if answered > self._answered:
                 self._answered, self._answered_s = answered, now_s
                 self._await(now_s)
@@ -450,6 +462,20 @@ class Connection(asyncio.Protocol):
         # After a link that has worked, its node is asked first. It may have closed it on purpose.
         self._move(avoids=not self._frames)
 
+    def _note_caching(self, flags: int, *, has_output: bool) -> None:
+        # A node of 0.6.0 tells only that it cannot be resumed, and that may last beyond the next reply.
+        is_unknown = self.node is not None and not self.node.version and (has_output or self._caches)
+        self._caches = flags & (wire.CACHES | wire.FRAGILE if is_unknown else wire.CACHES) != 0
+        if self._caches and has_output:
+            self._proxy.caching[self] = None
+
+    def drop_cache(self) -> None:
+        """Tell a client that tracks keys that any of them may have changed."""
+        if self in self._proxy.caching and not self._is_fragile:
+            del self._proxy.caching[self]
+            if self._caches and self._client is not None:
+                self._client.write(wire.DROP_CACHE)
+
     def _take_news(self, news: wire.News) -> None:
         if news.state is not None:
             self._state = news.state
@@ -467,7 +493,7 @@ class Connection(asyncio.Protocol):
                 self._order.fenced(fences)
 
     def _established(self, node_id: int) -> None:
-        node, self._worked = self.node, self._epoch
+        node, self._worked, self._nodeless_s = self.node, self._epoch, math.inf
         if node is not None and node.status is not None and node.status.node != node_id:
             node.is_balancer = True
         if self._resumes:
@@ -561,6 +587,7 @@ class Connection(asyncio.Protocol):
                 self._refresh_seen()
             self._resumes, self._is_served = self._ever_sent > 0, False
             node.links += 1
+            proxy.links_to(node)
             self._epoch += 1
             self._stream, self._pulse = Stream(self), Pulse(node, self._heard_s)
             self._await(self._heard_s)
@@ -589,7 +616,7 @@ class Connection(asyncio.Protocol):
             pause_s = min(max(PING_S + node.distance_s, waited_s / 4), PING_S_MAX)
             if now_s - max(pulse.heard_s, self._awaited_s) >= pause_s and self._proxy.may_ping():
                 self._ping(now_s)
-        elif (self._leave is not None or not self._is_fragile) and pulse.is_dead(
+        elif (self._leave is not None or self._caches or not self._is_fragile) and pulse.is_dead(
             read_s, self._patience_s(node)
         ):
             self._dead_links += 1
@@ -620,6 +647,8 @@ class Connection(asyncio.Protocol):
             return waits
         if self._order.due:
             self.carry()
+        if self._caches and (node in proxy.nodes.failed or not node.is_usable):
+            self.drop_cache()
         is_open = self._stream is not None and self._stream.transport is not None
         is_owed = is_open and self._reads_link and (waits or not self._frames)
         if is_owed and self._heard_s < heard_s:
@@ -630,18 +659,20 @@ class Connection(asyncio.Protocol):
             self._move(avoids=False)
         elif is_owed and now_s - self._heard_s >= SILENT_LINK_S and node.status is not None:
             self._move(avoids=True)
-        elif node in proxy.nodes.far and self._frames and not waits:
+        elif node in proxy.nodes.far and self._frames and (self._caches or not waits):
             self._move(avoids=False)
         elif self._reads_link and (node.health in (Health.AILING, Health.USELESS) or not self._frames):
             self._times_out()
-        elif self._is_served:
-            self._stalled_s = None
+        else:
+            self._nodeless_s = math.inf
+            if self._is_served:
+                self._stalled_s = None
         return waits
 
     def _bears_with(self, node: Node, now_s: float) -> bool:
         """Tell whether to stay with a node that others leave."""
         is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
-        if self._leave is Leave.GIVEN_UP:
+        if self._leave is Leave.GIVEN_UP or (self._caches and self._is_fragile):
             return False
         if self._is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES:
             return node.is_usable or is_recent
@@ -664,6 +695,7 @@ class Connection(asyncio.Protocol):
         if self._kept.sent > self._kept.start:
             self._carried.add((node, self._node_failures))
         self._unlink()
+        self.drop_cache()
         if self._leave is Leave.GIVEN_UP or (self._has_ended and self._kept.start == self._kept.end):
             self.close(Cause.CLIENT)
         elif self._is_fragile:
@@ -687,8 +719,11 @@ class Connection(asyncio.Protocol):
 
     def _times_out(self) -> bool:
         """Count the time for which the client has waited for a working node, and close it at the limit."""
+        self._nodeless_s = min(self._nodeless_s, self._now_s()) if self._caches else math.inf
         if not self._waits:
             self._stalled_s = None
+        elif self._now_s() - self._nodeless_s >= CACHING_S:
+            self.close(Cause.TIMEOUT)
         elif self._stalled_s is None:
             self._stalled_s = self._now_s()
         elif self._now_s() - self._stalled_s >= self._proxy.limits.timeout_s:

@@ -33,9 +33,11 @@ REVIEW_S: Final = 0.5
 """All connections are looked at so often, and whenever the health of a node changes."""
 
 _EXPLANATIONS: Final = {
-    Cause.TIMEOUT: "no node has served it within --timeout. Its last commands may have run",
+    Cause.TIMEOUT: "no node has served it within --timeout, or within 5 s if it tracks keys. Its last "
+    "commands may have run",
     Cause.FRAGILE: "its node has failed during an administrative command, or while it used MONITOR, "
-    "CLIENT TRACKING, RAFT.WATCH or keyspace notifications. The client must connect again",
+    "RAFT.WATCH or CLIENT TRACKING with REDIRECT. Below feature level 7, all tracking and keyspace "
+    "notifications count too. The client must connect again",
     Cause.LOGIN: "the next node has refused its login, or the ACL no longer allows what it had set up",
     Cause.EXPIRED: "its record may have expired, so it is unknown whether its last commands have run",
     Cause.REPLY: "its last write has run, but the reply was too large to keep",
@@ -67,6 +69,7 @@ class Proxy:
         self.connections: dict[Connection, None] = {}
         self.unlinked: dict[Connection, None] = {}
         self.awaiting: dict[Connection, None] = {}
+        self.caching: dict[Connection, None] = {}
         self.buffered_bytes = 0
         self.counters: Final = Counters()
         self._is_draining = self._is_stopped = False
@@ -76,6 +79,7 @@ class Proxy:
         self._is_hurried = False
         self._listeners = 0  # Connections that expect something, as of the last review.
         self._pings_left = 0.0
+        self._linked: Node | None = None  # The node of the newest link.
         self._suspected_s = -math.inf
 
     @property
@@ -176,8 +180,18 @@ class Proxy:
     def found_dead_link(self, node: Node) -> None:
         if self.host.now_s() - self._suspected_s >= SUSPICION_S:
             self._suspected_s, self._reviewed_s = self.host.now_s(), -math.inf
+            for connection in list(self.caching):
+                connection.drop_cache()
             text = f"a link to {node.address} is silent, although that node answers. Look at the network"
             self.host.log(logging.WARNING, text)
+
+    def links_to(self, node: Node) -> None:
+        """A single connection may notice a failure before the probe does (rule 8)."""
+        if node is not self._linked:
+            self._linked = node
+            for connection in list(self.caching):
+                if connection.node is not node:
+                    connection.drop_cache()
 
     def resumed(self) -> None:
         self.counters.resumed += 1

@@ -61,6 +61,10 @@ DWELLS: Final = 0x10
 """With PONG: no reply is to be expected soon, and no write is under way."""
 LOGGED_IN: Final = 0x20
 """The link takes FENCE."""
+CACHES: Final = 0x40
+"""The client relies on invalidations. Without FRAGILE, it understands `DROP_CACHE`."""
+
+DROP_CACHE: Final = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 
 WINDOW_BYTES: Final = 1 << 20
 """A node grants so much beyond what it has. A new connection may send as much before the first frame."""

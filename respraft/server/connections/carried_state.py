@@ -13,6 +13,7 @@ from respraft.keyspace.rows.record import DATABASES
 from respraft.proxy.wire import NUMBER_MAX, Number
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2
+from respraft.server.clients.tracking import Tracking
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.views import ClientView, ReplyMode
 from respraft.server.connections.interface import Owner
@@ -60,6 +61,10 @@ class State(msgspec.Struct, omit_defaults=True):
     has_multi_failed: bool = False
     instead: Args = []
     """Takes the place of the next command: a blocked XREAD, with ids for its `$`."""
+    tracking: Args = []
+    """The arguments of CLIENT TRACKING."""
+    is_caching: bool = False
+    """CLIENT CACHING concerns the next command."""
 
 
 decode_state: Final = msgspec.msgpack.Decoder(State).decode
@@ -92,6 +97,8 @@ def capture(client: ClientView, before: State, password: bytes, position: int, r
     if client.transaction is not None:
         state.multi = position - 1 if before.multi is None else before.multi
         state.has_multi_failed = client.transaction.failed
+    if client.tracking is not None:
+        state.tracking, state.is_caching = _arguments_of(client.tracking), client.tracking.caching
     if revisions := client.watch.revisions:
         is_broken = before.is_watch_broken or client.watch.changed
         if is_broken or sum(WATCHED_KEY_BYTES + len(key) for _, key in revisions) > WATCHED_BYTES_MAX:
@@ -100,6 +107,17 @@ def capture(client: ClientView, before: State, password: bytes, position: int, r
             known = {(database, key): each for database, key, each in before.watched}
             state.watched = [(*key, each or known.get(key, -revision - 1)) for key, each in revisions.items()]
     return state
+
+
+def _arguments_of(tracking: Tracking) -> Args:
+    options = {
+        b"BCAST": tracking.broadcast,
+        b"OPTIN": tracking.opt_in,
+        b"OPTOUT": tracking.opt_out,
+        b"NOLOOP": tracking.no_loop,
+    }
+    prefixes = [word for prefix in tracking.prefixes for word in (b"PREFIX", prefix)]
+    return [b"ON", *[name for name, is_set in options.items() if is_set], *prefixes]
 
 
 def restore(server: Owner, client: ClientView, state: State) -> bool:
@@ -116,12 +134,15 @@ def restore(server: Owner, client: ClientView, state: State) -> bool:
         (state.stale_reads, [b"READONLY"]),
         (state.no_evict, [b"CLIENT", b"NO-EVICT", b"ON"]),
         (state.no_touch, [b"CLIENT", b"NO-TOUCH", b"ON"]),
+        (state.tracking, [b"CLIENT", b"TRACKING", *state.tracking]),
     ]
     for is_needed, args in steps:
         # Drivers name themselves before they log in as a user that may not, and ignore a refusal.
         if is_needed and not repeat(server, client, args) and args[1:2] != [b"SETINFO"]:
             return False
     client.reply_mode = state.reply_mode
+    if client.tracking is not None:
+        client.tracking.caching = state.is_caching
     check = server.accounts.check_for(client)
     is_allowed = all(
         each and isinstance(check([b"WATCH", key]), Definition) for _, key, each in state.watched

@@ -4,6 +4,8 @@ import msgspec
 
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.proxy import wire
+from respraft.resp.replies import RESP3
+from respraft.server.clients.tracking import CHANNEL
 from respraft.server.commands.views import ClientView
 from respraft.server.connections import carried_state
 from respraft.server.connections.carried_state import State, capture, decode_state, is_administrative
@@ -24,6 +26,8 @@ class Continuity:
         self.subscribes = False
         self.has_missed = False
         """A message came while the connection was closing."""
+        self.caches: bool = bool(self.state.tracking) and self.state.protocol == RESP3
+        """The client relies on invalidations."""
         self._server = server
         self._link = link
         self._is_too_large = False
@@ -34,7 +38,7 @@ class Continuity:
     @property
     def is_awaited(self) -> bool:
         """Whether the proxy expects frames even if all commands are answered."""
-        return self.subscribes or self._is_bound or self._is_too_large
+        return self.subscribes or self.caches or self._is_bound or self._is_too_large
 
     def runs_local(self, client: ClientView, definition: Definition) -> None:
         """Note that a local command begins, which does not block."""
@@ -62,10 +66,17 @@ class Continuity:
             self._carry(state)
             if client.authenticated:
                 server.proxies.trust(link.hello.proxy)
-        self.may_have_changed = client.transaction is not None or client.reply_mode == "skip"
-        self._is_bound = (
-            client.tracking is not None or client in server.monitors or client in server.change_feed
+        self.may_have_changed = (
+            client.transaction is not None or client.reply_mode == "skip" or state.is_caching
         )
+        self._is_bound = client in server.monitors or client in server.change_feed
+        tracking = client.tracking
+        self.caches = tracking is not None and client.protocol == RESP3
+        can_track_elsewhere = link.hello.version > 0 and server.compat.serves_default_drivers
+        gets_redirected = client in server.subscriptions.channels.by_name.get(CHANNEL, ())
+        if gets_redirected or (tracking is not None and (tracking.redirect or not can_track_elsewhere)):
+            self._is_bound = self.caches = True
+            self.may_have_changed |= not can_track_elsewhere  # The level may rise.
         if self.names:
             link.news().names += self.names
             self.names.clear()
@@ -77,6 +88,8 @@ class Continuity:
     def describe(self, client: ClientView, holds_messages: bool) -> None:
         """Say in the next frame whether another node could continue (rule 6), and with which message."""
         link = self._link
+        if self.caches:
+            link.flags |= wire.CACHES
         if self.administers or self._is_bound or self._is_too_large or self.names:
             link.flags |= wire.FRAGILE
         elif self.subscribes:

@@ -268,6 +268,12 @@ class ProxiedConnection(ClientConnection):
             if self._first_position + self.commands_total > self._link.answered:
                 self._link.add(self._conclude(resumption.reply) or b"")
                 self.renew_check()
+                if self.tracking is not None:
+                    self.tracking.caching = False
+            if (
+                self._continuity.caches
+            ):  # Nobody has tracked what it has read meanwhile, as in stored replies.
+                self._link.add(wire.DROP_CACHE)
 
     def hand_over(self) -> None:
         if not self._closing:
