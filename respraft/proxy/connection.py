@@ -532,7 +532,7 @@ class Connection(asyncio.Protocol):
     def _refresh_seen(self) -> None:
         """Take a newer revision from the probe."""
         assert self._ever_sent <= self._kept.start, "rule 5: the revision precedes each write in doubt"
-        status = None if self.node is None else self.node.status
+        status = None if self.node is None else self.node.last_status
         if status is not None and status.history == self._history and status.revision > self._seen:
             self._seen = status.revision
 
