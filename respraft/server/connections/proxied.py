@@ -327,6 +327,8 @@ class ProxiedConnection(ClientConnection):
         is_own = self._ended or self.last_local == b"QUIT" or self._parser.error is not None
         if is_final and cause is Cause.NODE and not is_own:
             self._proxies.note_closed(self._link.hello)
+            if self._proxies.is_sharded:
+                cause = Cause.REFUSED
         news = self._link.news()
         news.cause, news.is_final, news.in_doubt = cause.value, is_final, self._link.in_doubt
         if tells and self._transport is not None:
