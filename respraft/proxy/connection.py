@@ -61,13 +61,15 @@ class Owner(Protocol):
     order: Order
     buffered_bytes: int
     unlinked: dict["Connection", None]
-    """They call `link` at the next tick."""
+    """They call `link` at the next tick, or later if they are idle."""
     awaiting: dict["Connection", None]
     """They call `watch` at each quick tick."""
     caching: dict["Connection", None]
     """They track keys, and have got replies since `drop_cache`."""
 
     def awaits(self, connection: "Connection") -> None: ...
+
+    def may_move_idle(self) -> bool: ...
 
     def may_ping(self) -> bool: ...
 
@@ -153,9 +155,13 @@ class Connection(asyncio.Protocol):
         self._fences: dict[Departure, bytes] = {}  # Those that it carries.
 
     @property
-    def _waits(self) -> bool:
+    def waits(self) -> bool:
         """Whether the client expects something."""
         return self._kept.start < self._kept.end or bool(self._names) or self._is_fragile or self._caches
+
+    def is_moving(self, now_s: float) -> bool:
+        """Tell whether the client waits for a link that has just begun to resume."""
+        return self.waits and self._resumes and not self._is_served and now_s - self._awaited_s < SILENCE_S
 
     # -- The client ----------------------------------------------------------------------------------
 
@@ -171,14 +177,18 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._has_ended or self.cause is not None:
             return
-        now_s, kept = self._now_s(), self._kept
+        now_s, kept, must_link = self._now_s(), self._kept, False
         if kept.start == kept.end:
             self._heard_s = now_s
             self._refresh_seen()
+            must_link = (self.node is None or self.node in self._proxy.nodes.failed) and not self.waits
         if kept.start == kept.end or self._dwells:
             self._await(now_s)
         kept.add(data, now_s)
         self._mark = self._order.mark
+        if must_link:
+            self._unlink()
+            self.link()
         self._send(now_s)
         self._regulate()
 
@@ -500,7 +510,7 @@ class Connection(asyncio.Protocol):
             self._proxy.resumed()
             if self._names:
                 self._write(self._frame(wire.NAMES, wire.encode(list(self._names))))
-        if not self._waits:
+        if not self.waits:
             self._note_progress()
 
     def _ended_by_node(self, news: wire.News) -> None:
@@ -603,7 +613,7 @@ class Connection(asyncio.Protocol):
         if not self._reads_client:
             self._regulate()
         node, pulse, kept = self.node, self._pulse, self._kept
-        expects = (kept.start < kept.end and not self._dwells) or (self._waits and not self._frames)
+        expects = (kept.start < kept.end and not self._dwells) or (self.waits and not self._frames)
         owed_s = math.inf if pulse is None else pulse.owed_s
         if self.cause is not None or not self._reads_link or not (expects or owed_s < math.inf):
             if self._departure is None or self.cause is not None:
@@ -639,8 +649,8 @@ class Connection(asyncio.Protocol):
             self._proxy.awaits(self)
 
     def review(self, now_s: float, heard_s: float) -> bool:
-        """Leave a failed or far node, and try a link that is silent since `heard_s`. Return `_waits`."""
-        node, proxy, waits = self.node, self._proxy, self._waits
+        """Leave a failed or far node, and try a link that is silent since `heard_s`. Return `waits`."""
+        node, proxy, waits = self.node, self._proxy, self.waits
         if self._unread:
             self.resume_writing()
         if node is None or self.cause is not None:
@@ -655,11 +665,15 @@ class Connection(asyncio.Protocol):
             self._ping(now_s)
         if self._history != proxy.nodes.history and self._ever_sent:
             self.close(Cause.HISTORY)
+        elif not waits and (node in proxy.nodes.failed or (node in proxy.nodes.far and self._frames)):
+            if proxy.may_move_idle():
+                self._unlink()
+                self.link()
         elif node in proxy.nodes.failed and not self._bears_with(node, now_s):
             self._move(avoids=False)
         elif is_owed and now_s - self._heard_s >= SILENT_LINK_S and node.status is not None:
             self._move(avoids=True)
-        elif node in proxy.nodes.far and self._frames and (self._caches or not waits):
+        elif node in proxy.nodes.far and self._frames and self._caches:
             self._move(avoids=False)
         elif self._reads_link and (node.health in (Health.AILING, Health.USELESS) or not self._frames):
             self._times_out()
@@ -706,7 +720,9 @@ class Connection(asyncio.Protocol):
         else:
             if avoids:
                 self._avoided.add(node)
-            self.link()
+            self._proxy.unlinked[self] = None
+            if self.waits or not self._worked:
+                self.link()
 
     def _unlink(self) -> None:
         if self._stream is not None and self.node is not None:
@@ -720,7 +736,7 @@ class Connection(asyncio.Protocol):
     def _times_out(self) -> bool:
         """Count the time for which the client has waited for a working node, and close it at the limit."""
         self._nodeless_s = min(self._nodeless_s, self._now_s()) if self._caches else math.inf
-        if not self._waits:
+        if not self.waits:
             self._stalled_s = None
         elif self._now_s() - self._nodeless_s >= CACHING_S:
             self.close(Cause.TIMEOUT)

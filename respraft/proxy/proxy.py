@@ -26,6 +26,9 @@ LOOK_S: Final = 20e-6
 PINGS_PER_S: Final = 200
 """So an overloaded node gets little further work. Clients that dwell may use half of them."""
 
+IDLE_MOVES_MAX: Final = 25
+"""So many idle connections move in a tick. Any other moves with its next command."""
+
 SUSPICION_S: Final = 1.0
 """Links seldom die alone. For so long after one has, all others that wait are tried, without that limit."""
 
@@ -79,6 +82,7 @@ class Proxy:
         self._is_hurried = False
         self._listeners = 0  # Connections that expect something, as of the last review.
         self._pings_left = 0.0
+        self._idle_moves_left = 0
         self._linked: Node | None = None  # The node of the newest link.
         self._suspected_s = -math.inf
 
@@ -140,11 +144,15 @@ class Proxy:
             nodes.tick(lag_s=lag_s, waited_s=waited_s, listens=self._listeners > 0)
         if is_whole:
             self.order.tick()
+            has_more = self._idle_moves_left < 0 and bool(nodes.far)
+            is_moving = any(each.is_moving(now_s) for each in self.awaiting)
+            self._idle_moves_left = 0 if is_moving else IDLE_MOVES_MAX
             in_trouble = any(node.links and node.health != Health.GOOD for node in nodes)
-            if in_trouble or now_s - self._reviewed_s >= REVIEW_S:
+            if in_trouble or has_more or now_s - self._reviewed_s >= REVIEW_S:
                 self._review()
             else:
                 self._link_waiting()
+            self._idle_moves_left = min(0, self._idle_moves_left)  # None is left for a failure between ticks.
 
     def _review(self) -> None:
         self._reviewed_s = now_s = self.host.now_s()
@@ -154,7 +162,8 @@ class Proxy:
 
     def _link_waiting(self) -> None:
         for connection in list(self.unlinked):
-            connection.link()
+            if connection in self.unlinked and (connection.waits or self.may_move_idle()):
+                connection.link()
 
     # -- For the connections -------------------------------------------------------------------------
 
@@ -172,6 +181,10 @@ class Proxy:
         self.awaiting[connection] = None
         if not self._is_hurried:
             self._schedule()
+
+    def may_move_idle(self) -> bool:
+        self._idle_moves_left -= 1
+        return self._idle_moves_left >= 0
 
     def may_ping(self) -> bool:
         self._pings_left -= 1
