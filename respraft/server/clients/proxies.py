@@ -35,6 +35,8 @@ class OfProxy(Protocol):
 
     def tell_status(self) -> None: ...
 
+    def forsake(self) -> None: ...
+
 
 class Proxies:
     def __init__(
@@ -64,6 +66,9 @@ class Proxies:
         self._will_be_sharded = will_be_sharded
         self._trusted: set[bytes] = set()  # A client of these proxies has logged in.
         self._closed: OrderedDict[bytes, int] = OrderedDict()  # With the epochs of their links.
+        self._asked: dict[bytes, int] = {}  # The tick of each proxy's last question.
+        self._ticks = 0
+        self._newest: dict[bytes, tuple[int, OfProxy]] = {}  # By connection: an epoch, and its link.
         self._members: list[str] = []  # Until the next tick.
         self._alone_s = 0
         self._has_automatic_timers = has_automatic_timers
@@ -168,6 +173,7 @@ class Proxies:
         if is_probe:
             if self._told is None:
                 self._call_later(LOOK_S, self._look)
+            self._asked[proxy] = self._ticks
             self.probes.pop(client, None)
             self._note_changes()  # Its answer may show a state that ends before the next look.
         (self.probes if is_probe else self.links)[client] = proxy
@@ -175,7 +181,21 @@ class Proxies:
             self._alone_s = 0
             self._keep_messages()
 
-    def remove(self, client: OfProxy) -> None:
+    def is_silent(self, proxy: bytes) -> bool:
+        """Tell whether a proxy has asked nothing for a second. With blocked clients, it asks more often."""
+        return self._asked.get(proxy, 0) < self._ticks - 1
+
+    def supersede(self, link: OfProxy, hello: Hello) -> None:
+        """End an earlier link of the same connection. Its reset may have been lost, like its other bytes."""
+        epoch, earlier = self._newest.get(hello.connection, (-1, None))
+        if epoch < hello.epoch:
+            self._newest[hello.connection] = hello.epoch, link
+            if earlier is not None:
+                earlier.forsake()
+
+    def remove(self, client: OfProxy, hello: Hello) -> None:
+        if self._newest.get(hello.connection) == (hello.epoch, client):
+            del self._newest[hello.connection]
         self.links.pop(client, None)
         self.probes.pop(client, None)
 
@@ -201,6 +221,8 @@ class Proxies:
         """Call this once a second."""
         self._members = []
         self._trusted &= self._ids()
+        self._asked = {proxy: tick for proxy, tick in self._asked.items() if tick == self._ticks}
+        self._ticks += 1
         self._alone_s = 0 if self.links or self.probes else self._alone_s + 1
         self._keep_messages()
         self._subscriptions.tick(self._tick_links)

@@ -45,6 +45,8 @@ class Link:
         self.received: int = hello.kept_offset
         self.granted: int = hello.kept_offset if hello.resumes else wire.WINDOW_BYTES
         self.proxy_has_seen = 0
+        self.owed_s = 0
+        """For so many ticks the proxy has owed an acknowledgement that `ProxiedConnection.tick` wants."""
         self.is_held = False
         self.in_doubt = False
         """A write of the present command may still run."""
@@ -85,6 +87,7 @@ class Link:
 
     def acknowledge(self, frames: int, seen: int) -> None:
         self._acknowledged, self.proxy_has_seen = frames, min(seen, wire.NUMBER_MAX)
+        self.owed_s = 0
 
     def stamp(self, user: bytes, protocol: int, kind: int) -> Stamp:
         """Return what the next writes carry. A blocked client may be tried until its socket has closed."""

@@ -41,6 +41,10 @@ FRAME_BYTES_MAX: Final = 65 << 10
 LINGER_S: Final = 2
 """After the last frame the proxy closes the link. If the node did so at once, a reset could overtake it."""
 
+VANISHED_S: Final = 2
+"""A blocked command ends if its proxy owes an acknowledgement for so long. Otherwise it would take an element
+for a host that has vanished. A proxy that was only paused resumes it."""
+
 _NO_HELLO: Final = wire.Hello(b"", b"", 0, 0, False, True, False, 0, 0, 0, b"", None)
 
 
@@ -184,7 +188,7 @@ class ProxiedConnection(ClientConnection):
         self._link.enter(Phase.ENDED)
         if self._link.hello.version and self._link.in_doubt:  # The proxy resends them, or the driver does.
             server.withdraw(self)
-        self._proxies.remove(self)
+        self._proxies.remove(self, self._link.hello)
         server.accounts.passwords.pop(self, None)
         server.subscriptions.journals.pop(self, None)
         super().connection_lost(exc)
@@ -248,6 +252,7 @@ class ProxiedConnection(ClientConnection):
                 Phase.NAMING if link.hello.cursor is not None and self.authenticated else Phase.REPLAYING
             )
         link.news().node = self._proxies.node_id()
+        self._proxies.supersede(self, link.hello)
         self._continuity.note_login(self.authenticated)
         if self.authenticated:
             self._proxies.trust(link.hello.proxy)
@@ -274,6 +279,11 @@ class ProxiedConnection(ClientConnection):
                 self._continuity.caches
             ):  # Nobody has tracked what it has read meanwhile, as in stored replies.
                 self._link.add(wire.DROP_CACHE)
+
+    def forsake(self) -> None:
+        """End a link to which probably nobody listens."""
+        self.hand_over()
+        self.abort()
 
     def hand_over(self) -> None:
         if not self._closing:
@@ -413,16 +423,23 @@ class ProxiedConnection(ClientConnection):
             self._registry.dismiss(self)
         if not link.runs_commands:
             return
+        is_blocked = server.blocked.is_idle(self)
+        if is_blocked and link.owed_s >= VANISHED_S:
+            self.forsake()
+            return
+        if is_blocked and (link.owed_s or self._proxies.is_silent(link.hello.proxy)):
+            link.flags |= wire.FRAME
         if self._continuity.has_new_cursor(self):
             link.flags |= wire.FRAME
         is_awaited = link.has_unanswered or self._continuity.is_awaited
         if is_awaited and (link.flags or self._quiet_s >= wire.HEARTBEAT_S):
             is_long = server.holds_writes() or self._registry.long_read_ms(self) > 0
             link.flags |= wire.SERVED if is_long or not isinstance(self._pending, Submitted) else wire.FRAME
-            has_no_write = self._pending is None or self in server.pause or server.blocked.is_idle(self)
+            has_no_write = self._pending is None or self in server.pause or is_blocked
             if link.has_unanswered and has_no_write:
                 link.seen = self._proxies.newest_revision()
                 link.flags |= wire.WANTS_ACK
+                link.owed_s += 1
         self._flush()
 
     # -- Commands ------------------------------------------------------------------------------------
