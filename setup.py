@@ -192,6 +192,7 @@ MODULES: Final = (
     "respraft/server/connections/socket.py",
     "respraft/server/runtime/deferred.py",
     "respraft/server/runtime/effect_queue.py",
+    "respraft/server/runtime/hangs.py",
     "respraft/server/runtime/scheduler.py",
     "respraft/server/server.py",
     "respraft/server/stats/errorstats.py",

@@ -89,6 +89,7 @@ from respraft.server.pubsub.script_counts import ScriptCounts
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Bus, Topic
 from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.hangs import BEAT_S, Hangs
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.refusals import NO_CLUSTER, refusal_error, with_suspect
 from respraft.server.runtime.scheduler import LongWork, Scheduler
@@ -198,6 +199,7 @@ class Server:
             needs_login=self._needs_login,
         )
         loop.call_later(TICK_S, self._tick)
+        self._beat()
 
     def _create_effect_queue(self) -> None:
         self.effects = EffectQueue(
@@ -286,6 +288,13 @@ class Server:
             has_automatic_timers=self.config.automatic_timers,
             call_soon=self._loop.call_soon,
             call_later=self._loop.call_later,
+        )
+        self.hangs = Hangs(
+            clock_s=self.scheduler.clock_s,
+            cpu_s=time.thread_time,
+            applied_index=self._applied_index,
+            leads=lambda: self.replica.leading.active,
+            submit=self._driver.submit,
         )
         self.syncs = Syncs()
         self.held = HeldClients(self._loop, self.effects)
@@ -623,6 +632,10 @@ class Server:
             self.fingerprint_check.wake()
 
     # -- Callbacks of the parts ----------------------------------------------------------------------
+
+    def _beat(self) -> None:
+        self._loop.call_later(BEAT_S, self._beat)
+        self.hangs.beat()
 
     def _tick(self) -> None:
         self._loop.call_later(TICK_S, self._tick)

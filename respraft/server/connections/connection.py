@@ -26,6 +26,7 @@ from typing import Final
 
 from respraft.engine.catalog.definition import Definition
 from respraft.engine.outcomes import NeedsLog, replies_of
+from respraft.net.socket_state import has_peer_closed, input_age_s
 from respraft.proxy.wire import GREETING
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
@@ -63,6 +64,9 @@ NAME_BYTES_MAX: Final = 256
 GIVEN_UP_MS: Final = 50.0
 """A client that stops sending after it has waited so long for a long read has gone. One that only closes its
 side of the connection, as `nc` does, does so at once."""
+
+_ALL_HANGS: Final = 1 << 60
+"""No later hang concerns a client that has closed."""
 
 _ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
 """Ends the wait of a client that has gone, whose user was deleted, or whose node stops."""
@@ -121,6 +125,9 @@ class ClientConnection(ClientSocket):
         self._waits = False  # True: the client waits for its turn.
         self._head: bytes | None = b""  # The first bytes, while they may be the greeting of a proxy.
         self._is_stepwise = False  # True: `_proceed` returns after each local command.
+        self._hangs = server.hangs
+        self._hangs_seen = server.hangs.count_before_accept()
+        self._has_departed = False  # True: it has closed during a hang, and `Hangs` has yet to decide.
 
     def __repr__(self) -> str:
         return f"client {self.id} at {self.address}"
@@ -209,6 +216,9 @@ class ClientConnection(ClientSocket):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
+        if self._has_departed:
+            self._transport = None
+            return
         pending = self._pending
         if isinstance(pending, Submitted):
             self._scheduler.answered(pending.commands)
@@ -267,7 +277,9 @@ class ClientConnection(ClientSocket):
 
     def eof_received(self) -> bool:
         """Note that no more data comes. Return True to keep the connection until all is answered."""
-        self._ended = True
+        if not self._queue.empty:
+            self._notice_hang()
+        self._ended, self._hangs_seen = True, _ALL_HANGS
         if self.in_flight and self._registry.long_read_ms(self) >= GIVEN_UP_MS:
             return False
         self.end_wait()
@@ -327,7 +339,11 @@ class ClientConnection(ClientSocket):
 
     @property
     def _may_run(self) -> bool:
-        return self._writable and self._pending is None and not (self._waits or self._closing)
+        return (
+            self._writable
+            and self._pending is None
+            and not (self._waits or self._closing or self._has_departed)
+        )
 
     @property
     def _has_little(self) -> bool:
@@ -339,10 +355,46 @@ class ClientConnection(ClientSocket):
 
     def _work(self) -> None:
         """Parse and execute as much as one turn allows."""
+        if self._notice_hang():
+            return
         if self._queue.input_bytes:
             self._scheduler.spend(self._queue.fill())
         if self._queue.commands:
             self._proceed()
+
+    # -- After a hang of the node (`server/runtime/hangs.py`) -----------------------------------------
+
+    def _notice_hang(self) -> bool:
+        """Hold the waiting commands if the client has closed during a new hang. Tell whether it has."""
+        count = self._hangs.count()
+        if count <= self._hangs_seen:
+            return False
+        self._hangs_seen = count
+        if self._queue.is_proxied or self._transport is None:  # A proxy fences its commands itself.
+            return False
+        connection = self._transport.get_extra_info("socket")
+        if connection is None or not has_peer_closed(connection):
+            return False
+        age_s = input_age_s(connection)
+        if age_s is None:
+            age_s = (self._server.now_ms - self.created_ms) / 1000
+        if not self._hangs.precedes_waking(age_s):
+            return False
+        self._has_departed, self._hangs_seen = True, _ALL_HANGS
+        self._hangs.decide(self._decided)
+        return True
+
+    def _decided(self, runs: bool) -> None:
+        self._has_departed = False
+        if not runs:
+            self._warn("has closed while this node hung. Its waiting commands were dropped")
+            self.abort()
+        if self._transport is not None:
+            self.advance()
+            return
+        if self._may_run:  # After a reset, or with TLS, as much runs as without the wait.
+            self._work()
+        self.connection_lost(None)
 
     # -- Bundles --------------------------------------------------------------------------------------
 

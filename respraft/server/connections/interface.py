@@ -16,6 +16,7 @@ from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.commands.views import ServerView
+from respraft.server.runtime.hangs import Hangs
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.scheduler import Scheduler
 
@@ -26,6 +27,7 @@ class Owner(ServerView, Protocol):
     busy: Busy
     draining: Draining
     login_check: LoginCheck
+    hangs: Hangs
     held: HeldClients
     limited_log: LimitedLog
     output_limits: OutputLimits

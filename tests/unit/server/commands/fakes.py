@@ -48,6 +48,7 @@ from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.hangs import Hangs
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.scheduler import LongWork, Scheduler
 from respraft.server.stats.audit import Audit
@@ -396,6 +397,7 @@ class FakeServer:
         )
         self.stats = FakeStats(self.keyspace, status, events or EventLog())
         self.monitors = Monitors(table, self.output_limits, time_s=lambda: 1.5, when_used=ignore)
+        self.hangs = Hangs(clock_s=float, cpu_s=float, applied_index=int, leads=bool, submit=ignore)
         self.subscriptions = make_subscriptions()
         self.change_feed = ChangeFeed(
             make_effects(), newest_revision=lambda: (2 << 20) - 1, revisions_max=lambda: 10, call_later=ignore
