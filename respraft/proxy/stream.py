@@ -1,6 +1,7 @@
 """One connection from a proxy to a node: a link or a probe."""
 
 import asyncio
+from collections.abc import Callable
 from typing import Any, Final, Protocol, cast
 
 from respraft.proxy.frames import FrameReader
@@ -26,6 +27,8 @@ class Stream(asyncio.Protocol):
     def __init__(self, listener: Listener) -> None:
         self.reader: Final = FrameReader(TO_PROXY)
         self.transport: asyncio.Transport | None = None
+        self.end_dial: Callable[[], object] | None = None
+        """The host may set this. It is called if the stream is closed before it is open."""
         self._listener: Listener | None = listener
         self._has_frames = False
         self._error = b""
@@ -38,11 +41,14 @@ class Stream(asyncio.Protocol):
     def close(self) -> None:
         """Drop the connection. Its listener hears nothing more."""
         transport, self.transport, self._listener = self.transport, None, None
+        end_dial, self.end_dial = self.end_dial, None
         if transport is not None:
             transport.abort()
+        elif end_dial is not None:
+            end_dial()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)
+        self.transport, self.end_dial = cast(asyncio.Transport, transport), None
         if self._listener is None:
             self.close()
         else:
