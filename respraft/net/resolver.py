@@ -5,6 +5,8 @@ All who ask for a name share its lookup. An answer is kept even if it comes afte
 
 Each request looks the name up again, so a changed address is noticed. If the answer does not come at once,
 or is an error, the last good addresses stay in use. They are kept in memory only.
+
+A proxy dials thousands of times in a failover. It uses `resolve_cached`, which never waits for a known name.
 """
 
 import logging
@@ -13,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -30,6 +33,9 @@ START_S: Final = 60.0
 
 FRESH_S: Final = 0.1
 """How long to wait for a new answer if there is an earlier one."""
+
+CACHED_S: Final = 1.0
+"""`resolve_cached` looks a known name up at most this often."""
 
 SLOW_S: Final = 2.0
 """A lookup that takes longer is reported."""
@@ -55,6 +61,8 @@ class _Name:
     """The last good answer, in the order in which to try them."""
     running: dict[Future[None], float] = field(default_factory=dict)
     """The lookups with their start times, the oldest first."""
+    asked_s: float = 0.0
+    """When the last lookup began."""
     problem: str = ""
     problem_s: float = 0.0
 
@@ -99,6 +107,16 @@ class Resolver:
         if wait_s > 0:
             await until_done(lookup, wait_s)
         return self._result(host, name, lookup)
+
+    async def resolve_cached(self, host: str) -> list[str]:
+        """As `resolve`, but return known addresses at once. Old ones are looked up for later callers."""
+        with self._lock:
+            if host in self._names and (name := self._name(host)).addresses:
+                if self._clock() - name.asked_s >= CACHED_S:
+                    with suppress(LookupFailed):
+                        self._begin(host, name)
+                return list(name.addresses)
+        return await self.resolve(host)
 
     def resolve_at_start(self, host: str, timeout_s: float = START_S) -> list[str]:
         """As `resolve`, but it blocks. No thread is left when it returns, so the process may fork."""
@@ -148,7 +166,7 @@ class Resolver:
             thread.start()
         except RuntimeError as error:  # The host allows no more threads.
             raise LookupFailed(f"the DNS lookup of {host} cannot begin: {error}") from error
-        name.running[lookup] = self._clock()  # The thread waits for the lock.
+        name.running[lookup] = name.asked_s = self._clock()  # The thread waits for the lock.
         return thread
 
     def _run(self, host: str, name: _Name, lookup: Future[None]) -> None:

@@ -1,7 +1,11 @@
 """The proxy's connections to nodes: names, timeouts and TLS.
 
-A name is looked up for each connection, so the proxy may start before DNS has it, and follows a node that
-moves. New connections use TLS files that have changed.
+Only the first connection to a name waits for DNS. Later ones use its cached addresses, and renew them in the
+background. So the proxy may start before DNS has a name, and follows a node that moves. New connections use
+TLS files that have changed.
+
+Connections close with a reset. So the kernel retransmits nothing of an abandoned link, and keeps no port in
+TIME_WAIT.
 
 A node's certificate must have the host that was dialled, or `--sni`. A member that the proxy has learned may
 instead have a host of the command line: nodes often announce IP addresses, and share a certificate for a
@@ -14,6 +18,7 @@ import logging
 import os
 import socket
 import ssl
+import struct
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
@@ -35,6 +40,11 @@ IDLE_S: Final = 60
 HANDSHAKES_MAX: Final = 64
 """TLS handshakes with one node at a time. After a failover, thousands at once would all end late, time out,
 and begin again."""
+
+SILENT_S: Final = 0.1
+"""If a dial is given up after so long, the other addresses of its name are tried first from then on."""
+
+_NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 _log: Final = logging.getLogger("respraft.proxy")
 
@@ -109,10 +119,15 @@ class Dialer:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def connect(self, address: str, protocol: asyncio.Protocol) -> None:
-        """Begin to connect. The protocol later gets `connection_made`, or only `connection_lost`."""
+        """Begin to connect. The protocol later gets `connection_made`, or only `connection_lost`.
+
+        A `Stream` that is closed meanwhile gets neither. Its dial ends at once.
+        """
         task = self._loop.create_task(self._connect(address, protocol))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        if isinstance(protocol, Stream):
+            protocol.end_dial = task.cancel
 
     async def _connect(self, address: str, protocol: asyncio.Protocol) -> None:
         try:
@@ -126,7 +141,7 @@ class Dialer:
         earlier = queue.failure
         try:
             async with queue.turns:
-                if queue.failure is not earlier or (isinstance(protocol, Stream) and protocol.is_closed):
+                if queue.failure is not earlier:
                     protocol.connection_lost(queue.failure)
                     return
                 successes = queue.successes
@@ -145,7 +160,8 @@ class Dialer:
     async def _try_addresses(self, address: str, protocol: asyncio.Protocol) -> None:
         host, port = parse_address(address)
         failure: Exception | None = None
-        for numeric in await self._resolver.resolve(host):
+        for numeric in await self._resolver.resolve_cached(host):
+            began_s = self._loop.time()
             try:
                 if self._tls is None:
                     await self._hand_over(await self._socket(numeric, port), protocol)
@@ -154,6 +170,10 @@ class Dialer:
                         self._tls, Server(host=host, port=port, tls=True), numeric, protocol
                     )
                 return
+            except asyncio.CancelledError:
+                if self._loop.time() - began_s >= SILENT_S:
+                    self._resolver.try_last(host, numeric)
+                raise
             except (OSError, ServerFailed) as error:
                 self._resolver.try_last(host, numeric)
                 failure = failure if isinstance(failure, ServerFailed) else error
@@ -187,6 +207,7 @@ class Dialer:
         try:
             tcp.setblocking(False)
             set_tcp_options(tcp, IDLE_S)
+            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
             async with asyncio.timeout(self._timeout_s):
                 await self._loop.sock_connect(tcp, (numeric, port))
         except BaseException as error:

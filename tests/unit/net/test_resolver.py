@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from respraft.net.resolver import LOOKUP_S, LOOKUPS_MAX, REPORTED_S, LookupFailed, Resolver
+from respraft.net.resolver import CACHED_S, LOOKUP_S, LOOKUPS_MAX, REPORTED_S, LookupFailed, Resolver
 
 NAME = "node.test"
 PATIENT_S = 60.0
@@ -62,6 +62,25 @@ def resolve(resolver: Resolver, host: str = NAME) -> list[str]:
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
 def test_an_address_needs_no_lookup(server, address):
     assert resolve(server.resolver(), address) == server.resolver().resolve_at_start(address) == [address]
+
+
+@pytest.mark.parametrize(("answer", "then"), [(["127.0.0.2"], ["127.0.0.2"]), (FAILURE, ["127.0.0.1"])])
+def test_a_cached_name_waits_for_no_lookup_and_is_renewed_in_the_background(server, answer, then):
+    def cached():
+        with pytest.raises(StopIteration) as returned:  # It has awaited nothing.
+            resolver.resolve_cached(NAME).send(None)
+        return returned.value.value, len(server.lookups())
+
+    resolver = server.resolver()
+    server.will_answer(["127.0.0.1"])
+    assert asyncio.run(resolver.resolve_cached(NAME)) == ["127.0.0.1"]
+    for thread in server.lookups():
+        thread.join()
+    assert cached() == (["127.0.0.1"], 0)
+    server.now_s += CACHED_S
+    assert cached() == cached() == (["127.0.0.1"], 1)
+    server.answer_all(answer)
+    assert cached() == (then, 0)
 
 
 def test_a_changed_address_is_noticed(server):

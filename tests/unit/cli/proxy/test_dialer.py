@@ -9,8 +9,9 @@ import pytest
 import uvloop
 
 from respraft.cli.connection_options import add_tls_options
-from respraft.cli.proxy.dialer import HANDSHAKES_MAX, Dialer, Tls
+from respraft.cli.proxy.dialer import HANDSHAKES_MAX, SILENT_S, Dialer, Tls
 from respraft.net.resolver import Resolver
+from respraft.proxy.stream import Stream
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.support.garbage import no_cycles_with
 
@@ -101,6 +102,45 @@ def test_handshakes_take_turns_and_those_that_wait_for_a_hung_node_fail_together
     with socket.create_server((LOOPBACK, 0), backlog=2 * HANDSHAKES_MAX) as server:
         uvloop.run(dial())
     assert len(attempts) == HANDSHAKES_MAX
+
+
+def test_a_connection_closes_with_a_reset() -> None:
+    with socket.create_server((LOOPBACK, 0)) as server:
+        dialled(f"{LOOPBACK}:{server.getsockname()[1]}")
+        with server.accept()[0] as accepted, pytest.raises(ConnectionResetError):
+            accepted.recv(1)
+
+
+def test_a_closed_stream_gives_up_its_socket_and_its_turn() -> None:
+    async def dial() -> None:
+        loop, dialer = asyncio.get_running_loop(), Dialer(tls_for("node.test"), (), timeout_s=3600)
+        for _ in range(HANDSHAKES_MAX + 1):
+            stream = Stream(object())
+            dialer.connect(f"{LOOPBACK}:{server.getsockname()[1]}", stream)
+            with (await loop.sock_accept(server))[0] as accepted:
+                assert await loop.sock_recv(accepted, 1 << 16)
+                stream.close()
+                with pytest.raises(ConnectionResetError):
+                    await loop.sock_recv(accepted, 1)
+
+    with socket.create_server((LOOPBACK, 0)) as server:
+        server.setblocking(False)
+        uvloop.run(asyncio.wait_for(dial(), 60))
+
+
+def test_a_silent_address_is_tried_last_after_its_dial_was_given_up(port: int) -> None:
+    async def dial() -> list[str]:
+        resolver, stream = Resolver(lambda _: [LOOPBACK, "127.0.0.2"]), Stream(object())
+        await resolver.resolve("node.test")
+        Dialer(None, (), resolver=resolver, timeout_s=3600).connect(f"node.test:{port}", stream)
+        await asyncio.sleep(0)
+        await asyncio.sleep(2 * SILENT_S)
+        stream.close()
+        await asyncio.wait(asyncio.all_tasks() - {asyncio.current_task()})
+        return await resolver.resolve_cached("node.test")
+
+    with socket.create_connection((LOOPBACK, port)):
+        assert uvloop.run(dial()) == ["127.0.0.2", LOOPBACK]
 
 
 def test_an_announced_address_may_be_malformed_or_that_of_the_proxy(port: int) -> None:
