@@ -37,8 +37,9 @@ def work_through_a_kill(application, route):
 
 
 @pytest.mark.parametrize("name", RECIPES)
-def test_behind_the_proxy_each_job_runs_once_without_an_error(trial, name):
-    with route_to(trial.cluster, "proxy") as route:
+@pytest.mark.parametrize("has_longer_timeouts", [False, True])
+def test_behind_the_proxy_each_job_runs_once_without_an_error(trial, name, has_longer_timeouts):
+    with route_to(trial.cluster, "proxy", has_longer_timeouts=has_longer_timeouts) as route:
         application = Application(name, trial, route)
         work_through_a_kill(application, route)
         application.stop_producers()

@@ -1,6 +1,9 @@
 """Run all recipes side by side while the node that they use fails again and again, and count the damage.
 
 The run fails on any damage behind the proxy. It needs root, `ip` and `iptables`.
+
+Behind the proxy, the applications set only a URL. Each fault outlasts a default timeout of 5 s, so they pass
+only if the proxy leaves the node in time.
 """
 
 import argparse
@@ -136,7 +139,7 @@ def measure(route_name: str, faults: list[str], directory: Path, firewall: Firew
         for name in NAMES:
             (directory / name).mkdir()
             trials[name] = Trial(cluster, directory / name)
-        route = stack.enter_context(route_to(cluster, route_name))
+        route = stack.enter_context(route_to(cluster, route_name, has_longer_timeouts="outage" in faults))
         if proxy := route.proxy:
             stack.callback(lambda: (directory / "proxy.txt").write_text(proxy.log()))
         applications = [
@@ -153,7 +156,11 @@ def main() -> int:
     parser.add_argument("--routes", nargs="+", choices=ROUTES, default=ROUTES)
     parser.add_argument("--faults", type=int, default=30, help="how many on each route")
     parser.add_argument(
-        "--only", nargs="+", choices=(*FAULTS, "outage"), default=FAULTS, help="`outage` kills all nodes"
+        "--only",
+        nargs="+",
+        choices=(*FAULTS, "outage"),
+        default=FAULTS,
+        help="`outage` kills all nodes, and so uses the longer timeouts",
     )
     parser.add_argument("--keep", action="store_true", help="keep the logs, as after a failure")
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-// The job and the producers of BullMQ. This text follows the recipe, which has `connection`, `queue` and `worker`.
+// The job and the producers of BullMQ. This text follows the recipe, which has `options`, `queue` and `worker`.
 
 const { appendFileSync, existsSync } = require("node:fs");
 const { setTimeout: pause } = require("node:timers/promises");
@@ -20,9 +20,9 @@ async function produce(producer) {
   note(`stopped ${producer}`);
 }
 
-const seen = new WeakSet(); // All three report an error of their connection.
-for (const each of [connection, queue, worker]) {
-  each.on("error", (error) => {
+const seen = new WeakSet(); // Each reports an error of a shared connection.
+for (const each of [options.connection, queue, worker]) {
+  each.on?.("error", (error) => {
     if (!seen.has(error)) complain(error);
     seen.add(error);
   });

@@ -24,15 +24,20 @@ _OPTIONS: Final = {"password": "PASSWORD", "socket_timeout": 60}
 class Route:
     cluster: Cluster
     proxy: ProxyProcess | None
+    has_longer_timeouts: bool = False
 
     def recipe(self, heading: str, language: str) -> str:
         """Return the code of a recipe, with the addresses of this route."""
         [code] = blocks_of("recipes.md", language, heading)
         if self.proxy is not None:
-            assert "@localhost" in code
+            assert '@localhost"' in code
+            assert not re.search("timeout|interval|duration|retries", code, re.IGNORECASE), (
+                "only a URL is set"
+            )
+            if self.has_longer_timeouts:
+                code = _with_variant(code, _variant("Longer timeouts", heading, language))
             return code.replace("@localhost", f"@{LOOPBACK}:{self.proxy.port}")
-        blocks = blocks_of("recipes.md", language)
-        [sentinel] = [each for each in blocks if re.match(rf"(#|//) .*{heading}", each)]
+        sentinel = _variant("Without the proxy", heading, language)
         port = f"{list(self._nodes_by_port())}[n - 1]"
         addresses = {
             "10.0.0.{n}:7001": f"{LOOPBACK}:{{{port}}}",
@@ -42,7 +47,7 @@ class Route:
         }
         sentinel = replaced(sentinel, addresses)
         assert "10.0.0." not in sentinel
-        return "\n\n".join(sentinel if "localhost" in each else each for each in code.split("\n\n"))
+        return _with_variant(code, sentinel)
 
     def client(self) -> redis.Redis:
         if self.proxy is not None:
@@ -66,8 +71,18 @@ class Route:
         return {node.client_port: node_id for node_id, node in self.cluster.nodes.items()}
 
 
+def _variant(section: str, heading: str, language: str) -> str:
+    blocks = blocks_of("recipes.md", language, section)
+    [variant] = [each for each in blocks if re.match(rf"(#|//) .*{heading}", each)]
+    return variant
+
+
+def _with_variant(code: str, variant: str) -> str:
+    return "\n\n".join(variant if "localhost" in each else each for each in code.split("\n\n"))
+
+
 @contextmanager
-def route_to(cluster: Cluster, name: str) -> Iterator[Route]:
+def route_to(cluster: Cluster, name: str, *, has_longer_timeouts: bool = False) -> Iterator[Route]:
     """Give the cluster the password of the recipes, and open one of ROUTES."""
     with cluster.wait_for_features().client(1) as client:
         client.config_set("requirepass", _OPTIONS["password"])
@@ -75,4 +90,4 @@ def route_to(cluster: Cluster, name: str) -> Iterator[Route]:
         yield Route(cluster, None)
         return
     with ProxyProcess(addresses_of(cluster)) as proxy:
-        yield Route(cluster, proxy)
+        yield Route(cluster, proxy, has_longer_timeouts)
