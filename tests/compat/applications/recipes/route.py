@@ -35,9 +35,9 @@ class Route:
                 "only a URL is set"
             )
             if self.has_longer_timeouts:
-                code = _with_variant(code, _variant("Longer timeouts", heading, language))
+                code = _with_variant(code, _variant("@localhost", heading, language))
             return code.replace("@localhost", f"@{LOOPBACK}:{self.proxy.port}")
-        sentinel = _variant("Without the proxy", heading, language)
+        sentinel = _variant("10.0.0.", heading, language)
         port = f"{list(self._nodes_by_port())}[n - 1]"
         addresses = {
             "10.0.0.{n}:7001": f"{LOOPBACK}:{{{port}}}",
@@ -71,8 +71,8 @@ class Route:
         return {node.client_port: node_id for node_id, node in self.cluster.nodes.items()}
 
 
-def _variant(section: str, heading: str, language: str) -> str:
-    blocks = blocks_of("recipes.md", language, section)
+def _variant(address: str, heading: str, language: str) -> str:
+    blocks = [each for each in blocks_of("recipes.md", language) if address in each]
     [variant] = [each for each in blocks if re.match(rf"(#|//) .*{heading}", each)]
     return variant
 
