@@ -7,13 +7,14 @@ from typing import Any, Final, Protocol, cast
 import msgspec
 
 from respraft.proxy import wire
+from respraft.proxy.checkpoint import Checkpoint
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.kept import KeptBytes
+from respraft.proxy.link import PING_S, Link
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.older_nodes import HARMLESS_BYTES_MAX, is_harmless
-from respraft.proxy.order import BACKLOG_S, GIVEN_UP_S, ON_PURPOSE_S, Departure, Leave, Order
+from respraft.proxy.order import Order
+from respraft.proxy.place import Leave, Place
 from respraft.proxy.probe import SILENCE_S, Health, Node
-from respraft.proxy.pulse import BYTES_PER_S, PING_S, PING_S_MAX, Pulse
 from respraft.proxy.stream import Stream
 from respraft.proxy.wire import Cause
 
@@ -28,8 +29,7 @@ UNREAD_BYTES_MAX: Final = 4 << 20
 """A link is not read while its client has more unread replies. So the node's limits for output apply."""
 
 SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
-"""A link that owes a frame for so long is replaced, even if it takes no PING or its connection is closed by
-that."""
+"""A link that owes a frame for so long is given up, also without PING, and also if it cannot be resumed."""
 
 BUSY_S: Final = 5.0
 """A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are
@@ -60,6 +60,7 @@ class Owner(Protocol):
     nodes: Nodes
     order: Order
     buffered_bytes: int
+    pings_left: float
     unlinked: dict["Connection", None]
     """They call `link` at the next tick, or later if they are idle."""
     awaiting: dict["Connection", None]
@@ -71,8 +72,6 @@ class Owner(Protocol):
 
     def may_move_idle(self) -> bool: ...
 
-    def may_ping(self) -> bool: ...
-
     def found_dead_link(self, node: Node) -> None: ...
 
     def links_to(self, node: Node) -> None: ...
@@ -83,7 +82,7 @@ class Owner(Protocol):
 
     def weigh(self, change: int) -> None: ...
 
-    def closed(self, cause: Cause) -> None: ...
+    def closed(self, connection: "Connection", cause: Cause) -> None: ...
 
     def forget(self, connection: "Connection") -> None: ...
 
@@ -104,64 +103,36 @@ class Connection(asyncio.Protocol):
         self._has_ended = False  # No more bytes come.
         self._end_kind = wire.END
         self._unread = 0  # Bytes of replies, as of the last look.
-
-        # The order among connections.
+        self._checkpoint = Checkpoint()
         self._order = proxy.order
-        self._mark = 0  # `Order.mark` of its last bytes, while that may hold them.
-        self._exposed = 0  # Some node may have had the bytes up to this offset without a hold.
-        self._leave: Leave | None = None
-        self._departure: Departure | None = None  # It holds others.
-        self._backlog_s = math.inf  # `Order.backlog_s` when the client left.
-
-        # The last checkpoint.
-        self._history = 0
-        self._is_open = False
-        self._answered = 0
-        self._answered_s = 0.0
-        self._kept_position = 0
-        self._seen = 0
-        self._state = b""
-        self._names: dict[wire.Name, None] = {}
-        self._cursor: wire.Cursor | None = None
-        self._is_fragile = False
-        self._caches = False
+        self._place = Place(proxy.order, self._kept, self._checkpoint, self._release)
+        self._link: Link | None = None
+        self._epoch = self._worked = 0
 
         # Since the last progress.
         self._stalled_s: float | None = None
-        self._awaited_s = 0.0  # Since when the next reply is awaited from the present link.
-        self._dwells = False  # It will not come soon.
+        self._nodeless_s = math.inf  # The same, but replies that need no leader do not end it.
         self._dead_links = 0
-        self._nodeless_s = math.inf  # Since when. Replies that need no leader are no progress here.
         self._avoided: set[Node] = set()
         self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
         self._carried: set[tuple[Node, int]] = set()  # They have got unanswered bytes, with their `failures`.
 
-        # The present link.
-        self.node: Node | None = None
-        self._stream: Stream | None = None
-        self._epoch = self._worked = 0
-        self._node_failures = 0
-        self._resumes = False
-        self._is_served = False  # It has made progress.
-        self._frames = 0
-        self._granted = -1  # -1: it takes nothing yet.
-        self._pulse: Pulse | None = None
-        self._heard_s = 0.0  # Of its last bytes, or since when it owes a frame.
-        self._reads_link = True
-        self._has_sent_end = False
-        self._granted_s = 0.0  # When the grant has last risen.
-        self._held_mark = 0  # The node holds its writes for this mark.
-        self._is_logged_in = False
-        self._fences: dict[Departure, bytes] = {}  # Those that it carries.
+    @property
+    def node(self) -> Node | None:
+        return None if self._link is None else self._link.node
 
     @property
     def waits(self) -> bool:
         """Whether the client expects something."""
-        return self._kept.start < self._kept.end or bool(self._names) or self._is_fragile or self._caches
+        last = self._checkpoint
+        return self._kept.start < self._kept.end or bool(last.names) or last.is_fragile or last.caches
 
     def is_moving(self, now_s: float) -> bool:
         """Tell whether the client waits for a link that has just begun to resume."""
-        return self.waits and self._resumes and not self._is_served and now_s - self._awaited_s < SILENCE_S
+        link = self._link
+        if link is None or link.is_served or not link.resumes:
+            return False
+        return self.waits and now_s - link.awaited_s < SILENCE_S
 
     # -- The client ----------------------------------------------------------------------------------
 
@@ -171,21 +142,21 @@ class Connection(asyncio.Protocol):
             self.link()
         else:
             self.cause = Cause.REFUSED
+            self._place.end(self._last_hello)
             client.write(b"-ERR max number of clients reached\r\n")
             client.close()
 
     def data_received(self, data: bytes) -> None:
         if self._has_ended or self.cause is not None:
             return
-        now_s, kept, must_link = self._now_s(), self._kept, False
-        if kept.start == kept.end:
-            self._heard_s = now_s
-            self._refresh_seen()
-            must_link = (self.node is None or self.node in self._proxy.nodes.failed) and not self.waits
-        if kept.start == kept.end or self._dwells:
+        now_s, kept, link = self._now_s(), self._kept, self._link
+        must_link = (link is None or link.node in self._proxy.nodes.failed) and not self.waits
+        if link is not None and kept.start == kept.end:
+            self._refresh_seen(link.node)
+        if link is None or kept.start == kept.end or link.dwells:
             self._await(now_s)
         kept.add(data, now_s)
-        self._mark = self._order.mark
+        self._place.mark = self._order.mark
         if must_link:
             self._unlink()
             self.link()
@@ -203,9 +174,26 @@ class Connection(asyncio.Protocol):
         if self.cause is not None:
             self._proxy.forget(self)
 
+    def _client_left(self) -> None:
+        """The client has closed its side, or reset the connection."""
+        if self._kept.start < self._kept.end:
+            now_s = self._now_s()
+            self._await(now_s)  # END ends most dwelling.
+            self._place.left(now_s, self._read_again_s)
+            if not self._place.goes_on(now_s, self._proxy.nodes.current):
+                self.close(Cause.CLIENT)
+        self.finish(wire.END)
+
     def resume_writing(self) -> None:
         self._unread = 0 if self._client is None else self._client.get_write_buffer_size()
         self._regulate()
+
+    def drop_cache(self) -> None:
+        """Tell a client that tracks keys that any of them may have changed."""
+        if self in self._proxy.caching and not self._checkpoint.is_fragile:
+            del self._proxy.caching[self]
+            if self._checkpoint.caches and self._client is not None:
+                self._client.write(wire.DROP_CACHE)
 
     def finish(self, kind: int = wire.DRAIN) -> None:
         """Take no more commands, and close when those that have arrived are answered, or block."""
@@ -221,19 +209,17 @@ class Connection(asyncio.Protocol):
             return
         self.cause = cause
         self._unlink()
-        self._proxy.unlinked.pop(self, None)
-        self._proxy.caching.pop(self, None)
-        self._order.held.pop(self, None)
-        self._proxy.closed(cause)
-        self._fence_or_settle()
-        if self._client is not None:
-            if error and not self._ever_sent:
-                self._client.write(f"-{' '.join(error.split())}\r\n".encode())
-            self._client.close()
-        self._kept, self._names = KeptBytes(), {}
+        self._proxy.closed(self, cause)
+        self._place.end(self._last_hello)
+        self._kept.clear()
+        self._checkpoint.names = {}
         if self._client is None:
             self._regulate()
             self._proxy.forget(self)
+        else:
+            if error and not self._ever_sent:
+                self._client.write(f"-{' '.join(error.split())}\r\n".encode())
+            self._client.close()
 
     def abort(self, cause: Cause) -> None:
         """End the connection, and drop its unread replies."""
@@ -245,280 +231,158 @@ class Connection(asyncio.Protocol):
 
     def _regulate(self) -> None:
         """Decide which of both sockets are read, and count the memory."""
-        client, kept, stream = self._client, self._kept, self._stream
+        client, kept, link = self._client, self._kept, self._link
         held = kept.memory_bytes + (0 if client is None else self._unread)
         if self.cause is None:
             has_room = kept.end - kept.sent <= UNSENT_BYTES_MAX
             reads_client = has_room or self._reads_ahead()
-            if reads_client != self._reads_client and client is not None and self._leave is None:
+            if reads_client != self._reads_client and client is not None and self._place.leave is None:
                 self._reads_client, self._read_again_s = reads_client, self._now_s()
                 _set_reading(client, reads_client)
-            if stream is not None and stream.transport is not None:
-                held += stream.reader.held
+            if link is not None and link.stream.transport is not None:
+                held += link.stream.reader.held
                 # Some drivers read no reply until they have sent their whole pipeline.
-                reads_link = self._unread <= UNREAD_BYTES_MAX or not has_room
-                if reads_link != self._reads_link:
-                    self._reads_link, self._heard_s = reads_link, self._now_s()
-                    _set_reading(stream.transport, reads_link)
-                    if self._pulse is not None:
-                        self._pulse.heard(self._heard_s)
-                        self._await(self._heard_s)
+                is_read = self._unread <= UNREAD_BYTES_MAX or not has_room
+                if is_read != link.is_read:
+                    link.is_read, link.owed_s = is_read, math.inf
+                    _set_reading(link.stream.transport, is_read)
+                    self._await(self._now_s())
         change, self.held_bytes = held - self.held_bytes, held
         if change:
             self._proxy.weigh(change)
 
     def _reads_ahead(self) -> bool:
-        proxy, kept = self._proxy, self._kept
-        is_stuck = min(self._now_s() - self._granted_s, self._stuck_s(self._now_s())) >= PING_S
-        has_room = (
-            kept.end - kept.sent <= STUCK_BYTES_MAX
-            and 2 * proxy.buffered_bytes < proxy.limits.buffer_bytes_max
-        )
-        return is_stuck and has_room and not self._dwells
-
-    # -- The order among connections (`order.py`) ----------------------------------------------------
-
-    def _client_left(self) -> None:
-        """The client has closed its side, or reset the connection."""
-        now_s, kept = self._now_s(), self._kept
-        if kept.start < kept.end:
-            if self._leave is None:
-                self._leave, self._backlog_s = self._judge_leave(now_s), self._order.backlog_s
-            self._proxy.awaits(self)
-            self._follow_departure(now_s)
-        self.finish(wire.END)
-
-    def _judge_leave(self, now_s: float) -> Leave:
-        last_s = max(self._kept.arrivals_s()[1], self._read_again_s)
-        if now_s - last_s < ON_PURPOSE_S:
-            return Leave.ON_PURPOSE
-        return Leave.UNCLEAR if now_s - max(last_s, self._answered_s) < GIVEN_UP_S else Leave.GIVEN_UP
-
-    def _stuck_s(self, now_s: float) -> float:
-        """Return for how long the next command has been waiting."""
-        return now_s - max(self._kept.arrivals_s()[0], self._answered_s)
-
-    def _follow_departure(self, now_s: float) -> None:
-        """Decide whether the unanswered commands of a client that has left go on, and hold others."""
-        node, order, is_stuck = self.node, self._order, self._stuck_s(now_s) >= GIVEN_UP_S
-        has_node = self._granted >= 0 and node is not None and node.status is not None and node.status.leader
-        has_given_up = self._leave is Leave.GIVEN_UP
-        dwells = not self._mark and (self._dwells or self._seems_to_dwell(now_s))
-        if not self._reads_link:  # It has only closed its side, or its replies would soon meet a reset.
-            if is_stuck:
-                self._leave = Leave.UNCLEAR if has_given_up else self._leave
-                self._settle()
-        elif self._leave is Leave.ON_PURPOSE and (dwells or not (is_stuck or self._departure)):
-            self._settle()
-        elif has_given_up and is_stuck and (not has_node or (self._mark and self._is_in_backlog)):
-            self.close(Cause.CLIENT)
-        elif self._departure is None:
-            self._departure = order.depart()
-            self._departure.is_firm = has_given_up
-            self._await(now_s)  # END ends most dwelling.
-        elif is_stuck and dwells and order.held:
-            self.close(Cause.CLIENT)
-
-    def _seems_to_dwell(self, now_s: float) -> bool:
-        """Without PING, a dead link cannot be told from a slow command."""
-        node, patience_s = self.node, PING_S if self._leave is Leave.GIVEN_UP else 2 * SILENCE_S
-        if node is None or node.is_upgraded or node.health != Health.GOOD:
+        proxy, kept, link, now_s = self._proxy, self._kept, self._link, self._now_s()
+        if link is not None and (link.dwells or now_s - link.granted_s < PING_S):
             return False
-        return now_s - max(self._awaited_s, node.health_since_s) >= patience_s
-
-    @property
-    def _is_in_backlog(self) -> bool:
-        return self._order.backlog_s - self._backlog_s >= BACKLOG_S
-
-    def _settle(self) -> None:
-        departure, self._departure = self._departure, None
-        if departure is not None:
-            self._order.settle([departure])
-
-    def _fence_or_settle(self) -> None:
-        """The connection has ended."""
-        if self._exposed <= self._kept.start:
-            self._settle()
-            return
-        epoch = self._epoch + 1
-        hello = msgspec.structs.replace(self._hello(), epoch=epoch, worked=epoch, resumes=True, cursor=None)
-        self._order.fence(self._departure or self._order.depart(), hello, self._seen)
-
-    def _is_held(self, mark: int) -> bool:
-        return self._order.holds(mark, only_firm=self._leave is not Leave.GIVEN_UP and self._is_in_backlog)
-
-    def _may_send(self) -> bool:
-        """Let the node hold the writes of marked bytes. Tell whether the bytes may leave."""
-        kept = self._kept
-        if self._held_mark and not self._is_held(self._held_mark):
-            self._held_mark, self._exposed = 0, max(self._exposed, kept.sent)
-            self._write(self._frame(wire.RELEASE, b""))
-        if not self._is_held(self._mark):
-            self._mark = 0
-            self._order.held.pop(self, None)
-            self._await(self._now_s())
-            return True
-        self._order.held[self] = None
-        if self.node is None or kept.sent >= min(kept.end, self._granted):
-            return True
-        if not self.node.version and not self._held_mark:
-            is_short = kept.start == kept.sent and kept.end - kept.sent <= HARMLESS_BYTES_MAX
-            return is_short and is_harmless(kept.unsent())
-        if not self._held_mark:
-            self._write(self._frame(wire.HOLD, b""))
-        elif self._held_mark != self._mark and kept.start < kept.sent:
-            return False  # Otherwise each new departure would hold its earlier writes too.
-        self._held_mark = self._mark
-        return True
-
-    def release(self) -> None:
-        """See `order.Held`."""
-        self._send(self._now_s())
-
-    def carry(self) -> None:
-        """See `order.Held`."""
-        status = None if self.node is None else self.node.status
-        is_free = self._is_logged_in and self._reads_link and not self._fences
-        if is_free and (self._held_mark or (status is not None and status.leader)):
-            self._fences = self._order.take_fences()
-            if self._fences:
-                self._write(self._frame(wire.FENCE, wire.encode(list(self._fences.values()))))
+        has_room = 2 * proxy.buffered_bytes < proxy.limits.buffer_bytes_max
+        return has_room and kept.end - kept.sent <= STUCK_BYTES_MAX and self._place.stuck_s(now_s) >= PING_S
 
     # -- The link ------------------------------------------------------------------------------------
 
     def _hello(self) -> wire.Hello:
-        kept = self._kept
+        kept, last = self._kept, self._checkpoint
         return wire.Hello(
             proxy=self._proxy.id,
             connection=self.id,
             epoch=self._epoch,
-            history=self._history,
-            is_open=self._is_open,
-            resumes=self._resumes,
+            history=last.history,
+            is_open=last.is_open,
+            resumes=self._ever_sent > 0,
             in_doubt=self._ever_sent > kept.start,
-            answered=self._answered,
+            answered=last.answered,
             kept_offset=kept.start,
-            kept_position=self._kept_position,
-            state=self._state,
-            cursor=self._cursor if self._names else None,
+            kept_position=last.kept_position,
+            state=last.state,
+            cursor=last.cursor if last.names else None,
             worked=self._worked,
             sent=self._ever_sent,
             version=wire.VERSION,
         )
 
-    def on_open(self, transport: asyncio.Transport) -> None:
-        assert self._pulse is not None, "it has a link"
-        self._heard_s = self._now_s()
-        self._pulse.opened(self._heard_s)
-        transport.write(wire.GREETING + self._frame(wire.HELLO, wire.encode(self._hello())))
-        if not self._resumes:
-            self._granted = wire.WINDOW_BYTES
-            self._send(self._now_s())
+    def _last_hello(self) -> wire.Hello:
+        """Return that of a link that only fences."""
+        return msgspec.structs.replace(
+            self._hello(), epoch=self._epoch + 1, worked=self._epoch + 1, cursor=None
+        )
+
+    def on_open(self, _transport: asyncio.Transport) -> None:
+        link, now_s = self._link, self._now_s()
+        assert link is not None, "a stream that was closed tells nothing"
+        link.opened(now_s)
+        link.send(wire.HELLO, wire.encode(self._hello()))
+        if not link.resumes:
+            link.granted = wire.WINDOW_BYTES
+            self._send(now_s)
         self._regulate()
 
     def on_frames(self, frames: list[tuple[Any, bytes]]) -> None:
-        assert self._pulse is not None, "it has a link"
-        self._heard_s = now_s = self._now_s()
-        self._pulse.heard(now_s)
+        link, last, kept, now_s = self._link, self._checkpoint, self._kept, self._now_s()
+        assert link is not None, "a stream that was closed tells nothing"
+        link.heard(now_s)
         all_flags = 0
         for (flags, size, news_size, answered, offset, position, granted, seen), body in frames:
             if flags & wire.PONG:  # Bytes that it has not got yet may end the dwelling.
-                self._dwells = flags & wire.DWELLS != 0 and offset == self._kept.sent
+                link.dwells = flags & wire.DWELLS != 0 and offset == kept.sent
                 continue
             news = wire.decode_news(body[size - news_size :]) if news_size else None
             if size > news_size and self._client is not None:
                 self._client.write(body[: size - news_size] if news_size else body)
                 self._unread = self._client.get_write_buffer_size()
-            if flags & (wire.CACHES | wire.FRAGILE) or self._caches:
-                self._note_caching(flags, has_output=size > news_size)
-            if answered > self._answered:
-                self._answered, self._answered_s = answered, now_s
-                self._await(now_s)
-                self._note_progress()
+            if flags & (wire.CACHES | wire.FRAGILE) or last.caches:
+                self._note_caching(link.node, flags, has_output=size > news_size)
+            kept.drop(offset)
+            if answered > last.answered:
+                last.answered, last.answered_s = answered, now_s
+                self._note_progress(link)
+                if kept.start < kept.end:
+                    self._await(now_s)
             elif flags & wire.SERVED:
-                self._note_progress()
-            self._kept.drop(offset)
-            if granted > self._granted:
-                self._granted_s = now_s
-            self._kept_position, self._granted, self._seen = position, granted, max(seen, self._seen)
-            self._is_fragile = flags & wire.FRAGILE != 0
-            self._is_logged_in = flags & wire.LOGGED_IN != 0
+                self._note_progress(link)
+            if granted > link.granted:
+                link.granted, link.granted_s = granted, now_s
+            last.kept_position, last.seen = position, max(seen, last.seen)
+            last.is_fragile, link.is_logged_in = flags & wire.FRAGILE != 0, flags & wire.LOGGED_IN != 0
             all_flags |= flags
             if news is not None:
-                self._take_news(news)
+                last.take(news)
                 if news.cause:
-                    self._ended_by_node(news)
+                    self._ended_by_node(link, news)
                     self._regulate()
                     return
-            self._frames += 1
-        if self._has_ended and self._kept.start == self._kept.end:
+                if news.node:
+                    self._established(link, news.node)
+                if news.has_fenced is not None:
+                    self._place.carried(has_fenced=news.has_fenced)
+            link.frames += 1
+        if self._has_ended and kept.start == kept.end:
             self.close(Cause.CLIENT)
-        elif self._carried and len(died := self._died()) >= DEATHS_MAX and self.node not in died:
+        elif self._carried and len(died := self._died()) >= DEATHS_MAX and link.node not in died:
             self._move(avoids=False)  # The link has begun before the probe has noticed the last death.
         elif all_flags & wire.WANTS_ACK:
-            self._write(self._frame(wire.DATA, b""))
+            link.send(wire.DATA)
         if self._order.due:
-            self.carry()
+            self._place.carry()
         self._send(now_s)
         self._regulate()
 
     def on_lost(self, reason: str) -> None:
+        link = self._link
+        assert link is not None, "a stream that was closed tells nothing"
         if reason.startswith("-") and not self._worked:  # The node has not taken the link of a new client.
-            if not self._resumes:  # Otherwise an earlier link has ended without a word, and is in doubt.
-                self._ever_sent = self._exposed = 0
-            if self.node in self._avoided:
+            if not link.resumes:  # Otherwise an earlier link has ended without a word, and is in doubt.
+                self._ever_sent = self._place.exposed = 0
+            if link.node in self._avoided:
                 self.close(Cause.REFUSED, reason[1:])
                 return
         # After a link that has worked, its node is asked first. It may have closed it on purpose.
-        self._move(avoids=not self._frames)
+        self._move(avoids=not link.frames)
 
-    def _note_caching(self, flags: int, *, has_output: bool) -> None:
-        # A node of 0.6.0 tells only that it cannot be resumed, and that may last beyond the next reply.
-        is_unknown = self.node is not None and not self.node.version and (has_output or self._caches)
-        self._caches = flags & (wire.CACHES | wire.FRAGILE if is_unknown else wire.CACHES) != 0
-        if self._caches and has_output:
+    def _note_caching(self, node: Node, flags: int, *, has_output: bool) -> None:
+        """A node of 0.6.0 tells only that it cannot be resumed. With a reply, tracking may be the reason."""
+        last = self._checkpoint
+        is_unknown = not node.version and (has_output or last.caches)
+        last.caches = flags & (wire.CACHES | wire.FRAGILE if is_unknown else wire.CACHES) != 0
+        if last.caches and has_output:
             self._proxy.caching[self] = None
 
-    def drop_cache(self) -> None:
-        """Tell a client that tracks keys that any of them may have changed."""
-        if self in self._proxy.caching and not self._is_fragile:
-            del self._proxy.caching[self]
-            if self._caches and self._client is not None:
-                self._client.write(wire.DROP_CACHE)
-
-    def _take_news(self, news: wire.News) -> None:
-        if news.state is not None:
-            self._state = news.state
-        for name, has_begun in news.names:
-            if has_begun:
-                self._names[name] = None
-            else:
-                self._names.pop(name, None)
-        self._cursor = news.cursor or self._cursor
-        if news.node and not news.cause:
-            self._established(news.node)
-        if news.has_fenced is not None:
-            fences, self._fences = self._fences, {}
-            if news.has_fenced:
-                self._order.fenced(fences)
-
-    def _established(self, node_id: int) -> None:
-        node, self._worked, self._nodeless_s = self.node, self._epoch, math.inf
-        if node is not None and node.status is not None and node.status.node != node_id:
+    def _established(self, link: Link, node_id: int) -> None:
+        node, self._worked, self._nodeless_s = link.node, self._epoch, math.inf
+        if node.status is not None and node.status.node != node_id:
             node.is_balancer = True
-        if self._resumes:
+        if link.resumes:
             self._proxy.resumed()
-            if self._names:
-                self._write(self._frame(wire.NAMES, wire.encode(list(self._names))))
+            if self._checkpoint.names:
+                link.send(wire.NAMES, wire.encode(list(self._checkpoint.names)))
         if not self.waits:
-            self._note_progress()
+            self._note_progress(link)
 
-    def _ended_by_node(self, news: wire.News) -> None:
+    def _ended_by_node(self, link: Link, news: wire.News) -> None:
         cause, is_final = _CAUSES.get(news.cause, Cause.NODE), news.is_final
-        if not news.in_doubt and is_final and (self._frames or not self._resumes):
-            self._exposed = 0
-        if cause is Cause.MESSAGES and self.node is not None:
-            waited_s = self._now_s() - self._lacking.setdefault(self.node, self._now_s())
+        if not news.in_doubt and is_final and (link.frames or not link.resumes):
+            self._place.exposed = 0
+        if cause is Cause.MESSAGES:
+            waited_s = self._now_s() - self._lacking.setdefault(link.node, self._now_s())
             is_final |= waited_s >= LACKING_S or all(node in self._lacking for node in self._proxy.nodes)
         if is_final:
             self.close(Cause.CLIENT if cause is Cause.NODE and self._has_ended else cause)
@@ -528,54 +392,58 @@ class Connection(asyncio.Protocol):
 
     def _await(self, now_s: float) -> None:
         """Begin the wait for the next reply."""
-        self._awaited_s, self._dwells = now_s, False
+        if (link := self._link) is not None:
+            link.awaited_s, link.dwells = now_s, False
         self._proxy.awaits(self)
 
-    def _note_progress(self) -> None:
+    def _note_progress(self, link: Link) -> None:
         self._stalled_s = None
-        if not self._is_served:
-            self._is_served, self._dead_links = True, 0
+        if not link.is_served:
+            link.is_served, self._dead_links = True, 0
             self._avoided.clear()
             self._lacking.clear()
             self._carried.clear()
 
-    def _refresh_seen(self) -> None:
+    def _refresh_seen(self, node: Node) -> None:
         """Take a newer revision from the probe."""
         assert self._ever_sent <= self._kept.start, "rule 5: the revision precedes each write in doubt"
-        status = None if self.node is None else self.node.last_status
-        if status is not None and status.history == self._history and status.revision > self._seen:
-            self._seen = status.revision
+        status, last = node.last_status, self._checkpoint
+        if status is not None and status.history == last.history and status.revision > last.seen:
+            last.seen = status.revision
+
+    def _release(self) -> None:
+        self._send(now_s := self._now_s())
+        if not self._place.mark:
+            self._await(now_s)
 
     def _send(self, now_s: float) -> None:
         """Send what the node has granted."""
-        kept = self._kept
-        if self.cause is not None or (self._mark and not self._may_send()):
+        kept, link, place = self._kept, self._link, self._place
+        if self.cause is not None or (place.mark and not place.may_send()) or link is None:
             return
-        while kept.sent < kept.end and kept.sent < self._granted:
-            data, arrived_s = kept.take(self._granted)
-            self._ever_sent = max(self._ever_sent, kept.sent)
-            if not self._held_mark:
-                self._exposed = max(self._exposed, kept.sent)
-            age_ms = int((now_s - max(arrived_s, self._answered_s)) * 1000)
-            self._write(self._frame(wire.LAST_DATA if self._has_ended else wire.DATA, data, age_ms))
-        if self._has_ended and kept.sent == kept.end and self._granted >= 0 and not self._has_sent_end:
-            self._has_sent_end = True
-            self._write(self._frame(self._end_kind, b""))
-
-    def _frame(self, kind: int, body: bytes, age_ms: int = 0) -> bytes:
-        return wire.TO_NODE.pack(kind, len(body), self._frames, self._seen, age_ms) + body
-
-    def _write(self, data: bytes) -> None:
-        if self._stream is not None and self._stream.transport is not None:
-            self._stream.transport.write(data)
+        while kept.sent < kept.end and kept.sent < link.granted:
+            data, arrived_s = kept.take(link.granted)
+            if kept.sent > self._ever_sent:
+                self._ever_sent = kept.sent
+            if kept.sent > place.exposed and not place.held_mark:
+                place.exposed = kept.sent
+            age_ms = int((now_s - max(arrived_s, self._checkpoint.answered_s)) * 1000)
+            link.send(wire.LAST_DATA if self._has_ended else wire.DATA, data, age_ms)
+        if self._has_ended and kept.sent == kept.end and link.granted >= 0 and not link.has_sent_end:
+            link.has_sent_end = True
+            link.send(self._end_kind)
 
     # -- From node to node ---------------------------------------------------------------------------
 
     def link(self) -> None:
         """Begin the next link, or wait for a node."""
-        assert self.node is None and self.cause is None, "rule 1: an open connection has one link at a time"
-        assert not self._is_fragile, "rule 6: what cannot be continued is closed"
-        proxy, nodes = self._proxy, self._proxy.nodes
+        proxy, nodes, last = self._proxy, self._proxy.nodes, self._checkpoint
+        assert self._link is None and self.cause is None, "rule 1: an open connection has one link at a time"
+        assert not last.is_fragile, "rule 6: what cannot be continued is closed"
+        assert self._place.leave is not Leave.GIVEN_UP, (
+            "rule 7: what the driver sends again, the proxy does not"
+        )
+        assert self not in proxy.caching, "rule 8: the cache is dropped before the next link"
         proxy.unlinked[self] = None
         died = self._died()
         node = nodes.pick(self._avoided)
@@ -583,120 +451,118 @@ class Connection(asyncio.Protocol):
             node = next((each for each in nodes if each in died and each.is_usable), None)
         if len(died) > DEATHS_MAX:
             self.close(Cause.FATAL)
-        elif self._ever_sent and self._history != nodes.history:
+        elif self._ever_sent and last.history != nodes.history:
             self.close(Cause.HISTORY)
         elif nodes.refusal and self._kept.end:
             self.close(Cause.REFUSED, f"ERR {nodes.refusal}")
         elif not self._times_out() and node is not None and node.status is not None:
             del proxy.unlinked[self]
             if not self._ever_sent:
-                self._history, self._is_open = node.status.history, node.status.is_open
-                self._seen, self._state = 0, b""
-            self.node, self._node_failures, self._heard_s = node, node.failures, self._now_s()
+                last.history, last.is_open, last.seen, last.state = (
+                    node.status.history,
+                    node.status.is_open,
+                    0,
+                    b"",
+                )
             if self._ever_sent == self._kept.start:
-                self._refresh_seen()
-            self._resumes, self._is_served = self._ever_sent > 0, False
+                self._refresh_seen(node)
             node.links += 1
             proxy.links_to(node)
             self._epoch += 1
-            self._stream, self._pulse = Stream(self), Pulse(node, self._heard_s)
-            self._await(self._heard_s)
-            proxy.host.connect(node.address, self._stream)
+            self._link = Link(node, Stream(self), last, self._now_s(), resumes=self._ever_sent > 0)
+            self._place.use(self._link)
+            proxy.awaits(self)
+            proxy.host.connect(node.address, self._link.stream)
 
     def watch(self, now_s: float, read_s: float) -> float:
         """Try a silent link, and replace a dead one. Return for how long the node has kept it waiting.
 
         What has arrived until `read_s` has been read.
         """
-        if self._leave is not None and self._kept.start < self._kept.end:
-            self._follow_departure(now_s)
+        proxy, kept, place, last = self._proxy, self._kept, self._place, self._checkpoint
+        if (
+            place.leave is not None
+            and kept.start < kept.end
+            and not place.goes_on(now_s, proxy.nodes.current)
+        ):
+            self.close(Cause.CLIENT)
         if not self._reads_client:
             self._regulate()
-        node, pulse, kept = self.node, self._pulse, self._kept
-        expects = (kept.start < kept.end and not self._dwells) or (self.waits and not self._frames)
-        owed_s = math.inf if pulse is None else pulse.owed_s
-        if self.cause is not None or not self._reads_link or not (expects or owed_s < math.inf):
-            if self._departure is None or self.cause is not None:
-                self._proxy.awaiting.pop(self, None)
+        link = self._link
+        if link is None and kept.start < kept.end:
+            return place.stuck_s(now_s)
+        expects = link is not None and (
+            kept.start < kept.end and not link.dwells if link.frames else self.waits
+        )
+        if link is None or not link.is_read or not (expects or link.owed_s < math.inf):
+            if place.departure is None:
+                proxy.awaiting.pop(self, None)
             return 0.0
-        waited_s = now_s - (self._awaited_s if expects else owed_s)
-        if node is None or pulse is None or waited_s < PING_S:
+        waited_s = now_s - (link.awaited_s if expects else link.owed_s)
+        if waited_s < PING_S:
             return waited_s
-        if owed_s == math.inf:
-            pause_s = min(max(PING_S + node.distance_s, waited_s / 4), PING_S_MAX)
-            if now_s - max(pulse.heard_s, self._awaited_s) >= pause_s and self._proxy.may_ping():
-                self._ping(now_s)
-        elif (self._leave is not None or self._caches or not self._is_fragile) and pulse.is_dead(
-            read_s, self._patience_s(node)
-        ):
+        must_stay = last.is_fragile and not last.caches and place.departure is None
+        if link.owed_s == math.inf:
+            if proxy.pings_left > 0 and link.is_ping_due(now_s):
+                proxy.pings_left -= 1
+                link.ping(now_s)
+        elif not must_stay and link.is_dead(read_s, kept.sent - kept.start, self._dead_links):
             self._dead_links += 1
-            if not pulse.has_heard:
-                node.unopened_s = now_s
-            self._proxy.found_dead_link(node)
-            self._move(avoids=not pulse.has_heard)
+            if not link.has_heard:
+                link.node.unopened_s = now_s
+            proxy.found_dead_link(link.node)
+            self._move(avoids=not link.has_heard)
         return waited_s
-
-    def _patience_s(self, node: Node) -> float:
-        """Return how long the link may be silent. Links that die in a row are probably only slow."""
-        ahead_s = min(self._kept.sent - self._kept.start, wire.WINDOW_BYTES) / BYTES_PER_S
-        return (node.patience_s + node.distance_s + ahead_s) * (1 + self._dead_links)
-
-    def _ping(self, now_s: float) -> None:
-        node, pulse = self.node, self._pulse
-        if node is not None and pulse is not None and node.is_upgraded and pulse.owed_s == math.inf:
-            pulse.owed_s = now_s
-            self._write(self._frame(wire.PING, b""))
-            self._proxy.awaits(self)
 
     def review(self, now_s: float, heard_s: float) -> bool:
         """Leave a failed or far node, and try a link that is silent since `heard_s`. Return `waits`."""
-        node, proxy, waits = self.node, self._proxy, self.waits
         if self._unread:
             self.resume_writing()
-        if node is None or self.cause is not None:
+        link, proxy, last, waits = self._link, self._proxy, self._checkpoint, self.waits
+        if link is None:
             return waits
+        node = link.node
+        has_failed, is_far = node in proxy.nodes.failed, link.frames and node in proxy.nodes.far
         if self._order.due:
-            self.carry()
-        if self._caches and (node in proxy.nodes.failed or not node.is_usable):
+            self._place.carry()
+        if last.caches and (has_failed or not node.is_usable):
             self.drop_cache()
-        is_open = self._stream is not None and self._stream.transport is not None
-        is_owed = is_open and self._reads_link and (waits or not self._frames)
-        if is_owed and self._heard_s < heard_s:
-            self._ping(now_s)
-        if self._history != proxy.nodes.history and self._ever_sent:
+        is_owed = (waits or not link.frames) and link.is_read and link.stream.transport is not None
+        if is_owed and link.silent_since_s < heard_s and waits and self not in proxy.awaiting:
+            link.ping(now_s)
+            proxy.awaits(self)
+        if last.history != proxy.nodes.history and self._ever_sent:
             self.close(Cause.HISTORY)
-        elif not waits and (node in proxy.nodes.failed or (node in proxy.nodes.far and self._frames)):
+        elif not waits and (has_failed or is_far):
             if proxy.may_move_idle():
                 self._unlink()
                 self.link()
-        elif node in proxy.nodes.failed and not self._bears_with(node, now_s):
+        elif (has_failed and not self._bears_with(link, now_s)) or (is_far and last.caches):
             self._move(avoids=False)
-        elif is_owed and now_s - self._heard_s >= SILENT_LINK_S and node.status is not None:
+        elif is_owed and now_s - link.silent_since_s >= SILENT_LINK_S and node.status is not None:
             self._move(avoids=True)
-        elif node in proxy.nodes.far and self._frames and self._caches:
-            self._move(avoids=False)
-        elif self._reads_link and (node.health in (Health.AILING, Health.USELESS) or not self._frames):
+        elif link.is_read and (node.health in (Health.AILING, Health.USELESS) or not link.frames):
             self._times_out()
         else:
             self._nodeless_s = math.inf
-            if self._is_served:
+            if link.is_served:
                 self._stalled_s = None
         return waits
 
-    def _bears_with(self, node: Node, now_s: float) -> bool:
+    def _bears_with(self, link: Link, now_s: float) -> bool:
         """Tell whether to stay with a node that others leave."""
+        node, last = link.node, self._checkpoint
         is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
-        if self._leave is Leave.GIVEN_UP or (self._caches and self._is_fragile):
+        if self._place.leave is Leave.GIVEN_UP or (last.caches and last.is_fragile):
             return False
-        if self._is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES:
+        is_costly = last.is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES
+        if is_costly and self._place.departure is None:
             return node.is_usable or is_recent
         has_moved = is_recent and any(each is not node for each, _ in self._carried)
         if status is not None and not node.is_overdue:
             return has_moved and status.waits_for_disk  # All disks may be slow.
-        if not self._frames or self._pulse is None:
-            return False
         # A large value may fill the network, so that the probe waits.
-        return has_moved or now_s - self._pulse.heard_s < node.patience_s
+        return link.frames > 0 and (has_moved or now_s - link.heard_s < node.patience_s)
 
     def _died(self) -> list[Node]:
         """Return the nodes that have failed while they had the next command, once for each time."""
@@ -704,45 +570,45 @@ class Connection(asyncio.Protocol):
 
     def _move(self, *, avoids: bool) -> None:
         """Give up the link. A node that has failed it before is tried again only at the next tick."""
-        node = self.node
-        assert node is not None, "it has a link"
-        if self._kept.sent > self._kept.start:
-            self._carried.add((node, self._node_failures))
+        link, kept = self._link, self._kept
+        assert link is not None, "it has a link"
+        if kept.sent > kept.start:
+            self._carried.add((link.node, link.node_failures))
         self._unlink()
-        self.drop_cache()
-        if self._leave is Leave.GIVEN_UP or (self._has_ended and self._kept.start == self._kept.end):
+        self._proxy.unlinked[self] = None
+        if self._place.leave is Leave.GIVEN_UP or (self._has_ended and kept.start == kept.end):
             self.close(Cause.CLIENT)
-        elif self._is_fragile:
+        elif self._checkpoint.is_fragile:
             self.close(Cause.FRAGILE)
-        elif avoids and node in self._avoided:
-            self._avoided = {node}
-            self._proxy.unlinked[self] = None
+        elif avoids and link.node in self._avoided:
+            self._avoided = {link.node}
         else:
             if avoids:
-                self._avoided.add(node)
-            self._proxy.unlinked[self] = None
+                self._avoided.add(link.node)
             if self.waits or not self._worked:
                 self.link()
 
     def _unlink(self) -> None:
-        if self._stream is not None and self.node is not None:
-            self._stream.close()
-            self.node.links -= 1
-        self.node = self._stream = self._pulse = None
-        self._frames, self._granted, self._reads_link, self._has_sent_end = 0, -1, True, False
-        self._held_mark, self._is_logged_in, self._fences, self._dwells = 0, False, {}, False
-        self._kept.rewind()
+        link, self._link = self._link, None
+        if link is not None:
+            link.stream.close()
+            link.node.links -= 1
+            self._place.use(None)
+            self._kept.rewind()
+            if self.cause is None:
+                self.drop_cache()
 
     def _times_out(self) -> bool:
         """Count the time for which the client has waited for a working node, and close it at the limit."""
-        self._nodeless_s = min(self._nodeless_s, self._now_s()) if self._caches else math.inf
+        now_s = self._now_s()
+        self._nodeless_s = min(self._nodeless_s, now_s) if self._checkpoint.caches else math.inf
         if not self.waits:
             self._stalled_s = None
-        elif self._now_s() - self._nodeless_s >= CACHING_S:
+        elif now_s - self._nodeless_s >= CACHING_S:
             self.close(Cause.TIMEOUT)
         elif self._stalled_s is None:
-            self._stalled_s = self._now_s()
-        elif self._now_s() - self._stalled_s >= self._proxy.limits.timeout_s:
+            self._stalled_s = now_s
+        elif now_s - self._stalled_s >= self._proxy.limits.timeout_s:
             is_held_back = self._proxy.nodes.current is not None and len(self._died()) >= DEATHS_MAX
             cause = Cause.FATAL if is_held_back else Cause.TIMEOUT
             self.close(cause, f"CLUSTERDOWN {self._proxy.nodes.problems()}")

@@ -57,6 +57,11 @@ class KeptBytes:
                 self._sent.appendleft((data[count:], arrived_s))
             self.start += count
 
+    def clear(self) -> None:
+        self._sent.clear()
+        self._unsent.clear()
+        self.start = self.sent = self.end
+
     def rewind(self) -> None:
         """Let all bytes be sent again."""
         self._unsent.extendleft(reversed(self._sent))

@@ -10,9 +10,10 @@ knows the writes among them.
 A *fence* gives a connection's record the highest epoch. Any link that is logged in carries the fences that
 are due. A connection whose writes were held all along needs none. So however long an outage lasts, there are
 no more fences than there were clients when the first one became due.
+
+`place.py` has the part of each connection.
 """
 
-import enum
 import logging
 import math
 from collections import OrderedDict
@@ -26,10 +27,6 @@ from respraft.proxy.host import Host
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.older_nodes import OwnFence
 
-ON_PURPOSE_S: Final = 0.01
-GIVEN_UP_S: Final = 0.4
-"""See `Leave`."""
-
 CARRY_S: Final = 0.1
 """If a link has not confirmed its fences after this time, another one gets them too."""
 
@@ -39,19 +36,8 @@ UNCARRIED_S: Final = 0.5
 OWN_FENCES_MAX: Final = 32
 """At a time. Each takes a socket."""
 
-BACKLOG_S: Final = 0.5
 STEP_S_MAX: Final = 0.2
-"""Departed clients take one commit after the other, so they can arrive faster than they are served. One that
-has waited for `BACKLOG_S` of such steps waits no longer for those that are `Leave.UNCLEAR`. An outage counts
-as one step."""
-
-
-class Leave(enum.Enum):
-    """Why a client has left before its replies, judged by how long it had waited."""
-
-    ON_PURPOSE = 0  # As with `echo command | nc`. It holds others only if its commands get stuck.
-    UNCLEAR = 1  # Its commands are delivered.
-    GIVEN_UP = 2  # They are never sent again, because the driver does that.
+"""One departure adds at most this to `Order.backlog_s`, so that an outage does not count."""
 
 
 class Departure:

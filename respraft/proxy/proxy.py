@@ -10,10 +10,10 @@ from typing import Final
 
 from respraft.proxy.connection import Connection
 from respraft.proxy.host import Host, Limits
+from respraft.proxy.link import PING_S_MAX
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.order import Order
 from respraft.proxy.probe import OVERDUE_S, Health, Node
-from respraft.proxy.pulse import PING_S_MAX
 from respraft.proxy.wire import Cause
 
 TICK_S: Final = 0.1
@@ -24,7 +24,7 @@ LOOK_S: Final = 20e-6
 """Quick ticks are at least so far apart for each connection that they look at."""
 
 PINGS_PER_S: Final = 200
-"""So an overloaded node gets little further work. Clients that dwell may use half of them."""
+"""So an overloaded node gets little further work. Clients that dwell add half as many."""
 
 IDLE_MOVES_MAX: Final = 25
 """So many idle connections move in a tick. Any other moves with its next command."""
@@ -74,6 +74,7 @@ class Proxy:
         self.awaiting: dict[Connection, None] = {}
         self.caching: dict[Connection, None] = {}
         self.buffered_bytes = 0
+        self.pings_left = 0.0
         self.counters: Final = Counters()
         self._is_draining = self._is_stopped = False
         self._ticked_s = -math.inf
@@ -81,7 +82,6 @@ class Proxy:
         self._ticks = 0  # Only the newest timer counts.
         self._is_hurried = False
         self._listeners = 0  # Connections that expect something, as of the last review.
-        self._pings_left = 0.0
         self._idle_moves_left = 0
         self._linked: Node | None = None  # The node of the newest link.
         self._suspected_s = -math.inf
@@ -137,7 +137,8 @@ class Proxy:
         self._schedule()
         is_whole = now_s - self._ticked_s >= TICK_S - QUICK_TICK_S / 2
         if is_whole:
-            self._ticked_s, self._pings_left = now_s, PINGS_PER_S * TICK_S
+            self._ticked_s = now_s
+            self.pings_left = math.inf if now_s - self._suspected_s < SUSPICION_S else PINGS_PER_S * TICK_S
         waits_s = [connection.watch(now_s, now_s - lag_s) for connection in list(self.awaiting)]
         waited_s = min([each for each in waits_s if each >= OVERDUE_S], default=math.inf)
         if is_whole or waited_s < math.inf:
@@ -186,13 +187,9 @@ class Proxy:
         self._idle_moves_left -= 1
         return self._idle_moves_left >= 0
 
-    def may_ping(self) -> bool:
-        self._pings_left -= 1
-        return self._pings_left >= 0 or self.host.now_s() - self._suspected_s < SUSPICION_S
-
     def found_dead_link(self, node: Node) -> None:
         if self.host.now_s() - self._suspected_s >= SUSPICION_S:
-            self._suspected_s, self._reviewed_s = self.host.now_s(), -math.inf
+            self._suspected_s, self._reviewed_s, self.pings_left = self.host.now_s(), -math.inf, math.inf
             for connection in list(self.caching):
                 connection.drop_cache()
             text = f"a link to {node.address} is silent, although that node answers. Look at the network"
@@ -215,7 +212,9 @@ class Proxy:
         while change > 0 and self.buffered_bytes > self.limits.buffer_bytes_max:
             max(self.connections, key=lambda each: each.held_bytes).abort(Cause.BUFFER)
 
-    def closed(self, cause: Cause) -> None:
+    def closed(self, connection: Connection, cause: Cause) -> None:
+        for each in (self.unlinked, self.awaiting, self.caching):
+            each.pop(connection, None)
         self.counters.closed[cause] += 1
         if cause in _EXPLANATIONS:
             self.host.log(logging.WARNING, f"closed a connection ({cause}): {_EXPLANATIONS[cause]}")

@@ -33,11 +33,6 @@ class Stream(asyncio.Protocol):
         self._has_frames = False
         self._error = b""
 
-    @property
-    def is_closed(self) -> bool:
-        """Whether nobody needs it any more, so that the host need not open it."""
-        return self._listener is None
-
     def close(self) -> None:
         """Drop the connection. Its listener hears nothing more."""
         transport, self.transport, self._listener = self.transport, None, None

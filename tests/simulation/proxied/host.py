@@ -108,7 +108,7 @@ class SimulatedHost:
 
     def sends(self, connection: Connection) -> None:
         """A client sends commands. Sometimes its link breaks now, because most links are idle."""
-        stream = connection._stream
+        stream = connection._link and connection._link.stream
         if self._strikes and stream and stream.transport and self._rng.random() < self._aimed:
             self._break_link([stream.transport])
 

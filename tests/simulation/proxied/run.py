@@ -257,7 +257,7 @@ class ProxiedSimulation(Simulation):
             waited_s = (self.schedule.now_us - connection.served_us) / 1e6
             return self.proxy.limits.timeout_s == SHORT_TIMEOUT_S <= waited_s + 0.001
         if cause is Cause.EXPIRED:
-            return self.reference.connections.horizon > connection.in_proxy._seen
+            return self.reference.connections.horizon > connection.in_proxy._checkpoint.seen
         if cause is Cause.REPLY:
             return ledger.REPLY_BYTES_MAX < LARGE_BYTES and any(
                 command[0] in (b"GET", b"SET", b"GETDEL") for command in connection.unanswered()
@@ -265,7 +265,7 @@ class ProxiedSimulation(Simulation):
         if cause is Cause.FATAL:
             return sum(node.failures for node in self.proxy.nodes) > DEATHS_MAX
         if cause is Cause.MESSAGES:
-            members, cursor = self.members(), connection.in_proxy._cursor
+            members, cursor = self.members(), connection.in_proxy._checkpoint.cursor
             recents = [node.server.subscriptions._recent for node in members if node.up]
             return 2 * sum(each.after(cursor) is not None for each in recents) <= len(members)
         return False

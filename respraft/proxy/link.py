@@ -1,0 +1,101 @@
+"""The proxy's end of one link, and how it tells a dead link from a slow one.
+
+A firewall that forgets a link says nothing, and a service mesh even acknowledges its bytes. So the proxy
+sends PING while it waits, and the node answers at once, whatever the commands do. A link is dead if that
+answer is missing although the node answers its probe. So is one that cannot be opened.
+"""
+
+import math
+from typing import Final
+
+from respraft.proxy import wire
+from respraft.proxy.checkpoint import Checkpoint
+from respraft.proxy.probe import Node
+from respraft.proxy.stream import Stream
+
+PING_S: Final = 0.1
+"""The first PING follows when a link has been silent for so long. Later ones are further apart."""
+
+PING_S_MAX: Final = 1.0
+
+BYTES_PER_S: Final = 1 << 20
+"""A PING behind a large command gets the time that this takes on a slow network."""
+
+
+class Link:
+    def __init__(
+        self, node: Node, stream: Stream, checkpoint: Checkpoint, now_s: float, *, resumes: bool
+    ) -> None:
+        """Begin with the dialling."""
+        self.node: Final = node
+        self.node_failures: Final = node.failures
+        self.stream: Final = stream
+        self.resumes: Final = resumes
+        self.frames = 0
+        self.granted = -1
+        """-1: it takes nothing yet."""
+        self.granted_s = 0.0
+        """When that has last risen."""
+        self.is_logged_in = False
+        self.is_served = False
+        """It has made progress."""
+        self.is_read = True
+        self.has_sent_end = False
+        self.awaited_s = now_s
+        """Since when the next reply is awaited."""
+        self.dwells = False
+        """That reply will not come soon."""
+        self.heard_s = -math.inf
+        self.owed_s = now_s
+        """Since when the opening of the link or an answer to PING is owed. Infinite: nothing is."""
+        self._checkpoint = checkpoint
+        self._dialled_s = now_s
+        self._witnessed_s = -math.inf  # When the node was first known to have run after `owed_s`.
+
+    @property
+    def has_heard(self) -> bool:
+        return self.heard_s > -math.inf
+
+    @property
+    def silent_since_s(self) -> float:
+        return max(self.heard_s, self.awaited_s)
+
+    def send(self, kind: int, body: bytes = b"", age_ms: int = 0) -> None:
+        if (transport := self.stream.transport) is not None:
+            frame = wire.TO_NODE.pack(kind, len(body), self.frames, self._checkpoint.seen, age_ms) + body
+            transport.write(wire.GREETING + frame if kind == wire.HELLO else frame)
+
+    def opened(self, now_s: float) -> None:
+        self.owed_s, self.node.opened = math.inf, (self._dialled_s, now_s)
+
+    def heard(self, now_s: float) -> None:
+        if self.heard_s == -math.inf:
+            self.opened(now_s)
+        self.heard_s, self.owed_s = now_s, math.inf
+
+    def is_ping_due(self, now_s: float) -> bool:
+        pause_s = min(max(PING_S + self.node.distance_s, (now_s - self.awaited_s) / 4), PING_S_MAX)
+        return now_s - self.silent_since_s >= pause_s
+
+    def ping(self, now_s: float) -> None:
+        if self.node.is_upgraded and self.owed_s == math.inf:
+            self.owed_s = now_s
+            self.send(wire.PING)
+
+    def is_dead(self, read_s: float, unanswered_bytes: int, earlier_deaths: int) -> bool:
+        """Judge by what has arrived until `read_s`. Links that die in a row are probably only slow."""
+        node = self.node
+        if node.alive_s <= self.owed_s:
+            return False
+        # A node that wakes up may answer its probe before its links, but not twice.
+        if self._witnessed_s <= self.owed_s:
+            self._witnessed_s = node.heard_s
+        dialled_s, opened_s = node.opened
+        is_queued = not self.has_heard and dialled_s < self._dialled_s  # Thousands may move at once.
+        since_s = max(self.owed_s, opened_s) if is_queued else self.owed_s
+        ahead_s = min(unanswered_bytes, wire.WINDOW_BYTES) / BYTES_PER_S
+        patience_s = (node.patience_s + node.distance_s + ahead_s) * (1 + earlier_deaths)
+        return (
+            node.alive_s >= max(self._witnessed_s, since_s + patience_s / 2)
+            and read_s >= since_s + patience_s
+        )
