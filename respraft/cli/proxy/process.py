@@ -31,6 +31,7 @@ from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener, bound_sockets
 from respraft.net.url import DEFAULT_PORT, parse_urls
 from respraft.node.preflight import naming_address
+from respraft.proxy.arrivals import Arrivals
 from respraft.proxy.host import Limits
 from respraft.proxy.proxy import Proxy
 from respraft.server.runtime import systemd
@@ -163,17 +164,22 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
 
 async def _listen(proxy: Proxy, arguments: argparse.Namespace, undo: contextlib.ExitStack) -> str:
     """Listen for clients, and return where."""
+    call_soon = asyncio.get_running_loop().call_soon
+
+    def accept() -> Arrivals:
+        return Arrivals(proxy.accept(), call_soon)
+
     places = []
     if arguments.unixsocket:  # First, so that it exists when the port answers.
         places.append(path := str(arguments.unixsocket))
         with naming_address("--unixsocket", path):
-            undo.callback((await Listener.open_unix(proxy.accept, path, arguments.unixsocketperm)).close)
+            undo.callback((await Listener.open_unix(accept, path, arguments.unixsocketperm)).close)
     if own := _own_addresses(arguments):
         first, port = own[0]
         with naming_address("--bind" if arguments.bind else "--port", Server(host=first, port=port).address):
             sockets = bound_sockets([host for host, _ in own], port)
             places += [Server(host=each.getsockname()[0], port=port).address for each in sockets]
-            undo.callback((await Listener.on_sockets(proxy.accept, sockets, handles=HANDLES)).close)
+            undo.callback((await Listener.on_sockets(accept, sockets, handles=HANDLES)).close)
     return ", ".join(places)
 
 
