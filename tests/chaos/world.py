@@ -120,6 +120,7 @@ class World:
             directory,
             nodes=self.size,
             settings=settings,
+            automatic_timers=True,
             environments={
                 number: self._environment(number, plan.older) for number in range(1, self.size + 1)
             },

@@ -43,6 +43,9 @@ Settings = Mapping[str, Mapping[str, int | str]]
 PATIENT: Final[Settings] = {"client": {"park_ms": 20_000, "request_timeout_ms": 25_000}}
 """Clients get no error during an election, even if it takes long on a busy host."""
 
+FIXED_TIMERS: Final[Settings] = {"raft": {"election_timeout_ms": 500}}
+"""The default in tests. With a silence timeout, a busy host would change the leader that a test relies on."""
+
 STEADY: Final[Settings] = {"raft": {"election_timeout_ms": 30_000}}
 """The leader stays, even if the host stalls for a second. Only its end or a command starts an election. The
 election timeout is longer than PATIENT clients wait."""
@@ -110,6 +113,7 @@ class Cluster:
         environments: Mapping[int, Mapping[str, str]] | None = None,
         between: Callable[[NodeProcess], int] | None = None,
         group_of: Callable[[int], int] | None = None,
+        automatic_timers: bool = False,
     ) -> None:
         """Write the configurations; nothing runs before `start`.
 
@@ -120,6 +124,7 @@ class Cluster:
             environments: Environment variables of single nodes, by id, over this process's own.
             between: Returns the port at which the others shall reach a node's peer port.
             group_of: Returns the group id under which a node shall run. That needs root.
+            automatic_timers: Leave out `FIXED_TIMERS`. Benchmarks and other programs never have them.
         """
         self.nodes: Final[dict[int, NodeProcess]] = {}
         for node_id in range(1, nodes + 1):
@@ -131,7 +136,8 @@ class Cluster:
         self._directory = directory
         self._between = between
         self._group_of = group_of
-        self._settings = settings or {}
+        is_fixed = "PYTEST_CURRENT_TEST" in os.environ and not automatic_timers
+        self._settings = merged(FIXED_TIMERS if is_fixed else {}, settings or {})
         self._listed = list(self.nodes)
         for node in self.nodes.values():
             node.directory.mkdir(parents=True, exist_ok=True)
@@ -181,17 +187,20 @@ class Cluster:
                 group=node.group,
             )
 
-    def newcomer(self, number: int, **settings: Mapping[str, int | str]) -> NodeProcess:
+    def newcomer(
+        self, number: int, code: Path = REPOSITORY, **settings: Mapping[str, int | str]
+    ) -> NodeProcess:
         """Launch a node that is told neither an id nor a cluster nor members, and wait until it listens.
 
         Args:
             number: Its key in `nodes`, and the id that it is expected to get.
+            code: See `NodeProcess`.
             settings: Keys of its own, by section.
         """
         home = self._directory / f"node-{number}"
         home.mkdir(parents=True, exist_ok=True)
         client_port, peer_port, http_port = free_ports(3)
-        node = NodeProcess(number, home, client_port, peer_port, http_port, {})
+        node = NodeProcess(number, home, client_port, peer_port, http_port, {}, code)
         node.advertised_port = self._between(node) if self._between is not None else 0
         self.nodes[number] = node
         self.configure(number, **settings)
