@@ -27,7 +27,7 @@ MOST_PERCENT: Final = 130
 """Of the election timeout: 200 and 650 ms. The first of two random election timeouts ends after about the
 longer time."""
 
-HEARTBEATS: Final = 4
+HEARTBEATS: Final = 3
 """So many are sent within the least timeout."""
 
 ROUND_TRIPS: Final = 2

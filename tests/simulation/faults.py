@@ -59,6 +59,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "holds": 0.0,
     "state_bytes": 0,
     "slow_syncs": 0,
+    "automatic_timers": 0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -148,6 +149,7 @@ class Faults:
 
     # Clocks.
     lease_ms: int  # For `raft`. The election timeout limits it.
+    automatic_timers: int  # The nodes up to this id have a silence timeout, from level 7.
     rest_ticks_max: int  # Ticks that an idle node leaves out.
     drift: float  # Largest error of a node's monotonic clock.
     wall_spread_ms: int  # Largest distance between two wall clocks at the start.
@@ -297,6 +299,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "state_bytes": later.choice((0, 0, 0, 2000, 20_000, LARGE_STATE)),
         "full_disks": later.choice((0.0, 0.1, 0.5)),
         "slow_syncs": later.choice((*[0] * 10, 2, 7)),
+        "automatic_timers": later.choice((0, 0, 2, 1000, 1000)),
     }
 
 

@@ -841,6 +841,7 @@ class Simulation:
             http=HttpConfig(listen=f"127.0.0.1:{7200 + node_id}"),
             cluster=ClusterConfig(id="simulation", members=members),
             raft=replace(run.raft, pack_bytes_min=run.pack_bytes_min, lease_ms=run.lease_ms),
+            automatic_timers=node_id <= run.automatic_timers,
         )
         clock = NodeClock(
             self.schedule,
