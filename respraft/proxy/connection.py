@@ -289,7 +289,7 @@ class Connection(asyncio.Protocol):
     def on_open(self, _transport: asyncio.Transport) -> None:
         link, now_s = self._link, self._now_s()
         assert link is not None, "a stream that was closed tells nothing"
-        link.opened(now_s)
+        link.owed_s, link.awaited_s = math.inf, now_s
         link.send(wire.HELLO, wire.encode(self._hello()))
         if not link.resumes:
             link.granted = wire.WINDOW_BYTES
@@ -466,7 +466,6 @@ class Connection(asyncio.Protocol):
                 )
             if self._ever_sent == self._kept.start:
                 self._refresh_seen(node)
-            node.links += 1
             proxy.links_to(node)
             self._epoch += 1
             self._link = Link(node, Stream(self), last, self._now_s(), resumes=self._ever_sent > 0)
@@ -591,8 +590,7 @@ class Connection(asyncio.Protocol):
     def _unlink(self) -> None:
         link, self._link = self._link, None
         if link is not None:
-            link.stream.close()
-            link.node.links -= 1
+            link.close()
             self._place.use(None)
             self._kept.rewind()
             if self.cause is None:

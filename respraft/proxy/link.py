@@ -21,6 +21,13 @@ PING_S_MAX: Final = 1.0
 BYTES_PER_S: Final = 1 << 20
 """A PING behind a large command gets the time that this takes on a slow network."""
 
+QUEUED_S: Final = 0.01
+"""A new link gets this time for each one in front of it."""
+
+UNACCEPTED_FACTOR: Final = 3
+"""One that is open but has heard nothing gets so many times as long. It probably waits to be accepted, behind
+those of other proxies."""
+
 
 class Link:
     def __init__(
@@ -49,8 +56,15 @@ class Link:
         self.owed_s = now_s
         """Since when the opening of the link or an answer to PING is owed. Infinite: nothing is."""
         self._checkpoint = checkpoint
-        self._dialled_s = now_s
+        self._queued_s = QUEUED_S * node.opening
         self._witnessed_s = -math.inf  # When the node was first known to have run after `owed_s`.
+        node.links += 1
+        node.opening += 1
+
+    def close(self) -> None:
+        self.stream.close()
+        self.node.links -= 1
+        self.node.opening -= not self.has_heard
 
     @property
     def has_heard(self) -> bool:
@@ -65,17 +79,15 @@ class Link:
             frame = wire.TO_NODE.pack(kind, len(body), self.frames, self._checkpoint.seen, age_ms) + body
             transport.write(wire.GREETING + frame if kind == wire.HELLO else frame)
 
-    def opened(self, now_s: float) -> None:
-        self.owed_s, self.node.opened = math.inf, (self._dialled_s, now_s)
-
     def heard(self, now_s: float) -> None:
         if self.heard_s == -math.inf:
-            self.opened(now_s)
+            self.node.opening -= 1
+            self._queued_s = 0.0
         self.heard_s, self.owed_s = now_s, math.inf
 
     def is_ping_due(self, now_s: float) -> bool:
         pause_s = min(max(PING_S + self.node.distance_s, (now_s - self.awaited_s) / 4), PING_S_MAX)
-        return now_s - self.silent_since_s >= pause_s
+        return now_s - self.silent_since_s >= pause_s + self._queued_s
 
     def ping(self, now_s: float) -> None:
         if self.node.is_upgraded and self.owed_s == math.inf:
@@ -85,17 +97,14 @@ class Link:
     def is_dead(self, read_s: float, unanswered_bytes: int, earlier_deaths: int) -> bool:
         """Judge by what has arrived until `read_s`. Links that die in a row are probably only slow."""
         node = self.node
-        if node.alive_s <= self.owed_s:
+        if node.alive_s <= self.owed_s + self._queued_s:
             return False
         # A node that wakes up may answer its probe before its links, but not twice.
         if self._witnessed_s <= self.owed_s:
             self._witnessed_s = node.heard_s
-        dialled_s, opened_s = node.opened
-        is_queued = not self.has_heard and dialled_s < self._dialled_s  # Thousands may move at once.
-        since_s = max(self.owed_s, opened_s) if is_queued else self.owed_s
         ahead_s = min(unanswered_bytes, wire.WINDOW_BYTES) / BYTES_PER_S
-        patience_s = (node.patience_s + node.distance_s + ahead_s) * (1 + earlier_deaths)
-        return (
-            node.alive_s >= max(self._witnessed_s, since_s + patience_s / 2)
-            and read_s >= since_s + patience_s
-        )
+        patience_s = (node.patience_s + node.distance_s + ahead_s) * (1 << earlier_deaths)
+        if not self.has_heard and self.stream.transport is not None:
+            patience_s *= UNACCEPTED_FACTOR
+        is_witnessed = node.alive_s >= max(self._witnessed_s, self.owed_s + patience_s / 2)
+        return is_witnessed and read_s >= self.owed_s + patience_s

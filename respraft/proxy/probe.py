@@ -22,6 +22,9 @@ are preferred. The longer time counts after a false alarm."""
 ALARM_S: Final = 60.0
 """For so long."""
 
+OPENING_S: Final = 0.001
+"""The work of a node for a new link. If thousands of them made it late, they would go round the cluster."""
+
 SILENCE_S: Final = 1.0
 """A node that takes longer to answer counts as failed."""
 
@@ -72,8 +75,8 @@ class Node:
         self.heard_s = -math.inf
         self.alive_s = -math.inf
         """When the last question was asked that it has answered."""
-        self.opened = -math.inf, -math.inf
-        """Of the last link that has got through: when it was dialled, and when it got through."""
+        self.opening = 0
+        """So many links have not heard of it yet."""
         self.unopened_s = -math.inf
         """When a link has last failed to get through, although the probe worked."""
         self.health = Health.USELESS
@@ -88,6 +91,7 @@ class Node:
         self._failures_before = 0  # When the present connection began.
         self._failures_heard = 0  # At the last answer.
         self._reconnect_s = RECONNECT_S
+        self._load_s = 0.0
         self._alarm_s = -math.inf  # Of the last false alarm.
 
     @property
@@ -109,8 +113,8 @@ class Node:
 
     @property
     def distance_s(self) -> float:
-        """What the network adds to each wait."""
-        return min(2 * self.round_trip_s, SILENCE_S)
+        """What the network and this proxy's new links add to each wait."""
+        return min(2 * self.round_trip_s + self._load_s, SILENCE_S)
 
     @property
     def patience_s(self) -> float:
@@ -145,7 +149,8 @@ class Node:
 
     def _ask(self) -> None:
         self._asked_s, self._is_asking = self._host.now_s(), True
-        self.owed_s = min(self.owed_s, self._asked_s)
+        if self.owed_s == math.inf:
+            self.owed_s, self._load_s = self._asked_s, OPENING_S * self.opening
         if self._stream is None:
             self._stream, self._failures_before = Stream(self), self.failures
             self._host.connect(self.address, self._stream)

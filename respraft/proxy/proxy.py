@@ -20,8 +20,8 @@ TICK_S: Final = 0.1
 QUICK_TICK_S: Final = 0.025
 """While replies are awaited."""
 
-LOOK_S: Final = 20e-6
-"""Quick ticks are at least so far apart for each connection that they look at."""
+LOOK_S: Final = 50e-6
+"""Ticks are so much further apart for each connection that they look at."""
 
 PINGS_PER_S: Final = 200
 """So an overloaded node gets little further work. Clients that dwell add half as many."""
@@ -125,7 +125,7 @@ class Proxy:
     def _schedule(self) -> None:
         self._ticks += 1
         self._is_hurried = bool(self.awaiting)
-        pause_s = min(max(QUICK_TICK_S, LOOK_S * len(self.awaiting)), TICK_S) if self.awaiting else TICK_S
+        pause_s = QUICK_TICK_S + LOOK_S * len(self.awaiting) if self.awaiting else TICK_S
         self._due_s = self.host.now_s() + pause_s
         self.host.call_later(pause_s, partial(self._tick, self._ticks))
 
