@@ -17,6 +17,10 @@ class Switchboard:
     def __init__(self, ports):
         self.cuts = NEVER
         self.lost = set()
+        self.swallowed = threading.Event()
+        self._word = None
+        self._is_late = asyncio.Event()
+        self._muted = set()
         self._ports = ports
         self._links = set()
         self._is_open = asyncio.Event()
@@ -31,6 +35,7 @@ class Switchboard:
         async def end():
             self._server.close()
             self._is_open.set()
+            self._is_late.set()
             await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
 
         self._run(end())
@@ -51,6 +56,36 @@ class Switchboard:
     def release(self):
         self._loop.call_soon_threadsafe(self._is_open.set)
 
+    def swallow(self, word, *, holds=False):
+        """Silence the next link that carries this word. With `holds`, new links then wait for `release`."""
+        self.swallowed.clear()
+        self._word, self._holds = word, holds
+
+    def deliver(self):
+        """Give the swallowed bytes to their node, and return when it has answered them or closed the link."""
+
+        async def deliver():
+            self._is_late.set()
+            await asyncio.gather(*self._muted, return_exceptions=True)
+            self._is_late.clear()
+
+        self._run(deliver())
+
+    async def _copy(self, reader, writer, link):
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1 << 16):
+                if self._word and self._word in data:
+                    self._word = None
+                    if self._holds:
+                        self._is_open.clear()
+                    self._muted.add(link)
+                    self.swallowed.set()
+                    await self._is_late.wait()
+                    writer.write(data)
+                    await asyncio.wait([link])
+                    return
+                writer.write(data)
+
     def _run(self, coroutine):
         asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
@@ -65,9 +100,12 @@ class Switchboard:
             port = self._ports[hello.epoch % len(self._ports) if hello else 0]
             from_node, to_node = await asyncio.open_connection(LOOPBACK, port)
             to_node.write(greeting + wire.TO_NODE.pack(*fields) + body)
-            copying = asyncio.create_task(_copy(reader, to_node))
+            link = asyncio.create_task(
+                self._link(from_node, writer, hello) if hello else _probe(from_node, writer)
+            )
+            copying = asyncio.create_task(self._copy(reader, to_node, link))
             try:
-                await (self._link(from_node, writer, hello) if hello else _probe(from_node, writer))
+                await link
             finally:
                 self._links.discard(writer)
                 writer.close()
@@ -81,6 +119,10 @@ class Switchboard:
                 continue
             output = body[: size - news_size]
             news = wire.decode_news(body[size - news_size :]) if news_size else wire.News()
+            if asyncio.current_task() in self._muted:
+                if output or news.cause:
+                    return
+                continue
             is_new = answered > hello.answered
             if self.cuts == BEFORE and is_new and (hello.connection, answered) not in self.lost:
                 self.lost.add((hello.connection, answered))
@@ -105,9 +147,3 @@ async def _probe(reader, writer):
 async def _frame(reader, header):
     fields = header.unpack(await reader.readexactly(header.size))
     return fields, await reader.readexactly(fields[1])
-
-
-async def _copy(reader, writer):
-    with closing(writer), suppress(OSError):
-        while data := await reader.read(1 << 16):
-            writer.write(data)

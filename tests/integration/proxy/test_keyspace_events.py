@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
-from tests.integration.proxy.test_resuming import CLOSED, ask
+from tests.integration.proxy.stage import CLOSED, ask
 from tests.integration.wire import Connection
 
 

@@ -222,14 +222,16 @@ def test_shard_enable_warns_of_a_proxy_which_is_then_refused(make_cluster: Clust
     addresses = addresses_of(make_cluster(nodes=1).start())
     trial = "shard", "enable", *addresses, "--dry-run", "--seconds", 0.01
     assert "proxy" not in respraft(*trial).stderr
-    with ProxyProcess(addresses) as earlier:
-        earlier.wait_usable(1)
+    with ProxyProcess(addresses) as earlier, sent(earlier, b"PING\r\n") as idle:
+        assert idle.recv(99) == b"+PONG\r\n"
         for words in (trial, trial[:3]):
             ended = respraft(*words)
             assert (ended.returncode, "1 proxy is connected" in ended.stderr) == (0, True)
         with ProxyProcess(addresses) as later:
             assert later.process.wait(STOP_TIMEOUT_S) == 2
             assert "sharded" in later.log().splitlines()[-1]
+        assert until_closed(idle) == b""
+        eventually(lambda: "closed a connection (refused)" in earlier.log())
         assert "sharded" in earlier.http("/readyz")[1]
         with sent(earlier, b"PING\r\n") as client:
             assert b"sharded" in until_closed(client)

@@ -2,7 +2,7 @@
 
 import socket
 import time
-from contextlib import ExitStack, closing
+from contextlib import closing
 
 import pytest
 
@@ -10,12 +10,10 @@ from respraft.engine.ledger import REPLY_BYTES_MAX
 from respraft.proxy import wire
 from respraft.server.runtime.scheduler import IN_FLIGHT_COMMANDS_MAX
 from tests.integration.eventually import eventually
-from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess
+from tests.integration.proxy.stage import CLOSED, ask
 from tests.integration.proxy.switchboard import AFTER, BEFORE, NEVER, Switchboard
 from tests.integration.wire import Connection
-
-CLOSED = "the connection is closed"
 
 CONVERSATIONS = {
     "mixed": "SET k 1 | GET k | DEL k | GET k | INCR k | KEYS * | DEL k | PING | INCR k | GET k",
@@ -34,61 +32,6 @@ CONVERSATIONS = {
     "subscriptions": "SUBSCRIBE a | PSUBSCRIBE b* | PING | UNSUBSCRIBE | PUNSUBSCRIBE | INCR n",
     "quit": "INCR n | QUIT",
 }
-
-
-class Setup:
-    def __init__(self, cluster, board, proxy, stack):
-        self.cluster, self.board, self.proxy, self._stack = cluster, board, proxy, stack
-        self.direct = stack.enter_context(cluster.client(1))
-
-    def socket(self, port=0):
-        return self._stack.enter_context(socket.create_connection((LOOPBACK, port or self.proxy.port), 60))
-
-    def connect(self, *lines, port=0):
-        connection = Connection(self.socket(port))
-        for line in lines:
-            ask(connection, line)
-        return connection
-
-    def total(self, field):
-        values = []
-        for node_id in self.cluster.nodes:
-            with self.cluster.client(node_id) as client:
-                client.dbsize()  # It has applied all earlier writes then.
-                values.append(client.info("clients")[field])
-        return sum(values)
-
-    def set_user(self, *rules):
-        self.direct.execute_command("ACL", "SETUSER", "app", *rules)
-        self.total("proxied_clients")
-
-    def move(self):
-        self.board.hold()
-        self.board.release()
-
-
-def ask(connection, line):
-    connection.send(line)
-    return [connection.read() for _ in line.split(" | ")]
-
-
-@pytest.fixture(scope="module")
-def shared(shared_cluster):
-    ports = [node.client_port for node in shared_cluster.wait_for_features().nodes.values()]
-    with closing(Switchboard(ports)) as board, ProxyProcess([board.address]) as proxy:
-        yield shared_cluster, board, proxy
-    assert not [each for each in shared_cluster.nodes if "Traceback" in shared_cluster.log_text(each)]
-
-
-@pytest.fixture
-def at(shared):
-    with ExitStack() as stack:
-        setup = Setup(*shared, stack)
-        setup.board.cuts, setup.board.lost = NEVER, set()
-        setup.board.release()
-        setup.direct.flushall()
-        setup.set_user("reset", "on", ">secret", "~app:*", "&*", "+@all")
-        yield setup
 
 
 @pytest.mark.parametrize("name", CONVERSATIONS)
@@ -230,7 +173,7 @@ def test_a_subscriber_is_closed_if_no_node_has_its_messages(at):
     assert client.read() == CLOSED
 
 
-@pytest.mark.parametrize("line", ["MONITOR", "CLIENT TRACKING ON", "SUBSCRIBE __redis__:invalidate"])
+@pytest.mark.parametrize("line", ["MONITOR", "SUBSCRIBE __redis__:invalidate"])
 def test_what_only_one_node_knows_is_closed(at, line):
     client = at.connect("HELLO 3", line)
     at.move()
@@ -322,6 +265,14 @@ def test_xread_counts_as_blocked_only_when_the_proxy_has_its_ids(at):
     link = hung_link(at, b"XREAD BLOCK 0 STREAMS s $\r\n")
     eventually(lambda: b"XREAD" in link.recv(1000))
     assert at.total("blocked_clients") == 0
+
+
+def test_the_blocked_command_of_a_vanished_proxy_takes_no_element(at):
+    link = hung_link(at, b"BLPOP q 0\r\n")
+    while link.recv(1000):
+        pass
+    at.direct.rpush("q", "job")
+    assert (at.total("blocked_clients"), at.direct.llen("q")) == (0, 1)
 
 
 def test_a_stopping_proxy_awaits_a_long_read(at):

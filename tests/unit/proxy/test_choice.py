@@ -57,9 +57,16 @@ class Transport:
             self._answer(wire.TO_PROXY.pack(wire.FRAME, 0, 0, 0, 0, 0, wire.NUMBER_MAX, 0))
         if kind != wire.PROBE:
             return
-        fields = {"node": self._node, "history": 7, "leader": 1, "is_ready": True, "ancestors": ()}
+        fields = {
+            "revision": 0,
+            "node": self._node,
+            "history": 7,
+            "leader": 1,
+            "is_ready": True,
+            "ancestors": (),
+        }
         fields |= {"members": list(map(str, network.fields)), **network.fields[self._node]}
-        body = wire.encode(wire.Status(revision=0, is_open=True, refusal="", **fields))
+        body = wire.encode(wire.Status(is_open=True, refusal="", **fields))
         self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.SERVED, len(body), 0, 0, 0, 0, 0, 0) + body)
 
     def _answer(self, frame):

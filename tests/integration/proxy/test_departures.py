@@ -1,0 +1,114 @@
+"""Clients leave without their replies. Their pauses are the timeouts of drivers; no result is timed."""
+
+import socket
+import struct
+import time
+
+import pytest
+
+from respraft.proxy.connection import UNREAD_BYTES_MAX, UNSENT_BYTES_MAX
+from respraft.proxy.place import GIVEN_UP_S
+from tests.integration.eventually import eventually
+from tests.integration.proxy.stage import ask
+from tests.integration.wire import Connection
+
+
+def reset(stream):
+    stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    stream.close()
+
+
+def abandon(at, *lines, leave=socket.socket.close, waits_s=2 * GIVEN_UP_S):
+    """Give up on the last line, whose bytes are stuck in the network. No new link gets through."""
+    client = Connection(stream := at.socket())
+    for line in ("PING", *lines[:-1]):
+        ask(client, line)
+    at.board.swallow(lines[-1].split()[0].encode(), holds=True)
+    client.send(lines[-1])
+    assert at.board.swallowed.wait(60)
+    time.sleep(waits_s)
+    leave(stream)
+
+
+@pytest.mark.parametrize("leave", [socket.socket.close, reset])
+@pytest.mark.parametrize("lines", [["SET k old"], ["MULTI", "SET k old", "EXEC"]])
+def test_an_abandoned_write_does_not_overwrite_a_later_one(at, leave, lines):
+    pooled = at.connect("PING")
+    abandon(at, *lines, leave=leave)
+    assert ask(pooled, "SET k new") == [b"OK"]
+    at.board.release()
+    at.board.deliver()
+    assert ask(pooled, "GET k") == [b"new"]
+
+
+def test_another_user_carries_the_fence_after_the_password_has_changed(at):
+    pooled, old = at.connect("PING"), at.connect("AUTH app secret")
+    at.set_user("resetpass", ">other")
+    at.board.swallow(b"old")
+    assert ask(old, "SET app:k old") == ["the connection is closed"]
+    assert ask(pooled, "SET app:k new") == [b"OK"]
+    at.board.deliver()
+    assert ask(pooled, "GET app:k") == [b"new"]
+
+
+def test_a_client_is_seen_to_give_up_behind_a_large_value(at):
+    pooled = at.connect("PING")
+    at.board.hold()
+    client = at.connect()
+    client.send_all([[b"SET", b"k", bytes(20 * UNSENT_BYTES_MAX)]])
+    time.sleep(3 * GIVEN_UP_S)
+    client.close()
+    pooled.send("SET k new")
+    at.board.release()
+    assert pooled.read() == b"OK"
+    eventually(lambda: at.proxy.metrics()["clients"] == 1)
+    assert ask(pooled, "STRLEN k") == [3]
+
+
+def test_a_silent_link_is_replaced_and_its_write_runs_once(at):
+    client = at.connect("PING")
+    at.board.swallow(b"INCR")
+    assert ask(client, "INCR n") == [1]
+    at.board.deliver()
+    assert ask(client, "INCR n") == [2]
+    eventually(lambda: "is silent, although that node answers" in at.proxy.log())
+
+
+@pytest.mark.parametrize("has_node", [True, False])
+def test_the_commands_of_clients_that_close_at_once_all_run(at, has_node):
+    if not has_node:
+        at.board.hold()
+    for _ in range(20):
+        with at.socket() as stream:
+            stream.sendall(b"INCR n\r\nSELECT 0\r\n" * 5)
+    at.board.release()
+    eventually(lambda: at.direct.get("n") == b"100")
+
+
+def test_ping_and_script_kill_pass_the_hold_behind_an_abandoned_script(at):
+    client = at.connect()
+    client.send("""EVAL 'redis.call("incr", "n") while true do end' 0""")
+    time.sleep(2 * GIVEN_UP_S)
+    client.close()
+    other = at.connect()
+    assert ask(other, "PING") == [b"PONG"]
+    eventually(lambda: ask(other, "SCRIPT KILL") == [b"OK"])
+    assert ask(other, "INCR n") == [1]
+
+
+def test_a_half_closed_client_that_reads_nothing_holds_nobody_and_loses_nothing(at):
+    at.direct.set("large", value := bytes(UNREAD_BYTES_MAX))
+    client = Connection(stream := at.socket())
+    client.send(" | ".join(["GET large | SELECT 0"] * 8) + " | INCR n")
+    time.sleep(2 * GIVEN_UP_S)
+    stream.shutdown(socket.SHUT_WR)
+    assert ask(at.connect(), "INCR other") == [1]
+    assert all(client.read() == reply for reply in [*[value, b"OK"] * 8, 1])
+
+
+def test_clients_that_quit_need_no_fence(at):
+    before = at.total("proxy_records")
+    for _ in range(10):
+        at.connect("QUIT")
+    at.connect("INCR n")
+    assert at.total("proxy_records") - before < 3 * 5  # Each node counts each record.

@@ -1,0 +1,154 @@
+"""How soon a proxy acts on silence, and how much it asks. The clock is simulated."""
+
+from collections import Counter
+from unittest.mock import Mock
+
+import pytest
+
+from respraft.proxy import wire
+from respraft.proxy.older_nodes import is_harmless
+from respraft.proxy.proxy import IDLE_MOVES_MAX
+from respraft.proxy.wire import Cause
+from tests.unit.proxy.test_choice import Network, Transport
+
+CURRENT = {"version": wire.VERSION, "level": 7, "term": 1, "is_quick": True, "starts": 1}
+
+
+class Cluster(Network):
+    """Its nodes answer PING, too."""
+
+    def __init__(self, round_trip_s=0.0001, **fields):
+        self.ends, self.sent, self.unreachable = [], [], set()
+        super().__init__(*[round_trip_s] * 3, given=("1", "2", "3"))
+        self.fields = {each: {**CURRENT, **fields, "node": each} for each in (1, 2, 3)}
+        assert self.used_after(2) == 1
+
+    def connect(self, address, protocol):
+        if int(address) not in self.unreachable:
+            self.ends.append(end := End(self, int(address), protocol))
+            self.call_later(0, lambda: protocol.connection_made(end))
+
+    def client(self, data=b""):
+        connection = self.proxy.accept()
+        connection.connection_made(Mock())
+        self.used_after(0.001)
+        if data:
+            connection.data_received(data)
+        return connection
+
+    def kinds(self):
+        return Counter(each[0] for each in self.sent)
+
+
+class End(Transport):
+    is_dropped = False
+
+    def write(self, data):
+        self._network.sent.append(data.removeprefix(wire.GREETING))
+        if not self.is_dropped:
+            super().write(data)
+            if data[0] == wire.PING:
+                self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.PONG, *[0] * 7))
+
+
+@pytest.mark.parametrize(("is_quick", "node"), [(True, "2"), (False, "1")])
+def test_a_silent_node_is_left_within_0_4_s_unless_its_timers_are_set(is_quick, node):
+    cluster = Cluster(is_quick=is_quick)
+    client = cluster.client(b"INCR n\r\n")
+    cluster.round_trips_s[1] = 1000
+    cluster.used_after(0.4)
+    assert client.node.address == node
+    assert (cluster.used_after(1), client.node.address) == (2, "2")
+
+
+@pytest.mark.parametrize("fields", [{"leader": 0}, {"waits_for_disk": True}, {"term": 0}])
+def test_an_ailing_node_is_left_although_it_answers(fields):
+    cluster = Cluster()
+    client = cluster.client(b"INCR n\r\n")
+    cluster.fields[1] |= fields
+    assert (cluster.used_after(0.2), client.node.address) == (2, "2")
+
+
+@pytest.mark.parametrize("dropped", [slice(-1, None), slice(None)], ids=["the link", "the probes too"])
+def test_what_a_firewall_forgets_is_replaced_within_0_6_s(dropped):
+    cluster = Cluster()
+    client = cluster.client()
+    for end in cluster.ends[dropped]:
+        end.is_dropped = True
+    client.data_received(b"INCR n\r\n")
+    cluster.used_after(0.6)
+    assert cluster.kinds()[wire.DATA] == 2
+
+
+@pytest.mark.parametrize("round_trip_s", [0.0001, 0.15, 0.4])
+def test_a_slow_command_keeps_its_link_at_any_distance(round_trip_s):
+    cluster = Cluster(round_trip_s)
+    cluster.client(b"INCR n\r\n")
+    assert (cluster.used_after(20), cluster.kinds()[wire.HELLO]) == (1, 1)
+    assert cluster.kinds()[wire.PING] < 40
+
+
+def test_new_links_avoid_a_node_that_takes_none():
+    cluster = Cluster()
+    cluster.unreachable.add(1)
+    first = cluster.client(b"INCR n\r\n")
+    cluster.used_after(0.4)
+    assert first.node.address == cluster.client().node.address == "2"
+
+
+def test_an_idle_proxy_asks_each_node_every_five_seconds():
+    cluster = Cluster()
+    cluster.client()
+    cluster.sent.clear()
+    cluster.used_after(60)
+    assert set(cluster.kinds()) == {wire.PROBE}
+    assert 3 * 11 <= len(cluster.sent) <= 3 * 12
+
+
+def test_idle_connections_move_after_the_waiting_one_or_with_their_next_command():
+    cluster = Cluster()
+    idle = [cluster.client() for _ in range(10 * IDLE_MOVES_MAX)]
+    waiting = cluster.client(b"INCR n\r\n")
+    cluster.round_trips_s[1] = 1000
+    cluster.used_after(0.5)
+    idle[-1].data_received(b"INCR n\r\n")
+    assert [each.node.address for each in (waiting, idle[-1], idle[-2])] == ["2", "2", "1"]
+    cluster.used_after(3)
+    assert {each.node.address for each in idle} == {"2"}
+
+
+def test_an_idle_connection_gets_the_last_revision_of_its_silent_node():
+    cluster = Cluster()
+    client = cluster.client()
+    cluster.fields[1]["revision"] = 77
+    cluster.used_after(6)
+    cluster.round_trips_s = dict.fromkeys((1, 2, 3), 1000)
+    assert cluster.used_after(10) is None
+    client.data_received(b"INCR n\r\n")
+    assert wire.TO_NODE.unpack_from(cluster.sent[-1])[::3] == (wire.DATA, 77)
+
+
+@pytest.mark.parametrize(("level", "releases"), [(6, 1), (7, 0)])
+def test_a_hold_without_a_fence_ends_at_the_timeout_only_below_level_7(level, releases):
+    cluster = Cluster(level=level)
+    gone, later = cluster.client(b"SET k old\r\n"), cluster.client()
+    cluster.unreachable |= {1, 2, 3}
+    gone.close(Cause.LOGIN)
+    cluster.used_after(cluster.proxy.limits.timeout_s - 1)
+    later.data_received(b"SET k new\r\n")
+    cluster.used_after(2)
+    assert [cluster.kinds()[kind] for kind in (wire.HOLD, wire.RELEASE)] == [1, releases]
+
+
+def test_clients_that_give_up_behind_a_fence_need_none():
+    cluster = Cluster()
+    clients = [cluster.client() for _ in range(10)]
+    for each in clients:
+        each.data_received(b"INCR n\r\n")
+        each.close(Cause.TIMEOUT)
+    assert len(cluster.proxy.order.due) == 1
+
+
+def test_only_whole_harmless_commands_pass_a_hold_towards_0_6_0():
+    assert is_harmless(b"auth pw\r\n*1\r\n$4\r\nPING\r\nscript kill\r\n")
+    assert not any(map(is_harmless, [b"PING\r\nSET k v\r\n", b"SCRIPT FLUSH\r\n", b"PING\r\nSE", b"*x\r\n"]))
