@@ -47,7 +47,7 @@ FIGURES: Final = (
     ),
     Figure(
         "respraft_proxy_waiting_clients",
-        "Connections that have no node now. They are closed after --timeout.",
+        "Connections that have no node now. Those that are not idle are closed after --timeout.",
         lambda proxy, _: proxy.waiting,
     ),
     Figure(
