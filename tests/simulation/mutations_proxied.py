@@ -5,9 +5,14 @@ from typing import Any, Final
 
 from respraft.engine.context import Context
 from respraft.engine.ledger import Ledger
+from respraft.proxy.arrivals import Arrivals
+from respraft.proxy.connection import Connection
+from respraft.proxy.place import Place
+from respraft.server.connections import carried_state
 from respraft.server.connections.link import Link
 from respraft.server.connections.proxied import ProxiedConnection
 from respraft.server.connections.resumption import Resumption
+from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications
 from respraft.server.pubsub.recent_messages import RecentMessages
 from respraft.server.pubsub.subscriptions import Subscriptions
 from tests.simulation.mutations import Mutation, Replacement
@@ -16,6 +21,8 @@ from tests.simulation.proxied.applications import Application
 from tests.simulation.proxied.run import ProxiedSimulation
 
 RUNS_TWICE: Final = "and not|twice|are lost|differs$"
+REORDERED: Final = "has run after the newer one"
+STALE: Final = "stays stale"
 
 
 class _Subscribers(ProxiedSimulation):
@@ -31,8 +38,8 @@ def _writes_do_not_wait() -> Sequence[Replacement]:
     """The later edits remove safeguards: an assertion, and the check for a record that is ahead."""
     goes_on = "if record and position_of(record) > stamp.position: return self._await_messages()"
     return [
-        _edited(ProxiedConnection._propose, "bundle.writes and not self._link.is_acknowledged", "False"),
-        _edited(Link.stamp, "kind != WRITES", "True"),
+        _edited(ProxiedConnection._propose, "self._must_park(True)", "self._link.is_held"),
+        _edited(Link.stamp, "self.is_acknowledged", "True"),
         _edited(Resumption._read_record, "if record is None", f"{goes_on}\n        if record is None"),
     ]
 
@@ -57,7 +64,7 @@ PROXY_MUTATIONS: Final = (
         Ledger._is_outdated,
         "stamp.seen < self._records.horizon",
         "False",
-        RUNS_TWICE,
+        f"{RUNS_TWICE}|{REORDERED}",
     ),
     _mutation(
         "a resumed subscriber does not get the messages that it has missed",
@@ -79,5 +86,68 @@ PROXY_MUTATIONS: Final = (
         _edit(RecentMessages.after, "cursor < self._lost", "False"),
         shows="a gap in a subscription",
         kind=_Subscribers,
+    ),
+    _mutation(
+        "nodes keep no expiry events for subscribers that resume",
+        KeyspaceNotifications._keep,
+        "add(messages)",
+        "add([each for each in messages if b'expired' not in each.channel + each.text])",
+        "a keyspace event is lost",
+    ),
+    _mutation(
+        "a resumed subscriber gets its last keyspace events again",
+        KeyspaceNotifications.after,
+        "else count",
+        "else 0",
+        "a keyspace event is repeated",
+    ),
+    _mutation(
+        "later writes are not held behind a client that has left",
+        Place.may_send,
+        "link.send(wire.HOLD)",
+        "pass",
+        REORDERED,
+    ),
+    _mutation(
+        "a connection that ends with writes in doubt is not fenced",
+        Place.end,
+        "self.exposed > self._kept.start",
+        "False",
+        REORDERED,
+    ),
+    _mutation(
+        "a write overtakes the reset of another client",
+        Arrivals.data_received,
+        "self._call_soon(self._deliver, data)",
+        "self._deliver(data)",
+        REORDERED,
+    ),
+    _mutation(
+        "a client that closes at once is taken to have given up",
+        Place.left,
+        "Leave.ON_PURPOSE if",
+        "Leave.GIVEN_UP if",
+        "whose clients have closed at once",
+    ),
+    _mutation(
+        "a proxy leaves a node without an invalidation",
+        Connection.drop_cache,
+        "self._client.write(wire.DROP_CACHE)",
+        "pass",
+        "is told to drop its cache",
+    ),
+    _mutation(
+        "the stored replies of a caching client are not invalidated",
+        ProxiedConnection._catch_up,
+        "self._link.add(wire.DROP_CACHE)",
+        "pass",
+        STALE,
+    ),
+    _mutation(
+        "the next node does not restore CLIENT TRACKING",
+        carried_state.restore,
+        "(state.tracking, [",
+        "(False, [",
+        STALE,
     ),
 )

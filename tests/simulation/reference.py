@@ -156,7 +156,9 @@ class Reference:
         """A node has applied these entries. It must report the effects that it wants, in the log's order."""
         wanted = node.machine.wanted
         right = [each for index in indexes for each in self._entries[index].effects if each.kind & wanted]
-        own = list(effects)
+        # An event lease adds kinds in the middle of a turn. `proxied/events.py` checks these.
+        leased = node.machine._kept_kinds(0) & ~wanted
+        own = [each for each in effects if not each.kind & leased]
         assert own == right, _differs(node, "effects", indexes[-1], own, right)
 
     def compare_reads(self, node: SimulatedNode, index: Index) -> None:

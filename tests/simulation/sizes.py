@@ -29,7 +29,7 @@ Table = Mapping[str, tuple[Any, ...]]
 first choice. Constants that must fit each other share a line, and each choice has a value for all of them."""
 
 _IMPORTERS: Final = (
-    *("respraft.keyspace.", "respraft.engine.", "respraft.commands."),
+    *("respraft.keyspace.", "respraft.engine.", "respraft.commands.", "respraft.proxy."),
     *("respraft.backup.", "respraft.server.cluster.archiver", "respraft.server.cluster.backup_schedule"),
 )
 
@@ -136,6 +136,7 @@ OF_PROXIES: Final[Table] = {
     "proxy.wire.HEARTBEAT_S": (5, 1),
     "proxy.connection.UNSENT_BYTES_MAX UNREAD_BYTES_MAX": ((1 << 20, 4 << 20), (100, 100)),
     "proxy.probe.SILENCE_S RECONNECT_S": ((1.0, 5.0), (0.25, 1.0)),
+    "proxy.place.BACKLOG_S": (0.5, 1e9, 1e9, 0.05),
     "proxy.nodes.RETURN_S": (10.0, 0.5),
     "server.connections.carried_state.WATCHED_BYTES_MAX": (16 << 10, 16 << 10, 0),
     "server.connections.pipeline.BUNDLE_COMMANDS_START PIECE_BYTES": ((32, 16 << 10), (2, 200)),
@@ -151,6 +152,7 @@ OF_RECORDS: Final[Table] = {
     ),
     "engine.ledger.REPLY_BYTES_MAX": (8 << 20, 8 << 20, 2000),
     "server.pubsub.recent_messages.KEPT_S BYTES_MAX": (*[(60, 32 << 20)] * 2, (1, 1000)),
+    "server.pubsub.event_lease.RENEW_S UNUSED_S": ((30, 120), (30, 120), (1, 3)),
 }
 """Limits of such runs at which a connection is closed. The first choices are the product's."""
 

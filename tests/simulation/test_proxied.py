@@ -16,6 +16,9 @@ def test_proxied_applications_pass_all_checks(seeds: range) -> None:
     # If too little happens, the checkers cannot find errors.
     assert sum(result.proxied["replies"] for result in results) > 30 * len(seeds)
     assert sum(result.proxied["resumes"] for result in results) > 2 * len(seeds)
+    if len(seeds) > 10:  # Only some seeds have each kind of client.
+        for name in ("departures with writes in doubt", "invalidations", "keyspace events"):
+            assert sum(result.proxied[name] for result in results) >= len(seeds) / 2, name
 
 
 @pytest.mark.slow

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any, Final
 import hiredis
 
 from respraft.proxy.wire import Cause
-from tests.simulation.proxied.commands import DROPPED, Commands, Step
+from tests.simulation.proxied.commands import DROPPED, REDIRECT, TRACKING_MODES, Commands, Step
+from tests.simulation.proxied.streams import End
+from tests.simulation.proxied.tap import Tap
 from tests.simulation.queues import Command, Error
 
 if TYPE_CHECKING:
@@ -30,14 +32,19 @@ class Application:
         self._rng = rng = random.Random(world.rng.getrandbits(64))
         self._ahead = rng.choice((0, 0, 10))  # It sends more while so many commands have no reply.
         self._leaves = rng.choice((0.0, 0.0, 0.05))
+        self._tracking = rng.choice(TRACKING_MODES) if "cache" in kinds else b""
         self._think()
 
     def connected(self) -> "Connection":
         """Return the connection, which is new if the last one was closed."""
         if self.connection is None or self.connection.is_closed:
-            self.connection = Connection(self._world, self._rng, is_direct=self.is_direct)
-            self._world.connect(self.connection)
+            self.connection = self._open()
         return self.connection
+
+    def _open(self) -> "Connection":
+        connection = Connection(self._world, self._rng, self._tracking, is_direct=self.is_direct)
+        self._world.connect(connection)
+        return connection
 
     def _think(self) -> None:
         longest_us = self._world.faults.think_ms * self._rng.choice((20, 1000, 2000))
@@ -63,12 +70,19 @@ class Application:
 
 
 class Connection(asyncio.Protocol):
-    def __init__(self, world: "ProxiedSimulation", rng: random.Random, *, is_direct: bool) -> None:
+    def __init__(
+        self, world: "ProxiedSimulation", rng: random.Random, tracking: bytes, *, is_direct: bool
+    ) -> None:
         self.number = len(world.connections)
         self.is_direct = is_direct
-        self.is_closed = False
+        self.is_closed = self.is_half_closed = self.is_deaf = False
+        self.tap = Tap(world, self)
         self.commands = Commands(self.number, world.history, rng, lambda: world.schedule.now_us / 1e6)
+        self.commands.tracking = tracking
         self.unsent = self.commands.opening(needs_password=world.needs_password)
+        if tracking == REDIRECT:
+            self.unsent.append(Step((b"CLIENT", b"ID"), self._redirect))
+        self._bound_to: End | None = None  # The link that has confirmed REDIRECT.
         self.waiting: deque[Step] = deque()
         self.served_us = world.schedule.now_us
         """When it has got its last reply, or was opened."""
@@ -79,29 +93,58 @@ class Connection(asyncio.Protocol):
     @property
     def in_proxy(self) -> Any:
         """The proxy's object for this connection."""
-        return self.transport.peer.get_protocol()
+        return self.transport.peer.get_protocol().connection
+
+    @property
+    def has_old_password(self) -> bool:
+        return self.commands.is_rotated and self._world.history.has_changed_password
 
     def send(self, count: int | None = None) -> None:
         """Send so many of the unsent commands. None: all."""
         steps = self.unsent[:count]
         del self.unsent[:count]
-        for step in steps:
+        packed = [hiredis.pack_command(step.command) for step in steps]
+        for step, data in zip(steps, packed, strict=True):
+            self.tap.expect(len(data), step.ordered())
             self._world.say(f"c{self.number} sends {b' '.join(step.command)!r:.80}")
         self.waiting += steps
         if steps and not self.is_direct:
-            self._world.host.sends(self.in_proxy)
-        self.transport.write(b"".join([hiredis.pack_command(step.command) for step in steps]))
+            self._world.host.sends(self.tap.link)
+        self.transport.write(b"".join(packed))
 
-    def leave(self) -> None:
+    def ask(self, kind: str) -> None:
+        """Draw commands, and send them at once."""
+        self.unsent += self.commands.draw(kind)
+        self.send()
+
+    def leave(self, *, resets: bool = False) -> None:
         self._world.say(f"c{self.number} leaves")
         self.is_closed = True
-        self.transport.close()
+        (self.transport.abort if resets else self.transport.close)()
+
+    def half_close(self) -> None:
+        self._world.say(f"c{self.number} closes its side")
+        self.is_half_closed = True
+        self.transport.write_eof()
+
+    def stop_reading(self) -> None:
+        self.is_deaf = True
+        self.transport.pause_reading()
+
+    def read_again(self) -> None:
+        self.is_deaf = False
+        self.transport.resume_reading()
+
+    def awaits_write(self) -> bool:
+        """Tell whether the next reply that the proxy sends is certainly that of a write."""
+        if not self.waiting or self.transport.unread_bytes or self.is_closed:
+            return False
+        step = self.waiting[0]
+        return step.command[0] in (b"APPEND", b"SET", b"INCR") and step.runs is None and not step.is_silent
 
     def unanswered(self) -> list[Command]:
         """Return the commands that may have run without a reply."""
-        return [
-            each for step in self.waiting for each in ([step.command] if step.runs is None else step.runs)
-        ]
+        return [each for step in self.waiting for each in step.executed()]
 
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
@@ -116,18 +159,48 @@ class Connection(asyncio.Protocol):
         while not self.is_closed and (reply := self._reader.gets()) is not False:
             self._world.say(f"c{self.number} gets {reply!r:.80}")
             if isinstance(reply, list) and reply[:1] in ([b"message"], [b"pmessage"]):
-                self._world.history.received(self.commands.subscriptions[reply[1]], reply[-1])
-                self._world.counts["messages"] += not self.is_direct
-            elif reply in REFUSALS and self.is_direct:
+                self._received(reply[1], *reply[-2:])
+            elif isinstance(reply, list) and reply[:1] in ([b"invalidate"], [b"tracking-redir-broken"]):
+                self._invalidated(reply[1] if reply[0] == b"invalidate" else None)
+            elif (reply == Error("WRONGPASS") and self.has_old_password) or (
+                reply in REFUSALS and self.is_direct
+            ):
                 self.leave()
             elif reply in REFUSALS:
                 is_farewell = self.in_proxy.cause is Cause.TIMEOUT and not self._has_reply
                 assert is_farewell, f"c{self.number} gets the refusal {reply.code}"
+                self._world.history.order.refused(self.tap.tokens)
                 self.waiting.clear()  # The proxy says that nothing has run.
             else:
                 self._answered(reply)
 
+    def _received(self, name: bytes, channel: bytes, text: Any) -> None:
+        if channel == b"__redis__:invalidate":
+            self._invalidated(text)
+        elif channel.startswith(b"__key"):
+            self.commands.following[name].received(channel, text)
+            self._world.counts["keyspace events"] += 1
+        else:
+            self._world.history.received(self.commands.subscriptions[name], text)
+            self._world.counts["messages"] += not self.is_direct
+
+    def _invalidated(self, keys: list[bytes] | None) -> None:
+        assert self.commands.tracking or any(each._bound_to for each in self._world.connections), (
+            f"c{self.number} gets an invalidation, but tracks nothing"
+        )
+        self.commands.invalidate(keys)
+        self._world.counts["invalidations"] += 1
+
+    def _redirect(self, client_id: int) -> None:
+        """Redirect to itself. After a change of node, the id is that of another client or of none."""
+
+        def confirmed(reply: Any) -> None:
+            self._bound_to = self.tap.link if reply == b"OK" else None
+
+        self.unsent.append(Step((b"CLIENT", b"TRACKING", b"ON", REDIRECT, b"%d" % client_id), confirmed))
+
     def _answered(self, reply: Any) -> None:
+        assert self._bound_to in (None, self.tap.link), f"c{self.number} has moved in spite of REDIRECT"
         while self.waiting and self.waiting[0].is_silent:
             self.waiting.popleft().check(None)
         assert self.waiting, f"c{self.number} gets {reply!r:.200} without a command"

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from tests.simulation.proxied import events
 from tests.simulation.proxied.history import (
     CHANNELS,
     COUNTER,
@@ -22,13 +23,27 @@ from tests.simulation.proxied.history import (
     Subscription,
     tokens_in,
 )
+from tests.simulation.proxied.order import ORDERED
 from tests.simulation.queues import Command, Error, in_script
 
 DATABASES: Final = (SHARED, SHARED + 1)
 USER: Final = b"app"
+ROTATED: Final = b"rotated"
+"""A user whose password changes during some runs."""
 PASSWORD: Final = b"secret"
 DROPPED: Final = Error("DROPPED")
 LARGE_BYTES: Final = 3000
+ECHO_BYTES: Final = 300
+
+CACHED: Final = (b"cached:a", b"cached:b", b"cached:c")
+CACHED_VALUE: Final = b"cacheable"
+"""The values of these keys begin so."""
+
+REDIRECT: Final = b"REDIRECT"
+TRACKING_MODES: Final = (
+    *(b"ON", b"ON", b"ON NOLOOP", b"ON OPTIN", b"ON OPTIN", b"ON OPTOUT"),
+    *(b"ON BCAST", b"ON BCAST PREFIX other PREFIX cached: NOLOOP", REDIRECT),
+)
 
 PUBLISHER: Final = b"return redis.call('PUBLISH', ARGV[1], ARGV[2])"
 """All nodes and the reference must agree on its reply."""
@@ -40,9 +55,23 @@ SCRIPT: Final = (
 
 KINDS: Final = (
     *("pipeline", "around", "series", "transaction", "watch", "script", "setting", "silent"),
-    *("push", "pop", "tail", "publish", "subscribe"),
+    *("push", "pop", "tail", "publish", "subscribe", "appends"),
 )
 """Each is a method of `Commands`."""
+
+_ON_SHARED_KEYS: Final = (
+    "push",
+    "pop",
+    "tail",
+    "feed",
+    "append",
+    "appends",
+    "cache",
+    "fill",
+    "change",
+    "change_all",
+    "event",
+)
 
 
 class Step(NamedTuple):
@@ -53,12 +82,26 @@ class Step(NamedTuple):
     runs: tuple[Command, ...] | None = None
     """What it executes, if not itself."""
 
+    def executed(self) -> tuple[Command, ...]:
+        return (self.command,) if self.runs is None else self.runs
+
+    def ordered(self) -> list[bytes]:
+        """Return the tokens that it appends to `ORDERED`."""
+        return [command[-1] for command in self.executed() if ORDERED in command]
+
 
 class Commands:
     def __init__(self, number: int, history: History, rng: random.Random, now_s: Callable[[], float]) -> None:
         self.may_log_in = False
         self.subscriptions: dict[bytes, Subscription] = {}
         """Those that are confirmed."""
+        self.following: dict[bytes, events.Following] = {}
+        """The same, for keyspace notifications."""
+        self.tracking = b""
+        """One of `TRACKING_MODES`."""
+        self.cache: dict[bytes, bytes | None] = {}
+        self.is_rotated = False
+        """Whether it logs in as `ROTATED`."""
         self._history, self._rng, self._now_s = history, rng, now_s
         self._journal, self._value, self._number, self._scores = (
             b"%s:%d" % (name, number) for name in (b"journal", b"value", b"number", b"scores")
@@ -73,14 +116,18 @@ class Commands:
     def opening(self, *, needs_password: bool) -> list[Step]:
         """Return what a driver sends first."""
         steps = [_fixed(b"OK", b"AUTH", PASSWORD)] if needs_password else []
+        if self.tracking:
+            steps += [self._hello(3), self._select(SHARED)]
+            track = _fixed(b"OK", b"CLIENT", b"TRACKING", *self.tracking.split())
+            return steps if self.tracking == REDIRECT else [*steps, track]
         return [*steps, *([self._hello()] if self._rng.random() < 0.7 else []), self._select(SHARED)]
 
     def draw(self, kind: str) -> list[Step]:
         """Return the next commands."""
-        if self._subscribed and self._protocol == 2 and kind != "subscribe":
+        if self._subscribed and self._protocol == 2 and kind not in ("subscribe", "follow"):
             token = self._history.token()
             return [_fixed([b"pong", token], b"PING", token)]
-        needs_select = kind in ("push", "pop", "tail", "feed") and self._database != SHARED
+        needs_select = kind in _ON_SHARED_KEYS and self._database != SHARED
         return [*([self._select(SHARED)] if needs_select else []), *getattr(self, f"_{kind}")()]
 
     def finish(self, read: Callable[..., Any], unanswered: Sequence[Command], *, may_skip: bool) -> None:
@@ -120,10 +167,13 @@ class Commands:
         arguments = [self._history.token()] if self._rng.random() < 0.15 else []
         return [self._own(b"EVAL", SCRIPT, b"1", self._journal, *arguments)]
 
+    def _echoes(self) -> list[Step]:
+        return [self._own(b"ECHO", bytes(ECHO_BYTES)), self._select(self._database)] * 2
+
     def _any(self) -> Step:
         rng, token = self._rng, self._history.token()
-        if self._database == SHARED and rng.random() < 0.2:
-            return rng.choice((self._count, self._count, self._message, self._element))()
+        if self._database == SHARED and rng.random() < 0.3:
+            return rng.choice((*[self._count, self._ordered] * 2, self._message, self._element))()
         choices = (
             *[(b"APPEND", self._journal, token)] * 3,
             *[(b"STRLEN", self._journal)] * 2,
@@ -170,7 +220,9 @@ class Commands:
             inner += [self._select(self._rng.choice(DATABASES)), self._any()]
             if may_abort or self._history.has_drops:  # Then the database would depend on the reply.
                 after = [self._select(before)]
+        return [*self._multi(inner, may_abort=may_abort), *after]
 
+    def _multi(self, inner: list[Step], *, may_abort: bool = False) -> list[Step]:
         def check(replies: Any) -> None:
             if replies == [DROPPED] or (may_abort and replies is None):
                 return
@@ -180,7 +232,7 @@ class Commands:
 
         queued = [_fixed(b"QUEUED", *step.command)._replace(runs=()) for step in inner]
         execute = Step((b"EXEC",), check, runs=tuple(step.command for step in inner))
-        return [_fixed(b"OK", b"MULTI"), *queued, execute, *after]
+        return [_fixed(b"OK", b"MULTI"), *queued, execute]
 
     def _watch(self) -> list[Step]:
         """A change of node may abort the transaction. A change of the key must."""
@@ -211,12 +263,17 @@ class Commands:
             return [*steps, _fixed(b"OK", b"CLIENT", b"SETNAME", self._name)]
         return [*steps, self._select(self._rng.choice(DATABASES))]
 
+    def _login(self) -> list[Step]:
+        user = self._rng.choice((None, USER, None if self._history.has_changed_password else ROTATED))
+        self.is_rotated = user == ROTATED
+        return [_fixed(b"OK", b"AUTH", user, PASSWORD)] if user else []
+
     def _select(self, database: int) -> Step:
         self._database = database
         return _fixed(b"OK", b"SELECT", b"%d" % database)
 
-    def _hello(self) -> Step:
-        self._protocol = protocol = self._rng.choice((2, 3, 3))
+    def _hello(self, protocol: int = 0) -> Step:
+        self._protocol = protocol = protocol or self._rng.choice((2, 3, 3))
         command = (b"HELLO", b"%d" % protocol)
         if self.may_log_in and self._rng.random() < 0.3:
             self._user, command = USER, (*command, b"AUTH", USER, PASSWORD)
@@ -240,6 +297,22 @@ class Commands:
         name, known = self._rng.choice((b"INCR", b"GET")), self._history.highest_count
         counted = partial(self._history.counted, is_increment=name == b"INCR")
         return Step((name, COUNTER), lambda reply: counted(int(reply or 0), known))
+
+    def _ordered(self) -> Step:
+        token = self._history.token()
+        words = (b"EVAL", SCRIPT + b" ", b"1") if self._rng.random() < 0.1 else (b"APPEND",)
+        command = (*words, ORDERED, token)
+        return Step(command, lambda reply: _expect(self._history.order.ran.get(token), command, reply))
+
+    def _append(self) -> list[Step]:
+        return [self._ordered()]
+
+    def _appends(self) -> list[Step]:
+        """A pipeline, a transaction, or two bundles."""
+        first, second = self._ordered(), self._ordered()
+        return self._rng.choice(
+            ([first, second], self._multi([first, second]), [first, self._select(SHARED), second])
+        )
 
     def _push(self) -> list[Step]:
         return [self._element() for _ in range(self._rng.randint(1, 4))]
@@ -298,6 +371,55 @@ class Commands:
 
         return Step(command, check)
 
+    # -- Client-side caching -------------------------------------------------------------------------
+
+    def invalidate(self, keys: list[bytes] | None) -> None:
+        for key in CACHED if keys is None else keys:
+            self.cache.pop(key, None)
+
+    def _cache(self) -> list[Step]:
+        """Read a key that is not cached. Between writes the read is logged, so a record has its reply."""
+        rng, missing = self._rng, [key for key in CACHED if key not in self.cache]
+        if not missing:
+            return []
+        *choice, read = self._cached_read(rng.choice(missing))
+        way = rng.randrange(4)
+        if way == 0:
+            return [*choice, *self._multi([read, self._ordered()][: rng.randint(1, 2)])]
+        if way == 1:
+            return [self._ordered(), *choice, read, self._ordered()]
+        if way == 2 and b"OPTOUT" in self.tracking:
+            return [_fixed(b"OK", b"CLIENT", b"CACHING", b"NO"), self._ordered(), read]
+        return [*choice, read]
+
+    def _fill(self) -> list[Step]:
+        return [step for key in CACHED if key not in self.cache for step in self._cached_read(key)]
+
+    def _cached_read(self, key: bytes) -> list[Step]:
+        def keep(reply: Any) -> None:
+            assert reply is None or reply.startswith(CACHED_VALUE), f"GET {key!r} gets {reply!r}"
+            if self.tracking != REDIRECT:
+                self.cache[key] = reply
+
+        choice = [_fixed(b"OK", b"CLIENT", b"CACHING", b"YES")] if b"OPTIN" in self.tracking else []
+        return [*choice, Step((b"GET", key), keep)]
+
+    def _change(self) -> list[Step]:
+        return [self._changed(self._rng.choice(CACHED))]
+
+    def _change_all(self) -> list[Step]:
+        return [self._changed(key) for key in CACHED]
+
+    def _changed(self, key: bytes) -> Step:
+        command = (b"SET", key, CACHED_VALUE + self._history.token())
+
+        def check(reply: Any) -> None:
+            _expect(b"OK", command, reply)
+            if b"NOLOOP" in self.tracking:
+                self.invalidate([key])
+
+        return Step(command, check)
+
     # -- Pub/sub -------------------------------------------------------------------------------------
 
     def _publish(self) -> list[Step]:
@@ -314,21 +436,38 @@ class Commands:
             return Step((b"EVAL", PUBLISHER, b"0", channel, token), check)
         return Step((b"PUBLISH", channel, token), check)
 
-    def _subscribe(self) -> list[Step]:
-        name = self._rng.choice((*CHANNELS, PATTERN))
+    def _event(self) -> list[Step]:
+        """Cause keyspace events that occur once in a run. Some share their revision with others."""
+        key, other = (b"event" + self._history.token() for _ in range(2))
+        expiring = _fixed(b"OK", b"SET", key, b"1", b"PX", b"%d" % self._rng.choice((1, 50, 300)))
+        both = [
+            _fixed(b"OK", b"MSET", key, b"1", other, b"1"),
+            self._message(),
+            _fixed(2, b"DEL", key, other),
+        ]
+        return self._rng.choice(([expiring], [expiring, self._message()], self._multi(both)))
+
+    def _follow(self) -> list[Step]:
+        return self._subscribe(events.NAMES)
+
+    def _subscribe(self, names: Sequence[bytes] = (*CHANNELS, PATTERN)) -> list[Step]:
+        name = self._rng.choice(names)
         ends = name in self._subscribed
         if ends and self._rng.random() < 0.8:
             return self.draw("pipeline")
         (self._subscribed.remove if ends else self._subscribed.append)(name)
-        verb = b"p" * (name == PATTERN) + b"un" * ends + b"subscribe"
+        verb = b"p" * (b"*" in name) + b"un" * ends + b"subscribe"
         confirmation = [verb, name, len(self._subscribed)]
 
         def check(reply: Any) -> None:
             _expect(confirmation, (verb, name), list(reply))
             if ends:
                 del self.subscriptions[name]
+                self.following.pop(name, None)
             else:
                 self.subscriptions[name] = Subscription(name, self._history.token())
+                if name in events.NAMES:
+                    self.following[name] = events.Following(self._history.events.by_name[name])
 
         return [Step((verb, name), check)]
 

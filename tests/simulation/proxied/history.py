@@ -10,6 +10,9 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Final
 
+from tests.simulation.proxied.events import EVERYTHING, Events
+from tests.simulation.proxied.order import Order
+
 SHARED: Final = 11
 """The database of the shared keys."""
 COUNTER: Final = b"counter"
@@ -29,7 +32,7 @@ def tokens_in(value: object) -> list[bytes]:
 @dataclass(slots=True)
 class Subscription:
     name: bytes
-    """A channel, or `PATTERN`."""
+    """A channel or a pattern."""
     confirmed: bytes
     """The newest token when the subscriber got its confirmation. It must get all later messages."""
     received: list[bytes] = field(default_factory=list)
@@ -41,6 +44,10 @@ class History:
         """Whether long commands may be dropped in this run. Their clients get an error."""
         self.dropped: set[bytes] = set()
         """The tokens of the long writes that were dropped."""
+        self.order = Order()
+        self.events = Events()
+        self.has_changed_password = False
+        """Whether an operator has asked to change that of `commands.ROTATED`."""
         self.highest_count = 0
         self.stream: dict[int, bytes] = {}
         """The entries that anybody has seen. Entry n has the id 1-n."""
@@ -80,7 +87,7 @@ class History:
     def published(self, channel: bytes, token: bytes) -> None:
         """The log has the next message."""
         assert token not in self.messages[PATTERN], f"PUBLISH of {token!r} has run twice"
-        for name in (channel, PATTERN):
+        for name in (channel, PATTERN, EVERYTHING):
             self.messages[name].append(token)
 
     def received(self, subscription: Subscription, token: bytes) -> None:

@@ -83,8 +83,11 @@ class ServingNode(SimulatedNode):
     sockets: list[End]
     """Those that this life has accepted."""
 
-    def require_password(self, password: str) -> None:
-        self._config = replace(self._config, client=replace(self._config.client, requirepass=password))
+    def configure_clients(self, **settings: Any) -> None:
+        self._config = replace(self._config, client=replace(self._config.client, **settings))
+
+    def use_automatic_timers(self) -> None:
+        self._config = replace(self._config, automatic_timers=True)
 
     def process(self) -> Process:
         """Return what runs callbacks in the present life."""

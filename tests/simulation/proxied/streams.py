@@ -15,6 +15,7 @@ from typing import Any, Final, TypeAlias
 from tests.simulation.clock import Schedule
 
 RETRANSMIT_US: Final = 200_000
+PASS_US: Final = 50
 
 Process: TypeAlias = Callable[[Callable[[], None]], object]
 """Runs a callback in a process: now, after its pause, or never if it has died."""
@@ -42,6 +43,25 @@ class Route:
         return int(self.delay_us * (0.5 + self.rng.random()))
 
 
+class Watcher:
+    """Is told what the owner of an end does."""
+
+    def reads(self, data: bytes) -> None:
+        """Its protocol gets these bytes next."""
+
+    def has_read(self) -> None:
+        """Its protocol has handled them."""
+
+    def resumes_reading(self) -> None:
+        """It could see no close until now."""
+
+    def writes(self, data: bytes) -> None:
+        """It sends these bytes."""
+
+    def ends(self, *, by_peer: bool) -> None:
+        """It learns of a close or a reset, or closes this end itself."""
+
+
 class End(asyncio.Transport):
     """One end of a connection."""
 
@@ -52,9 +72,13 @@ class End(asyncio.Transport):
         self.route = route
         self.stalled_until_us = 0
         """Nothing arrives here until then."""
+        self.reset_lag_us = 0
+        """A reset comes so long after the last bytes, as when it is lost and a later one gets through."""
         self.unread_bytes = 0
         self.is_broken = False
         """Bytes for this end may have been lost."""
+        self.watcher = Watcher()
+        self._is_silent = self._has_sent_end = False
         self._process = process
         self._port = port
         self._protocol: Any = None
@@ -71,12 +95,22 @@ class End(asyncio.Transport):
         protocol.connection_made(self)
         self._wake()
 
+    def call_soon(self, callback: Callable[..., None], *arguments: Any) -> None:
+        """Run a callback in the next pass of its process. Such callbacks keep their order."""
+        self.route.schedule.after(PASS_US, lambda: self._process(lambda: callback(*arguments)))
+
     # -- Faults --------------------------------------------------------------------------------------
 
     def reset(self) -> None:
         """Lose a tail of what is on the way to this end, and then report a reset to it."""
         self._lose_tail()
-        self._expect(Signal.RESET)
+        stalled_us = max(self.stalled_until_us, self.route.stalled_until_us) - self.route.schedule.now_us
+        self._expect(Signal.RESET, max(0, stalled_us) + self.reset_lag_us)
+
+    def set_silent(self, is_silent: bool) -> None:
+        """While it is silent nothing arrives here, not even a reset."""
+        self._is_silent = is_silent
+        self._wake()
 
     def kill(self) -> None:
         """The process has ended, and its kernel closes the socket."""
@@ -95,6 +129,7 @@ class End(asyncio.Transport):
         if self._is_closed or not data:
             return
         data, rng = bytes(data), self.route.rng
+        self.watcher.writes(data)
         while len(data) > 1 and rng.random() < self.route.splits:
             size = rng.randrange(1, min(len(data), rng.choice((12, len(data)))))
             self.peer._expect(data[:size])
@@ -104,9 +139,14 @@ class End(asyncio.Transport):
             self._is_writing = False
             self._protocol.pause_writing()
 
+    def write_eof(self) -> None:
+        if not (self._is_closed or self._has_sent_end):
+            self._has_sent_end = True
+            self.peer._expect(Signal.END)
+
     def close(self) -> None:
         if not self._is_closed:
-            self.peer._expect(Signal.END)
+            self.write_eof()
             self._end(None)
 
     def abort(self) -> None:
@@ -122,6 +162,7 @@ class End(asyncio.Transport):
 
     def resume_reading(self) -> None:
         self._is_reading = True
+        self.watcher.resumes_reading()
         self._wake()
 
     def get_write_buffer_size(self) -> int:
@@ -148,10 +189,10 @@ class End(asyncio.Transport):
             _, lost = coming.pop()
             self.unread_bytes -= len(lost) if isinstance(lost, bytes) else 0
 
-    def _expect(self, item: bytes | Signal) -> None:
+    def _expect(self, item: bytes | Signal, lag_us: int = 0) -> None:
         if isinstance(item, bytes):
             self.unread_bytes += len(item)
-        self._coming.append((self.route.schedule.now_us + self.route.some_delay_us(), item))
+        self._coming.append((self.route.schedule.now_us + lag_us + self.route.some_delay_us(), item))
         self._wake()
 
     def _wait_us(self) -> int:
@@ -159,13 +200,13 @@ class End(asyncio.Transport):
         return due_us - self.route.schedule.now_us
 
     def _wake(self) -> None:
-        if self._coming and not self._is_awake:
+        if self._coming and not (self._is_awake or self._is_silent):
             self._is_awake = True
             self.route.schedule.after(self._wait_us(), self._arrive)
 
     def _arrive(self) -> None:
         self._is_awake = False
-        if not self._coming or self._wait_us() > 0:
+        if not self._coming or self._is_silent or self._wait_us() > 0:
             self._wake()
         elif not self._is_closed:
             self._process(self._read)
@@ -187,9 +228,14 @@ class End(asyncio.Transport):
         if data := b"".join(pieces):
             self.unread_bytes -= len(data)
             if not self.peer._is_writing:
-                self.peer._soon(self.peer._resume_writing)
-            self._protocol.data_received(data)
+                self.peer.call_soon(self.peer._resume_writing)
+            self.watcher.reads(data)
+            try:
+                self._protocol.data_received(data)
+            finally:
+                self.watcher.has_read()
         elif coming and self._wait_us() <= 0:
+            self.watcher.ends(by_peer=True)
             if coming.popleft()[1] is Signal.RESET:
                 self._end(ConnectionResetError("reset by the peer"))
             elif not self._protocol.eof_received():
@@ -203,10 +249,8 @@ class End(asyncio.Transport):
 
     def _end(self, error: Exception | None) -> None:
         self._is_closed = True
-        self._soon(lambda: self._protocol.connection_lost(error))
-
-    def _soon(self, callback: Callable[[], None]) -> None:
-        self.route.schedule.after(self.route.rng.random() * 100, lambda: self._process(callback))
+        self.watcher.ends(by_peer=False)
+        self.call_soon(lambda: self._protocol.connection_lost(error))
 
 
 def at_once(callback: Callable[[], None]) -> None:
