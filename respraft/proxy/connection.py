@@ -365,6 +365,8 @@ class Connection(asyncio.Protocol):
         last.caches = flags & (wire.CACHES | wire.FRAGILE if is_unknown else wire.CACHES) != 0
         if last.caches and has_output:
             self._proxy.caching[self] = None
+            if node in self._proxy.nodes.failed:  # The next node acknowledges writes already.
+                self.drop_cache()
 
     def _established(self, link: Link, node_id: int) -> None:
         node, self._worked, self._nodeless_s = link.node, self._epoch, math.inf
@@ -561,7 +563,8 @@ class Connection(asyncio.Protocol):
         if status is not None and not node.is_overdue:
             return has_moved and status.waits_for_disk  # All disks may be slow.
         # A large value may fill the network, so that the probe waits.
-        return link.frames > 0 and (has_moved or now_s - link.heard_s < node.patience_s)
+        is_heard = now_s - link.heard_s < node.patience_s and not last.caches
+        return link.frames > 0 and (has_moved or is_heard)
 
     def _died(self) -> list[Node]:
         """Return the nodes that have failed while they had the next command, once for each time."""
