@@ -17,7 +17,7 @@ from tests.integration.wire import Connection
 
 
 def test_no_client_notices_a_kill_a_hang_a_stop_or_the_death_of_all(make_cluster):
-    cluster = make_cluster(settings={"client": {"follower_role": "replica"}}).start()
+    cluster = make_cluster(settings={"client": {"follower_role": "replica"}}, automatic_timers=True).start()
     counts, stop = [0, 0, 0], threading.Event()
 
     def work(client, number):
@@ -97,7 +97,7 @@ def test_a_full_node_refuses_only_the_new_client(make_cluster):
 
 
 def test_an_open_transaction_and_a_blocked_client_outlive_two_nodes(make_cluster):
-    cluster = make_cluster(nodes=5).start()
+    cluster = make_cluster(nodes=5, automatic_timers=True).start()
     with ProxyProcess(addresses_of(cluster)) as proxy, ExitStack() as stack:
         address = LOOPBACK, proxy.wait_usable(5).port
         client, blocked = [

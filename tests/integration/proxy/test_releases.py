@@ -63,7 +63,7 @@ def node_of(connection, cluster):
 )
 def test_only_a_tracking_client_notices_a_kill_or_a_hang(make_cluster, tmp_path, is_proxy_old, old_nodes):
     old = code_of(COMMITS["0.6.0"], tmp_path)
-    cluster = make_cluster()
+    cluster = make_cluster(automatic_timers=True)
     for node_id in old_nodes:
         cluster.nodes[node_id].code = old
     addresses = addresses_of(cluster.start())

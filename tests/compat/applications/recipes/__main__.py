@@ -134,7 +134,9 @@ class Run:
 def measure(route_name: str, faults: list[str], directory: Path, firewall: Firewall) -> bool:
     """Run the applications on a new cluster with default settings. Tell whether there was no damage."""
     with ExitStack() as stack:
-        cluster = stack.enter_context(Cluster(directory, group_of=firewall.mark)).start()
+        cluster = stack.enter_context(
+            Cluster(directory, group_of=firewall.mark, automatic_timers=True)
+        ).start()
         trials = {}
         for name in NAMES:
             (directory / name).mkdir()
