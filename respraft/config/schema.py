@@ -620,7 +620,7 @@ class RaftConfig:
     the exact time is random. So this value limits the pause when a leader fails. If disks or the network are
     slow, a candidate waits longer for its votes. A multiple of 10 ms. To change it, restart the nodes
     one by one. If neither this nor `heartbeat_ms` is set, a server gives up a silent leader after 200 ms, or
-    after up to 650 ms if heartbeats have been late."""
+    after up to 1 s if heartbeats have been late or values are very large."""
 
     read_mode: str = "read-index"
     """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of

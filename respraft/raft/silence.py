@@ -9,6 +9,7 @@ The timeout grows, so that a healthy cluster keeps its leader:
 
 * With the round trip. Distant followers keep the election timeout.
 * When a heartbeat is nearly too late, whether the leader, the network or this node was slow.
+* For a while after a very large entry, which holds the event loops of all nodes several times.
 * After a *false alarm*: a leader that was given up is heard again soon. A silence that no election timeout
   would have outlasted is a real fault, and changes nothing.
 
@@ -33,6 +34,11 @@ HEARTBEATS: Final = 3
 ROUND_TRIPS: Final = 2
 """So many are added, because TCP needs them to repeat a lost packet."""
 
+LARGE_BYTES: Final = 1 << 20
+BYTES_PER_MS: Final = 64 << 10
+LARGE_LASTS_MS: Final = 30_000
+"""An entry from this size on adds its time at this speed for so long, up to the longest election timeout."""
+
 CALM_MS: Final = 60_000
 SHRINK_MS_PER_S: Final = 5
 
@@ -55,6 +61,8 @@ class Silence:
         self._heard_ms = 0.0
         self._grown_ms = 0.0
         self._grown_at_ms = 0.0
+        self._large_ms = 0
+        self._large_until_ms = 0.0
 
     def offer_ms(self, round_trip_ms: float, now_ms: float) -> int:
         """Return the timeout that a leader names to a follower, or 0. An unknown round trip is infinite."""
@@ -66,7 +74,7 @@ class Silence:
     def follow(self, offer_ms: int, now_ms: float) -> None:
         """Take the timeout that the leader has named."""
         wanted_ms = max(offer_ms, int(self._learned_ms(now_ms))) if offer_ms and self.is_on else 0
-        self.ticks = min(wanted_ms, self._most_ms) // TICK_MS
+        self.ticks = min(wanted_ms, 2 * self._election_ms) // TICK_MS
 
     def hear_leader(self, now_ms: float) -> None:
         """Note a message of the leader. The timeout becomes at least twice its delay."""
@@ -74,6 +82,12 @@ class Silence:
         wanted_ms = 2 * (gap_ms - self.heartbeat_ticks * TICK_MS)
         if wanted_ms > self._least_ms and self.ticks and not self._is_fault(gap_ms):
             self._grow(wanted_ms, now_ms)
+
+    def note_large_entry(self, size: int, now_ms: float) -> None:
+        """Note that the log has got an entry of at least `LARGE_BYTES`."""
+        wanted_ms = min(self._least_ms + size // BYTES_PER_MS, 2 * self._election_ms)
+        if wanted_ms >= self._large_ms or now_ms >= self._large_until_ms:
+            self._large_ms, self._large_until_ms = wanted_ms, now_ms + LARGE_LASTS_MS
 
     def has_ended(self, now_ms: float) -> bool:
         """Whether the timeout has passed on the clock. The ticks of a busy node can run ahead of it."""
@@ -95,9 +109,12 @@ class Silence:
 
     def _grow(self, wanted_ms: float, now_ms: float) -> None:
         wanted_ms = min(wanted_ms, float(self._most_ms))
-        if wanted_ms >= self._learned_ms(now_ms):
+        if wanted_ms >= self._shrunk_ms(now_ms):
             self._grown_ms, self._grown_at_ms = wanted_ms, now_ms
 
     def _learned_ms(self, now_ms: float) -> float:
+        return max(self._shrunk_ms(now_ms), float(self._large_ms if now_ms < self._large_until_ms else 0))
+
+    def _shrunk_ms(self, now_ms: float) -> float:
         calm_s = max(0.0, now_ms - self._grown_at_ms - CALM_MS) / 1000
         return self._grown_ms - SHRINK_MS_PER_S * calm_s

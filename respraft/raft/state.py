@@ -46,7 +46,7 @@ from respraft.raft.progress import Progress
 from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import HardState, LogWrite, Role, Rollback
-from respraft.raft.silence import Silence
+from respraft.raft.silence import LARGE_BYTES, Silence
 
 SHORT_TIMEOUT_TICKS: Final = 5
 """50 ms. When the leader's process has ended, a follower waits at most this long before it campaigns, and at
@@ -306,6 +306,7 @@ class RaftState:
     def append(self, entry: Entry) -> None:
         """Append an entry that this node has created, as a leader or to found a cluster."""
         self.log.append(entry)
+        self._note_size(entry)
         self._note_configuration(entry)
 
     def append_own(self, kind: int, payload: bytes) -> Index:
@@ -322,6 +323,7 @@ class RaftState:
         if cut:
             self.configurations.truncate(cut)
         for entry in entries[known:] if known else entries:
+            self._note_size(entry)
             self._note_configuration(entry)
 
     def restore(self, install: InstallSnapshot) -> None:
@@ -354,6 +356,10 @@ class RaftState:
             return False
         self.configurations.commit_to(index)
         return True
+
+    def _note_size(self, entry: Entry) -> None:
+        if self.silence.is_on and (size := self.log.size_of(entry.payload)) >= LARGE_BYTES:
+            self.silence.note_large_entry(size, self.clock.monotonic_ms)
 
     def _note_configuration(self, entry: Entry) -> None:
         if entry.kind == KIND_CONFIGURATION:

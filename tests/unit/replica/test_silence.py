@@ -8,7 +8,7 @@ import pytest
 from respraft.config import RaftConfig
 from respraft.raft.message import NOBODY, AppendRequest
 from respraft.raft.ready import Role
-from respraft.raft.silence import CALM_MS, Silence
+from respraft.raft.silence import CALM_MS, LARGE_LASTS_MS, Silence
 from tests.unit.replica.cluster import Cluster
 
 
@@ -122,6 +122,15 @@ def test_false_alarms_lengthen_a_failover_within_a_limit_and_for_a_while():
     assert all(map(cluster.stall, [800] * 5))
     assert 590 <= cluster.failover_ms() <= 720
     cluster.advance(CALM_MS + 90_000)
+    assert cluster.failover_ms() <= 270
+
+
+def test_a_large_entry_lengthens_the_timeout_for_a_while():
+    cluster = Servers()
+    cluster.ask(cluster.leader_id(), [b"SET", b"k", bytes(16 << 20)])
+    cluster.advance(100)
+    assert cluster.failover_ms() >= 390
+    cluster.advance(LARGE_LASTS_MS)
     assert cluster.failover_ms() <= 270
 
 
