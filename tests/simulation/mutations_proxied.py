@@ -30,8 +30,26 @@ class _Subscribers(ProxiedSimulation):
         return [Application(self, (kind,)) for kind in ("publish", "subscribe") * 3]
 
 
-def _mutation(breaks: str, function: Callable[..., Any], old: str, new: str, shows: str) -> Mutation:
-    return Mutation(breaks, 300, _edit(function, old, new), shows=shows, kind=ProxiedSimulation)
+class _Outages(ProxiedSimulation):
+    outages_ms = (700,)
+
+
+class _Caches(ProxiedSimulation):
+    events_share, outages_ms = 0.0, (0,)
+
+    def _start_applications(self) -> list[Application]:
+        return [Application(self, (kind,)) for kind in ("change", *["cache"] * 4)]
+
+
+def _mutation(
+    breaks: str,
+    function: Callable[..., Any],
+    old: str,
+    new: str,
+    shows: str,
+    kind: type[ProxiedSimulation] = ProxiedSimulation,
+) -> Mutation:
+    return Mutation(breaks, 300, _edit(function, old, new), shows=shows, kind=kind)
 
 
 def _writes_do_not_wait() -> Sequence[Replacement]:
@@ -114,6 +132,7 @@ PROXY_MUTATIONS: Final = (
         "self.exposed > self._kept.start",
         "False",
         REORDERED,
+        _Outages,
     ),
     _mutation(
         "a write overtakes the reset of another client",
@@ -142,6 +161,7 @@ PROXY_MUTATIONS: Final = (
         "self._link.add(wire.DROP_CACHE)",
         "pass",
         STALE,
+        _Caches,
     ),
     _mutation(
         "the next node does not restore CLIENT TRACKING",

@@ -41,6 +41,14 @@ class Application:
             self.connection = self._open()
         return self.connection
 
+    def meet_outage(self, lasts_us: int) -> None:
+        """Write at its beginning, and perhaps give up in its second half."""
+        connection, rng = self.connection, self._rng
+        if connection is not None and not (connection.is_closed or connection.waiting or self.is_direct):
+            connection.ask("append")
+            if rng.random() < 0.5:
+                self._world.schedule.after(rng.uniform(0.6, 1) * lasts_us, connection.leave)
+
     def _open(self) -> "Connection":
         connection = Connection(self._world, self._rng, self._tracking, is_direct=self.is_direct)
         self._world.connect(connection)

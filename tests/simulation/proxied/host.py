@@ -205,6 +205,10 @@ class SimulatedHost:
         """Let no node serve the proxy for so long. Each one hangs or is out of reach."""
         world = self._world
         world.say(f"an outage of {lasts_us} us begins")
+        for end in self.open_ends() if self._rng.random() < 0.7 else ():  # They deliver after newer links.
+            end.peer.stalled_until_us = (
+                world.schedule.now_us + lasts_us + self._rng.randint(LATE_US, LASTS_US)
+            )
         for node in world.nodes.values():
             own_us = lasts_us + self._rng.randint(0, LATE_US)
             if node.up and not node.paused and self._rng.random() < 0.7:

@@ -53,9 +53,6 @@ SHORT_TIMEOUT_S: Final = 0.5
 TRACKING_TIMEOUT_S: Final = 5.0
 """A caching client may be closed after so long without a node."""
 
-OUTAGES_MS: Final = (*[0] * 20, 700, 700, 1500, 6000)
-"""For so long no node serves the proxy, once in a run."""
-
 ONE_FAILURE_EVERY: Final = 4
 """One in so many seeds has the product's limits. Links break, but only one node of three fails. No connection
 may be closed then."""
@@ -106,7 +103,9 @@ def _set_user(*words: bytes) -> Step:
 class ProxiedSimulation(Simulation):
     node_type = ServingNode
     events_share = 0.35
-    """Of the seeds have keyspace notifications."""
+    """Share of the seeds that have keyspace notifications."""
+    outages_ms: tuple[int, ...] = (*[0] * 20, 700, 700, 700, 1500, 6000)
+    """For so long no node serves the proxy, once in a run."""
 
     def __init__(
         self, seed: int, *, ticks: int = TICKS, overrides: Mapping[str, Any] | None = None, **options: Any
@@ -129,7 +128,7 @@ class ProxiedSimulation(Simulation):
         """Their clients send and leave, and the proxy is not done with them."""
         self.has_user = False
         self._due: list[bytes] = []  # The writes of such clients that must run.
-        self._outage_ms = 0 if self._has_one_failure else rng.choice(OUTAGES_MS)
+        self._outage_ms = 0 if self._has_one_failure else rng.choice(self.outages_ms)
         self._local = Route(self.schedule, rng, 50, rng.choice((0.0, 0.3)), rng.choice((200, 1 << 16)))
         is_impatient = rng.random() < (0.5 if self._outage_ms else 0.15) and not self._has_one_failure
         self.host = SimulatedHost(self, Limits(timeout_s=SHORT_TIMEOUT_S) if is_impatient else Limits())
@@ -166,7 +165,7 @@ class ProxiedSimulation(Simulation):
         else:
             self.faults = faults
             self.start_faults()
-        self._pass_faults()
+        self._pass_faults(applications)
         for application in applications:
             application.kinds = ()
         self.host.stop_faults()
@@ -188,7 +187,7 @@ class ProxiedSimulation(Simulation):
             self.reference.compare_replays(self.state_machine_safety.entries)
         self._check_keys()
 
-    def _pass_faults(self) -> None:
+    def _pass_faults(self, applications: list[Application]) -> None:
         faults_ms = self._ticks * TICK_MS
         if self.rng.random() < 0.3:
             self.schedule.after(self.rng.uniform(0.1, 0.6) * faults_ms * 1000, self._change_password)
@@ -196,6 +195,8 @@ class ProxiedSimulation(Simulation):
         if self._outage_ms:
             self.host.stop_faults()
             self.host.cut_off(self._outage_ms * 1000)
+            for application in applications:
+                application.meet_outage(self._outage_ms * 1000)
             self._pass_ms(self._outage_ms + LATE_US / 1000)
 
     def _await_replies(self) -> None:
