@@ -35,10 +35,13 @@ class _Outages(ProxiedSimulation):
 
 
 class _Caches(ProxiedSimulation):
+    """Links often break under a read."""
+
     events_share, outages_ms = 0.0, (0,)
 
     def _start_applications(self) -> list[Application]:
-        return [Application(self, (kind,)) for kind in ("change", *["cache"] * 4)]
+        self.host._aimed = 0.6
+        return [Application(self, ("cache",)) for _ in range(6)]
 
 
 def _mutation(

@@ -378,11 +378,9 @@ class Commands:
             self.cache.pop(key, None)
 
     def _cache(self) -> list[Step]:
-        """Read a key that is not cached. Between writes the read is logged, so a record has its reply."""
+        """Read a key into the cache. Between writes the read is logged, so a record has its reply."""
         rng, missing = self._rng, [key for key in CACHED if key not in self.cache]
-        if not missing:
-            return []
-        *choice, read = self._cached_read(rng.choice(missing))
+        *choice, read = self._cached_read(rng.choice(missing or CACHED))
         way = rng.randrange(4)
         if way == 0:
             return [*choice, *self._multi([read, self._ordered()][: rng.randint(1, 2)])]
