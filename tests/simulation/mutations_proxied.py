@@ -34,6 +34,16 @@ class _Outages(ProxiedSimulation):
     outages_ms = (700,)
 
 
+class _Readers(ProxiedSimulation):
+    """Links often break between a read and a write."""
+
+    events_share, outages_ms = 0.0, (0,)
+
+    def _start_applications(self) -> list[Application]:
+        self.host._aimed = 0.6
+        return [Application(self, ("around",)) for _ in range(4)]
+
+
 class _Caches(ProxiedSimulation):
     """Links often break under a read."""
 
@@ -78,7 +88,7 @@ PROXY_MUTATIONS: Final = (
         300,
         _writes_do_not_wait,
         shows="'(GET|STRLEN)'.* and not",
-        kind=ProxiedSimulation,
+        kind=_Readers,
     ),
     _mutation(
         "an expired record is taken for a write that has not run",
