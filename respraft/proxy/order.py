@@ -39,6 +39,10 @@ OWN_FENCES_MAX: Final = 32
 STEP_S_MAX: Final = 0.2
 """One departure adds at most this to `Order.backlog_s`, so that an outage does not count."""
 
+WAKING_S: Final = 0.1
+"""After the proxy has stood still, it cannot tell what has arrived first. So it holds all writes for this
+time. Clients that it finds to have left share one place, in front of those that stay."""
+
 
 class Departure:
     __slots__ = ("is_firm", "left_s", "number")
@@ -69,10 +73,12 @@ class Order:
         """They need a fence."""
         self.backlog_s = 0.0
         """A clock that runs while departed clients are served in turn."""
+        self.waking: Departure | None = None
+        """See `WAKING_S`."""
         self._host = host
         self._nodes = nodes
         self._timeout_s = timeout_s
-        self._count = 0
+        self._count = 1  # So there is a mark below each departure.
         self._unsettled: OrderedDict[Departure, None] = OrderedDict()
         self._stepped_s = self._carried_s = -math.inf
 
@@ -84,10 +90,15 @@ class Order:
         return False
 
     def depart(self) -> Departure:
-        self._count += 1
+        self._count += self.waking is None
         self.mark, departure = self._count, Departure(self._count, self._host.now_s())
         self._unsettled[departure] = None
         return departure
+
+    def wake(self) -> None:
+        """Note that this process has stood still for so long that clients may have given up."""
+        if self.waking is None:
+            self.waking = self.depart()
 
     def settle(self, departures: Iterable[Departure]) -> None:
         """Note that no write of these can run any more."""
@@ -129,9 +140,12 @@ class Order:
         self._offer()
 
     def tick(self) -> None:
+        now_s, nodes = self._host.now_s(), self._nodes
+        if (waking := self.waking) is not None and now_s - waking.left_s >= WAKING_S:
+            self.waking = None
+            self.settle([waking])
         if not self.due:
             return
-        now_s, nodes = self._host.now_s(), self._nodes
         self.settle([each for each, own in self.due.items() if own.history != nodes.history])
         is_upgraded = any(node.is_upgraded for node in nodes)
         if not is_upgraded and (old := [each for each in self.due if now_s - each.left_s >= self._timeout_s]):

@@ -120,9 +120,12 @@ class Place:
         """Note that the client has left with unanswered bytes. Its socket has been read since some time."""
         if self.leave is None:
             last_s = max(self._kept.arrivals_s()[1], read_since_s)
-            self.leave = Leave.ON_PURPOSE if now_s - last_s < ON_PURPOSE_S else Leave.UNCLEAR
-            if now_s - max(last_s, self._checkpoint.answered_s) >= GIVEN_UP_S:
+            if self._order.waking is not None:
+                self.leave = Leave.UNCLEAR
+            elif now_s - max(last_s, self._checkpoint.answered_s) >= GIVEN_UP_S:
                 self.leave = Leave.GIVEN_UP
+            else:
+                self.leave = Leave.ON_PURPOSE if now_s - last_s < ON_PURPOSE_S else Leave.UNCLEAR
             self._backlog_s, self._heard_s = self._order.backlog_s, now_s
 
     def goes_on(self, now_s: float, current: Node | None) -> bool:
@@ -140,7 +143,9 @@ class Place:
             return False
         elif self.departure is None:
             self.departure = self._order.depart()
-            self.departure.is_firm = has_given_up
+            self.departure.is_firm = has_given_up or self._order.waking is not None
+            before = self.departure.number - 1  # While the proxy wakes, it would wait for itself.
+            self.mark, self.held_mark = min(self.mark, before), min(self.held_mark, before)
         else:
             return not (is_stuck and dwells and self._order.held)
         return True

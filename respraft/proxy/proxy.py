@@ -13,6 +13,7 @@ from respraft.proxy.host import Host, Limits
 from respraft.proxy.link import PING_S_MAX
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.order import Order
+from respraft.proxy.place import GIVEN_UP_S
 from respraft.proxy.probe import OVERDUE_S, Health, Node
 from respraft.proxy.wire import Cause
 
@@ -134,6 +135,8 @@ class Proxy:
             return
         now_s, nodes = self.host.now_s(), self.nodes
         lag_s = max(0.0, now_s - self._due_s)
+        if lag_s >= GIVEN_UP_S:
+            self.order.wake()
         self._schedule()
         is_whole = now_s - self._ticked_s >= TICK_S - QUICK_TICK_S / 2
         if is_whole:

@@ -1,5 +1,6 @@
 """Clients leave without their replies. Their pauses are the timeouts of drivers; no result is timed."""
 
+import signal
 import socket
 import struct
 import time
@@ -63,6 +64,20 @@ def test_a_client_is_seen_to_give_up_behind_a_large_value(at):
     assert pooled.read() == b"OK"
     eventually(lambda: at.proxy.metrics()["clients"] == 1)
     assert ask(pooled, "STRLEN k") == [3]
+
+
+def test_a_client_that_gives_up_on_a_paused_proxy_comes_before_those_that_stay(at):
+    pooled, client = at.connect("PING"), at.connect("PING")
+    at.proxy.process.send_signal(signal.SIGSTOP)
+    try:
+        time.sleep(GIVEN_UP_S)
+        client.send("INCR n | SELECT 0 | INCR n | SELECT 0 | INCR n")
+        time.sleep(2 * GIVEN_UP_S)
+        client.close()
+        pooled.send("INCR n")
+    finally:
+        at.proxy.process.send_signal(signal.SIGCONT)
+    assert pooled.read() == 4
 
 
 def test_a_silent_link_is_replaced_and_its_write_runs_once(at):
