@@ -20,6 +20,7 @@ one turn is limited.
 `socket.py` decides when the socket is read, and limits the memory that a client uses.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -49,6 +50,7 @@ from respraft.server.connections.pending import Awaited, HeldBack, Invalidations
 from respraft.server.connections.pipeline import RequestQueue, encode_with
 from respraft.server.connections.socket import ClientSocket
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.hangs import DRY_S, LOOKS_MAX
 from respraft.server.runtime.refusals import is_refusal
 from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 
@@ -127,7 +129,7 @@ class ClientConnection(ClientSocket):
         self._is_stepwise = False  # True: `_proceed` returns after each local command.
         self._hangs = server.hangs
         self._hangs_seen = server.hangs.count_before_accept()
-        self._has_departed = False  # True: it has closed during a hang, and `Hangs` has yet to decide.
+        self._has_departed = False  # True: it may have closed during a hang, and the decision is pending.
 
     def __repr__(self) -> str:
         return f"client {self.id} at {self.address}"
@@ -373,6 +375,10 @@ class ClientConnection(ClientSocket):
         if self._queue.is_proxied or self._transport is None:  # A proxy fences its commands itself.
             return False
         connection = self._transport.get_extra_info("socket")
+        if connection is not None and self._pending is None and self._hangs.may_hide_close(self.query_bytes):
+            self._has_departed = self._queue.waits = True
+            self._hangs.decide(partial(self._look_for_close, -1, LOOKS_MAX))
+            return True
         if connection is None or not has_peer_closed(connection):
             return False
         age_s = input_age_s(connection)
@@ -383,6 +389,16 @@ class ClientConnection(ClientSocket):
         self._has_departed, self._hangs_seen = True, _ALL_HANGS
         self._hangs.decide(self._decided)
         return True
+
+    def _look_for_close(self, input_before: int, looks_left: int, runs: bool) -> None:
+        has_closed = self._ended or self._transport is None
+        if runs or has_closed or self.input_bytes == input_before or not looks_left:
+            self._queue.waits = False
+            self._decided(runs or not has_closed)
+        else:
+            self.resume_reading()
+            again = partial(self._look_for_close, self.input_bytes, looks_left - 1, runs)
+            asyncio.get_running_loop().call_later(DRY_S, again)
 
     def _decided(self, runs: bool) -> None:
         self._has_departed = False

@@ -4,7 +4,8 @@ Such a client may have timed out, and gone on with another node. Its old command
 newer ones. Or it has closed on purpose, like `echo cmd | nc`. So its commands wait for a read barrier. They
 are dropped if the cluster has gone on without this node, or if the barrier is refused.
 
-Clients that are still connected do not wait. Commands that the replica has got already still run.
+Clients that are still connected do not wait, unless they have sent so much that their close may be stuck
+behind it. Commands that the replica has got already still run.
 """
 
 from collections.abc import Callable
@@ -24,6 +25,14 @@ BUSY_S_MAX: Final = 5.0
 
 BACKLOG_S: Final = 10.0
 """For so long after a hang, a new connection may be one that the kernel has accepted during it."""
+
+BULKY_BYTES: Final = 32 << 10
+WAKING_S: Final = 0.3
+"""If so much input is found so soon after a hang, it may have filled the socket's buffer."""
+
+DRY_S: Final = 0.2
+LOOKS_MAX: Final = 5
+"""Such a socket is read until nothing has come for this time, at most so many times."""
 
 SLACK_S: Final = 0.01
 """The kernel's times are only so exact."""
@@ -83,6 +92,10 @@ class Hangs:
     def precedes_waking(self, age_s: float) -> bool:
         """Tell whether input of this age has arrived before the end of the last hang."""
         return self._clock_s() - age_s <= self._woke_s + SLACK_S
+
+    def may_hide_close(self, waiting_bytes: int) -> bool:
+        """Tell whether more input, and then a close, may have waited on the client's host."""
+        return waiting_bytes >= BULKY_BYTES and self.precedes_waking(WAKING_S)
 
     def decide(self, then: Callable[[bool], None]) -> None:
         """Tell `then` whether the commands of a departed client run. This may happen at once."""
