@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from collections.abc import Callable
 from typing import Any, Final, Protocol, cast
 
 import msgspec
@@ -27,6 +28,10 @@ its end can be seen to give up."""
 
 UNREAD_BYTES_MAX: Final = 4 << 20
 """A link is not read while its client has more unread replies. So the node's limits for output apply."""
+
+FIRST_READS: Final = 4
+"""With so many reads, the proxy looks whether the close has arrived too. It reads that only in its next pass,
+and a busy one would take the delay for the client's wait."""
 
 SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
 """A link that owes a frame for so long is given up, also without PING, and also if it cannot be resumed."""
@@ -61,6 +66,7 @@ class Owner(Protocol):
     order: Order
     buffered_bytes: int
     pings_left: float
+    has_closed: Callable[[asyncio.Transport], bool]
     unlinked: dict["Connection", None]
     """They call `link` at the next tick, or later if they are idle."""
     awaiting: dict["Connection", None]
@@ -69,6 +75,10 @@ class Owner(Protocol):
     """They track keys, and have got replies since `drop_cache`."""
 
     def awaits(self, connection: "Connection") -> None: ...
+
+    def lag_s(self) -> float: ...
+
+    def dropped(self) -> None: ...
 
     def may_move_idle(self) -> bool: ...
 
@@ -100,6 +110,8 @@ class Connection(asyncio.Protocol):
         self._ever_sent = 0  # Some node may have the bytes up to this offset.
         self._reads_client = True
         self._read_again_s = 0.0
+        self._reads = 0
+        self._closed_at_once = False
         self._has_ended = False  # No more bytes come.
         self._end_kind = wire.END
         self._unread = 0  # Bytes of replies, as of the last look.
@@ -156,6 +168,9 @@ class Connection(asyncio.Protocol):
         if link is None or kept.start == kept.end or link.dwells:
             self._await(now_s)
         kept.add(data, now_s)
+        if self._reads < FIRST_READS and self._client is not None:
+            self._reads += 1
+            self._closed_at_once = self._proxy.has_closed(self._client)
         self._place.mark = self._order.mark
         if must_link:
             self._unlink()
@@ -179,10 +194,16 @@ class Connection(asyncio.Protocol):
         if self._kept.start < self._kept.end:
             now_s = self._now_s()
             self._await(now_s)  # END ends most dwelling.
-            self._place.left(now_s, self._read_again_s)
+            self._place.left(
+                now_s, now_s if self._closed_at_once else self._read_again_s, self._proxy.lag_s()
+            )
             if not self._place.goes_on(now_s, self._proxy.nodes.current):
-                self.close(Cause.CLIENT)
+                self._drop()
         self.finish(wire.END)
+
+    def _drop(self) -> None:
+        self._proxy.dropped()
+        self.close(Cause.CLIENT)
 
     def resume_writing(self) -> None:
         self._unread = 0 if self._client is None else self._client.get_write_buffer_size()
@@ -486,7 +507,7 @@ class Connection(asyncio.Protocol):
             and kept.start < kept.end
             and not place.goes_on(now_s, proxy.nodes.current)
         ):
-            self.close(Cause.CLIENT)
+            self._drop()
         if not self._reads_client:
             self._regulate()
         link = self._link
@@ -578,8 +599,10 @@ class Connection(asyncio.Protocol):
             self._carried.add((link.node, link.node_failures))
         self._unlink()
         self._proxy.unlinked[self] = None
-        if self._place.leave is Leave.GIVEN_UP or (self._has_ended and kept.start == kept.end):
+        if self._has_ended and kept.start == kept.end:
             self.close(Cause.CLIENT)
+        elif self._place.leave is Leave.GIVEN_UP:
+            self._drop()
         elif self._checkpoint.is_fragile:
             self.close(Cause.FRAGILE)
         elif avoids and link.node in self._avoided:

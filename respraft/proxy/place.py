@@ -116,13 +116,16 @@ class Place:
 
     # -- Holding others ------------------------------------------------------------------------------
 
-    def left(self, now_s: float, read_since_s: float) -> None:
-        """Note that the client has left with unanswered bytes. Its socket has been read since some time."""
+    def left(self, now_s: float, read_since_s: float, lag_s: float) -> None:
+        """Note that the client has left with unanswered bytes.
+
+        The wait that counts begins at `read_since_s` or later. `lag_s` of it may be this process's own.
+        """
         if self.leave is None:
             last_s = max(self._kept.arrivals_s()[1], read_since_s)
             if self._order.waking is not None:
                 self.leave = Leave.UNCLEAR
-            elif now_s - max(last_s, self._checkpoint.answered_s) >= GIVEN_UP_S:
+            elif now_s - max(last_s, self._checkpoint.answered_s) >= GIVEN_UP_S + lag_s:
                 self.leave = Leave.GIVEN_UP
             else:
                 self.leave = Leave.ON_PURPOSE if now_s - last_s < ON_PURPOSE_S else Leave.UNCLEAR
@@ -159,7 +162,7 @@ class Place:
         patience_s = UNHEARD_S
         if link is not None:
             self._heard_s = max(self._heard_s, link.heard_s)
-            if link.node.is_upgraded and link.has_heard:
+            if link.node.is_upgraded:
                 return link.dwells
             if self.leave is Leave.GIVEN_UP:  # Without PONG, a dead link looks like a slow command.
                 patience_s = PING_S

@@ -1,9 +1,10 @@
 """All connections of a proxy, with their limits and their counters."""
 
+import asyncio
 import logging
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -63,8 +64,15 @@ class Counters:
 
 
 class Proxy:
-    def __init__(self, addresses: Sequence[str], host: Host, limits: Limits) -> None:
-        """`addresses` are those of some members' client ports."""
+    def __init__(
+        self,
+        addresses: Sequence[str],
+        host: Host,
+        limits: Limits,
+        has_closed: Callable[[asyncio.Transport], bool] = lambda _client: False,
+    ) -> None:
+        """`addresses` are those of some members' client ports. `has_closed` sees a close that is unread."""
+        self.has_closed = has_closed
         self.id = host.random_id()
         self.host = host
         self.limits = limits
@@ -82,6 +90,7 @@ class Proxy:
         self._due_s = self._reviewed_s = host.now_s()
         self._ticks = 0  # Only the newest timer counts.
         self._is_hurried = False
+        self._lag_s = 0.0  # Of the last tick.
         self._listeners = 0  # Connections that expect something, as of the last review.
         self._idle_moves_left = 0
         self._linked: Node | None = None  # The node of the newest link.
@@ -134,7 +143,7 @@ class Proxy:
         if self._is_stopped or number != self._ticks:
             return
         now_s, nodes = self.host.now_s(), self.nodes
-        lag_s = max(0.0, now_s - self._due_s)
+        self._lag_s = lag_s = max(0.0, now_s - self._due_s)
         if lag_s >= GIVEN_UP_S:
             self.order.wake()
         self._schedule()
@@ -183,8 +192,16 @@ class Proxy:
 
     def awaits(self, connection: Connection) -> None:
         self.awaiting[connection] = None
-        if not self._is_hurried:
+        if not self._is_hurried and self._due_s > self.host.now_s() + QUICK_TICK_S:
             self._schedule()
+
+    def lag_s(self) -> float:
+        """Return about how long ago what is read now may have arrived."""
+        return self._lag_s + max(0.0, self.host.now_s() - self._due_s)
+
+    def dropped(self) -> None:
+        text = "a client has given up, so its unanswered commands are not delivered. They may have run"
+        self.host.log(logging.WARNING, f"{text}. A longer timeout in its driver would outlast the pause")
 
     def may_move_idle(self) -> bool:
         self._idle_moves_left -= 1

@@ -29,6 +29,7 @@ from respraft.logs import log_to_stderr, plural
 from respraft.net.client import Server, server_at
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener, bound_sockets
+from respraft.net.socket_state import has_peer_closed
 from respraft.net.url import DEFAULT_PORT, parse_urls
 from respraft.node.preflight import naming_address
 from respraft.proxy.arrivals import Arrivals
@@ -76,6 +77,10 @@ class _Host:
 
     def log(self, level: int, text: str) -> None:
         self._limited_log.log(level, text)
+
+
+def _has_closed(client: asyncio.Transport) -> bool:
+    return client.is_closing() or has_peer_closed(client.get_extra_info("socket"))
 
 
 def serve(arguments: argparse.Namespace) -> int:
@@ -143,7 +148,7 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, signals.put_nowait, number)
     loop.add_signal_handler(signal.SIGHUP, partial(tls.poll.begin, forced=True) if tls else lambda: None)
-    proxy = Proxy(addresses, _Host(Dialer(tls, _own_addresses(arguments))), limits)
+    proxy = Proxy(addresses, _Host(Dialer(tls, _own_addresses(arguments))), limits, _has_closed)
     async with contextlib.AsyncExitStack() as undo:
         undo.callback(proxy.abort)
         if arguments.http_listen:

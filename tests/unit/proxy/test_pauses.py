@@ -149,6 +149,19 @@ def test_clients_that_give_up_behind_a_fence_need_none():
     assert len(cluster.proxy.order.due) == 1
 
 
+@pytest.mark.parametrize("is_seen", [True, False])
+def test_the_lag_of_the_proxy_is_not_the_wait_of_a_client(is_seen):
+    cluster = Cluster()
+    cluster.proxy.has_closed = lambda _client: is_seen
+    client = cluster.proxy.accept()
+    client.connection_made(Mock())
+    client.data_received(b"INCR n\r\n")
+    cluster._now_s += 0.5
+    client.eof_received()
+    cluster.used_after(0.1)
+    assert (client.cause, cluster.kinds()[wire.LAST_DATA]) == (None, 1)
+
+
 def test_only_whole_harmless_commands_pass_a_hold_towards_0_6_0():
     assert is_harmless(b"auth pw\r\n*1\r\n$4\r\nPING\r\nscript kill\r\n")
     assert not any(map(is_harmless, [b"PING\r\nSET k v\r\n", b"SCRIPT FLUSH\r\n", b"PING\r\nSE", b"*x\r\n"]))
