@@ -63,6 +63,24 @@ def test_a_node_that_was_left_behind_runs_only_the_commands_of_other_clients(mak
         assert (client.incr("n"), client.smembers("ran")) == (1, {b"patient"})
 
 
+def test_a_close_is_found_behind_more_input_than_the_socket_takes(cluster):
+    node_id, other_id = cluster.followers()
+    with connect(cluster, node_id) as gone, connect(cluster, node_id) as patient:
+        cluster.pause(node_id)
+        cluster.wait_paused(node_id)
+        for tcp, key in ((gone, b"a"), (patient, b"b")):
+            tcp.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\n%b\r\n$300000\r\n%b\r\n" % (key, bytes(300_000)))
+        time.sleep(HANG_S)
+        gone.close()
+        with cluster.client(other_id) as other:
+            other.set("a", "new")
+        cluster.resume(node_id)
+        assert patient.recv(100) == b"+OK\r\n"
+    with cluster.client(node_id) as client:
+        eventually(lambda: client.info("clients")["connected_clients"] == 1)
+        assert client.append("a", "!") == len("new!")
+
+
 def test_a_lone_node_runs_all_commands(make_cluster, tmp_path):
     files = Files(tmp_path)
     cluster = make_cluster(nodes=1, settings=files.settings("optional")).start()

@@ -27,7 +27,7 @@ BACKLOG_S: Final = 10.0
 """For so long after a hang, a new connection may be one that the kernel has accepted during it."""
 
 BULKY_BYTES: Final = 32 << 10
-WAKING_S: Final = 0.3
+WAKING_S: Final = 1.0
 """If so much input is found so soon after a hang, it may have filled the socket's buffer."""
 
 DRY_S: Final = 0.2
