@@ -39,6 +39,9 @@ BYTES_PER_MS: Final = 64 << 10
 LARGE_LASTS_MS: Final = 30_000
 """An entry from this size on adds its time at this speed for so long, up to the longest election timeout."""
 
+RECOVERY_MS: Final = 3000
+"""A node that returns from a fault is busy catching up. For so long, late heartbeats do not count."""
+
 CALM_MS: Final = 60_000
 SHRINK_MS_PER_S: Final = 5
 
@@ -59,6 +62,7 @@ class Silence:
         """The leader that was given up last, until it is heard again."""
         self._suspect_heard_ms = 0.0
         self._heard_ms = 0.0
+        self._recovered_ms = 0.0
         self._grown_ms = 0.0
         self._grown_at_ms = 0.0
         self._large_ms = 0
@@ -80,7 +84,9 @@ class Silence:
         """Note a message of the leader. The timeout becomes at least twice its delay."""
         gap_ms, self._heard_ms = now_ms - self._heard_ms, now_ms
         wanted_ms = 2 * (gap_ms - self.heartbeat_ticks * TICK_MS)
-        if wanted_ms > self._least_ms and self.ticks and not self._is_fault(gap_ms):
+        if self._is_fault(gap_ms):
+            self._recovered_ms = now_ms + RECOVERY_MS
+        elif wanted_ms > self._least_ms and self.ticks and now_ms >= self._recovered_ms:
             self._grow(wanted_ms, now_ms)
 
     def note_large_entry(self, size: int, now_ms: float) -> None:

@@ -125,6 +125,17 @@ def test_false_alarms_lengthen_a_failover_within_a_limit_and_for_a_while():
     assert cluster.failover_ms() <= 270
 
 
+def test_a_node_that_stalls_while_it_recovers_from_a_fault_does_not_lengthen_the_timeout():
+    cluster = Servers()
+    returned = cluster.leader()
+    cluster.failover_ms()
+    returned.up = False
+    cluster.advance(500)
+    returned.up = True
+    cluster.heal()
+    assert cluster.failover_ms() <= 270
+
+
 def test_a_large_entry_lengthens_the_timeout_for_a_while():
     cluster = Servers()
     cluster.ask(cluster.leader_id(), [b"SET", b"k", bytes(16 << 20)])
