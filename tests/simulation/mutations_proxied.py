@@ -54,6 +54,14 @@ class _Caches(ProxiedSimulation):
         return [Application(self, ("cache",)) for _ in range(6)]
 
 
+class _CachesAndWriters(_Caches):
+    def _start_applications(self) -> list[Application]:
+        return [
+            *super()._start_applications(),
+            *(Application(self, (kind,)) for kind in ("change", "append")),
+        ]
+
+
 def _mutation(
     breaks: str,
     function: Callable[..., Any],
@@ -167,6 +175,7 @@ PROXY_MUTATIONS: Final = (
         "self._client.write(wire.DROP_CACHE)",
         "pass",
         "is told to drop its cache",
+        _CachesAndWriters,
     ),
     _mutation(
         "the stored replies of a caching client are not invalidated",
