@@ -13,9 +13,9 @@ ORDERED: Final = b"ordered"
 AT_ONCE_US: Final = 10_000
 """A client that leaves sooner after its last byte has not given up. It only wants no reply."""
 
-GIVEN_UP_US: Final = 400_000
+GIVEN_UP_US: Final = 402_000
 """The proxy still delivers the writes of a client that has waited less. If such clients form a backlog, they
-may pass each other (`proxy.place.BACKLOG_S`)."""
+may pass each other (`proxy.place.BACKLOG_S`). This includes the lag of its timers."""
 
 
 class Order:
