@@ -79,7 +79,7 @@ class Tap(Watcher):
         if drops:
             world.counts["dropped caches"] += bool(self.cached_from)
             self.cached_from.clear()
-        if link is not None and rest:
+        if link is not None and rest and self._connection.in_proxy.cause is None:  # Not its own last error.
             self.link, self.written_us = link, world.schedule.now_us
             if CACHED_VALUE in rest and link not in self.cached_from and not self._has_ended:
                 world.host.note_recovery(link)
