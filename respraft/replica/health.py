@@ -112,7 +112,7 @@ class Health:
         self._write = (0, 0)  # The number of the last log write seen, and from when its time counts.
         self._doubted_ms = {LOG: 0, STATE: 0}
         self._speeds_us: deque[int] = deque(maxlen=SPEED_SAMPLES)
-        self._own = HealthReport(core.node_id, "", True, True, 0)
+        self._own = HealthReport(core.node_id, "", True, True, 0, log_index=0)
         self._reported_ms = 0
         self._reports: dict[NodeId, tuple[HealthReport, int]] = {}  # With the time of their arrival.
 

@@ -31,3 +31,7 @@ def test_the_same_seed_gives_the_same_trace_with_a_proxy() -> None:
 @pytest.mark.parametrize("mutation", PROXY_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation_of_the_proxy(mutation: Mutation) -> None:
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
+
+
+def test_the_log_is_kept_for_a_node_that_fails_right_after_it_has_turned_ready() -> None:
+    assert run_seed(99, kind=ProxiedSimulation).passed
