@@ -321,6 +321,8 @@ class Connection(asyncio.Protocol):
         link, last, kept, now_s = self._link, self._checkpoint, self._kept, self._now_s()
         assert link is not None, "a stream that was closed tells nothing"
         link.heard(now_s)
+        if not link.frames:
+            self._proxy.links_to(link.node)
         all_flags = 0
         for (flags, size, news_size, answered, offset, position, granted, seen), body in frames:
             if flags & wire.PONG:  # Bytes that it has not got yet may end the dwelling.
@@ -489,7 +491,6 @@ class Connection(asyncio.Protocol):
                 )
             if self._ever_sent == self._kept.start:
                 self._refresh_seen(node)
-            proxy.links_to(node)
             self._epoch += 1
             self._link = Link(node, Stream(self), last, self._now_s(), resumes=self._ever_sent > 0)
             self._place.use(self._link)

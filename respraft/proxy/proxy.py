@@ -93,7 +93,7 @@ class Proxy:
         self._lag_s = 0.0  # Of the last tick.
         self._listeners = 0  # Connections that expect something, as of the last review.
         self._idle_moves_left = 0
-        self._linked: Node | None = None  # The node of the newest link.
+        self._linked: Node | None = None  # The node that has last taken a link.
         self._suspected_s = -math.inf
 
     @property
@@ -216,7 +216,7 @@ class Proxy:
             self.host.log(logging.WARNING, text)
 
     def links_to(self, node: Node) -> None:
-        """A single connection may notice a failure before the probe does (rule 8)."""
+        """Note a new link before its first reply. It may have left a node before the probe does (rule 8)."""
         if node is not self._linked:
             self._linked = node
             for connection in list(self.caching):

@@ -18,7 +18,9 @@ UNTIL_ANSWERED: Final = (
 
 UNTIL_CLOSED: Final = (
     # Only one node has these messages, so the connection is closed with it.
-    r"MONITOR|CLIENT TRACKING ON|P?SUBSCRIBE __key\S*",
+    "MONITOR",
+    # A move adds invalidations. Keyspace events are compared on a steady node.
+    r"CLIENT TRACKING ON|P?SUBSCRIBE __key\S*",
     # A pause and statistics belong to one node.
     "CLIENT PAUSE|CONFIG RESETSTAT|SLOWLOG RESET",
 )

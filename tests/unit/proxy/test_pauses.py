@@ -96,6 +96,18 @@ def test_new_links_avoid_a_node_that_takes_none():
     assert first.node.address == cluster.client().node.address == "2"
 
 
+@pytest.mark.parametrize("is_taken", [True, False])
+def test_caches_are_dropped_only_when_another_node_takes_a_link(is_taken):
+    cluster = Cluster()
+    tracking = cluster.client()
+    cluster.ends[-1]._answer(wire.TO_PROXY.pack(wire.FRAME | wire.CACHES, 5, *[0] * 6) + b"+OK\r\n")
+    cluster.used_after(0.01)
+    cluster.proxy.nodes.current.unopened_s = cluster.now_s()
+    cluster.unreachable = set() if is_taken else {2}
+    assert cluster.client().node.address == "2"
+    assert (tracking._client.write.call_args.args == (wire.DROP_CACHE,)) == is_taken
+
+
 def test_an_idle_proxy_asks_each_node_every_five_seconds():
     cluster = Cluster()
     cluster.client()
