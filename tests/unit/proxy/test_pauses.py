@@ -30,7 +30,7 @@ class Cluster(Network):
 
     def client(self, data=b""):
         connection = self.proxy.accept()
-        connection.connection_made(Mock())
+        connection.connection_made(Mock(get_write_buffer_size=int))
         self.used_after(0.001)
         if data:
             connection.data_received(data)
