@@ -391,7 +391,9 @@ class ProxiedSimulation(Simulation):
                 command[0] in (b"GET", b"SET", b"GETDEL") for command in connection.unanswered()
             )
         if cause is Cause.FATAL:
-            return sum(node.failures for node in self.proxy.nodes) > DEATHS_MAX
+            deaths = sum(node.failures for node in self.proxy.nodes)
+            none_returned = deaths == DEATHS_MAX and self._is_at_limit(Cause.TIMEOUT, connection)
+            return deaths > DEATHS_MAX or none_returned
         if cause is Cause.MESSAGES:
             members, cursor = self.members(), connection.in_proxy._checkpoint.cursor
             keepers = [node.server.subscriptions for node in members if node.up]
