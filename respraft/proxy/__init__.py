@@ -21,6 +21,7 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
    fenced (`order.py`).
 8. When the proxy leaves a node, the clients that track keys there drop their caches at once, or are closed.
 
-`wire.py` has the frames, `connection.py` one client, `histories.py` the choice of the cluster, `nodes.py`
-that of the node, and `link.py` finds dead links. `server/connections/proxied.py` is the other end.
+`wire.py` has the frames, `connection.py` one client, `failover.py` its attempts, `histories.py` the choice of
+the cluster, `nodes.py` that of the node, and `link.py` finds dead links. `server/connections/proxied.py` is
+the other end.
 """

@@ -9,6 +9,7 @@ import msgspec
 
 from respraft.proxy import wire
 from respraft.proxy.checkpoint import Checkpoint
+from respraft.proxy.failover import Failover
 from respraft.proxy.host import Host, Limits
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.link import PING_S, Link
@@ -35,23 +36,6 @@ and a busy one would take the delay for the client's wait."""
 
 SILENT_LINK_S: Final = 2.5 * wire.HEARTBEAT_S
 """A link that owes a frame for so long is given up, also without PING, and also if it cannot be resumed."""
-
-BUSY_S: Final = 5.0
-"""A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are
-heavy, or if another node has fallen silent over them."""
-
-HEAVY_BYTES: Final = 8 << 20
-"""So many unanswered bytes can stall a node, and are slow to send again."""
-
-CACHING_S: Final = 5.0
-"""A client that tracks keys is closed after so long without a node. It may take silence for a held lock."""
-
-LACKING_S: Final = 2.0
-"""If the usable nodes lack messages of a subscriber, it waits so long for the others."""
-
-DEATHS_MAX: Final = 2
-"""After so many nodes have failed over the same command, it goes to no further node. It gets a last try when
-one of them returns."""
 
 _CAUSES: Final = {cause.value: cause for cause in Cause}
 
@@ -120,14 +104,7 @@ class Connection(asyncio.Protocol):
         self._place = Place(proxy.order, self._kept, self._checkpoint, self._release)
         self._link: Link | None = None
         self._epoch = self._worked = 0
-
-        # Since the last progress.
-        self._stalled_s: float | None = None
-        self._nodeless_s = math.inf  # The same, but replies that need no leader do not end it.
-        self._dead_links = 0
-        self._avoided: set[Node] = set()
-        self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
-        self._carried: set[tuple[Node, int]] = set()  # They have got unanswered bytes, with their `failures`.
+        self._failover = Failover(proxy.nodes, self._kept, self._checkpoint, self._place)
 
     @property
     def node(self) -> Node | None:
@@ -337,11 +314,11 @@ class Connection(asyncio.Protocol):
             kept.drop(offset)
             if answered > last.answered:
                 last.answered, last.answered_s = answered, now_s
-                self._note_progress(link)
+                self._failover.note_progress(link)
                 if kept.start < kept.end:
                     self._await(now_s)
             elif flags & wire.SERVED:
-                self._note_progress(link)
+                self._failover.note_progress(link)
             if granted > link.granted:
                 link.granted, link.granted_s = granted, now_s
             last.kept_position, last.seen = position, max(seen, last.seen)
@@ -360,7 +337,7 @@ class Connection(asyncio.Protocol):
             link.frames += 1
         if self._has_ended and kept.start == kept.end:
             self.close(Cause.CLIENT)
-        elif self._carried and len(died := self._died()) >= DEATHS_MAX and link.node not in died:
+        elif self._failover.carriers and self._failover.spares(link.node):
             self._move(avoids=False)  # The link has begun before the probe has noticed the last death.
         elif all_flags & wire.WANTS_ACK:
             link.send(wire.DATA)
@@ -375,7 +352,7 @@ class Connection(asyncio.Protocol):
         if reason.startswith("-") and not self._worked:  # The node has not taken the link of a new client.
             if not link.resumes:  # Otherwise an earlier link has ended without a word, and is in doubt.
                 self._ever_sent = self._place.exposed = 0
-            if link.node in self._avoided:
+            if link.node in self._failover.avoided:
                 self.close(Cause.REFUSED, reason[1:])
                 return
         # After a link that has worked, its node is asked first. It may have closed it on purpose.
@@ -392,7 +369,8 @@ class Connection(asyncio.Protocol):
                 self.drop_cache()
 
     def _established(self, link: Link, node_id: int) -> None:
-        node, self._worked, self._nodeless_s = link.node, self._epoch, math.inf
+        node, self._worked = link.node, self._epoch
+        self._failover.note_working_node(is_served=False)
         if node.status is not None and node.status.node != node_id:
             node.is_balancer = True
         if link.resumes:
@@ -400,15 +378,14 @@ class Connection(asyncio.Protocol):
             if self._checkpoint.names:
                 link.send(wire.NAMES, wire.encode(list(self._checkpoint.names)))
         if not self.waits:
-            self._note_progress(link)
+            self._failover.note_progress(link)
 
     def _ended_by_node(self, link: Link, news: wire.News) -> None:
         cause, is_final = _CAUSES.get(news.cause, Cause.NODE), news.is_final
         if not news.in_doubt and is_final and (link.frames or not link.resumes):
             self._place.exposed = 0
         if cause is Cause.MESSAGES:
-            waited_s = self._now_s() - self._lacking.setdefault(link.node, self._now_s())
-            is_final |= waited_s >= LACKING_S or all(node in self._lacking for node in self._proxy.nodes)
+            is_final |= self._failover.lacks_messages(link.node, self._now_s())
         if is_final:
             self.close(Cause.CLIENT if cause is Cause.NODE and self._has_ended else cause)
         else:
@@ -420,14 +397,6 @@ class Connection(asyncio.Protocol):
         if (link := self._link) is not None:
             link.awaited_s, link.dwells = now_s, False
         self._proxy.awaits(self)
-
-    def _note_progress(self, link: Link) -> None:
-        self._stalled_s = None
-        if not link.is_served:
-            link.is_served, self._dead_links = True, 0
-            self._avoided.clear()
-            self._lacking.clear()
-            self._carried.clear()
 
     def _refresh_seen(self, node: Node) -> None:
         """Take a newer revision from the probe."""
@@ -470,11 +439,8 @@ class Connection(asyncio.Protocol):
         )
         assert self not in proxy.caching, "rule 8: the cache is dropped before the next link"
         proxy.unlinked[self] = None
-        died = self._died()
-        node = nodes.pick(self._avoided)
-        if len(died) >= DEATHS_MAX:
-            node = next((each for each in nodes if each in died and each.is_usable), None)
-        if len(died) > DEATHS_MAX:
+        node = self._failover.next_node()
+        if self._failover.is_fatal:
             self.close(Cause.FATAL)
         elif self._ever_sent and last.history != nodes.history:
             self.close(Cause.HISTORY)
@@ -483,12 +449,8 @@ class Connection(asyncio.Protocol):
         elif not self._times_out() and node is not None and node.status is not None:
             del proxy.unlinked[self]
             if not self._ever_sent:
-                last.history, last.is_open, last.seen, last.state = (
-                    node.status.history,
-                    node.status.is_open,
-                    0,
-                    b"",
-                )
+                last.history, last.is_open = node.status.history, node.status.is_open
+                last.seen, last.state = 0, b""
             if self._ever_sent == self._kept.start:
                 self._refresh_seen(node)
             self._epoch += 1
@@ -529,8 +491,8 @@ class Connection(asyncio.Protocol):
             if proxy.pings_left > 0 and link.is_ping_due(now_s):
                 proxy.pings_left -= 1
                 link.ping(now_s)
-        elif not must_stay and link.is_dead(read_s, kept.sent - kept.start, self._dead_links):
-            self._dead_links += 1
+        elif not must_stay and link.is_dead(read_s, kept.sent - kept.start, self._failover.dead_links):
+            self._failover.dead_links += 1
             if not link.has_heard:
                 link.node.unopened_s = now_s
             proxy.found_dead_link(link.node)
@@ -560,44 +522,21 @@ class Connection(asyncio.Protocol):
             if proxy.may_move_idle():
                 self._unlink()
                 self.link()
-        elif (has_failed and not self._bears_with(link, now_s)) or (is_far and last.caches):
+        elif (has_failed and not self._failover.bears_with(link, now_s)) or (is_far and last.caches):
             self._move(avoids=False)
         elif is_owed and now_s - link.silent_since_s >= SILENT_LINK_S and node.status is not None:
             self._move(avoids=True)
         elif link.is_read and (node.health in (Health.AILING, Health.USELESS) or not link.frames):
             self._times_out()
         else:
-            self._nodeless_s = math.inf
-            if link.is_served:
-                self._stalled_s = None
+            self._failover.note_working_node(is_served=link.is_served)
         return waits
-
-    def _bears_with(self, link: Link, now_s: float) -> bool:
-        """Tell whether to stay with a node that others leave."""
-        node, last = link.node, self._checkpoint
-        is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
-        if self._place.leave is Leave.GIVEN_UP or (last.caches and last.is_fragile):
-            return False
-        is_costly = last.is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES
-        if is_costly and self._place.departure is None:
-            return node.is_usable or is_recent
-        has_moved = is_recent and any(each is not node for each, _ in self._carried)
-        if status is not None and not node.is_overdue:
-            return has_moved and status.waits_for_disk  # All disks may be slow.
-        # A large value may fill the network, so that the probe waits.
-        is_heard = now_s - link.heard_s < node.patience_s and not last.caches
-        return link.frames > 0 and (has_moved or is_heard)
-
-    def _died(self) -> list[Node]:
-        """Return the nodes that have failed while they had the next command, once for each time."""
-        return [node for node, failures in self._carried if node.failures > failures]
 
     def _move(self, *, avoids: bool) -> None:
         """Give up the link. A node that has failed it before is tried again only at the next tick."""
         link, kept = self._link, self._kept
         assert link is not None, "it has a link"
-        if kept.sent > kept.start:
-            self._carried.add((link.node, link.node_failures))
+        is_first = self._failover.leave(link, avoids=avoids)
         self._unlink()
         self._proxy.unlinked[self] = None
         if self._has_ended and kept.start == kept.end:
@@ -606,13 +545,8 @@ class Connection(asyncio.Protocol):
             self._drop()
         elif self._checkpoint.is_fragile:
             self.close(Cause.FRAGILE)
-        elif avoids and link.node in self._avoided:
-            self._avoided = {link.node}
-        else:
-            if avoids:
-                self._avoided.add(link.node)
-            if self.waits or not self._worked:
-                self.link()
+        elif is_first and (self.waits or not self._worked):
+            self.link()
 
     def _unlink(self) -> None:
         link, self._link = self._link, None
@@ -625,17 +559,8 @@ class Connection(asyncio.Protocol):
 
     def _times_out(self) -> bool:
         """Count the time for which the client has waited for a working node, and close it at the limit."""
-        now_s = self._now_s()
-        self._nodeless_s = min(self._nodeless_s, now_s) if self._checkpoint.caches else math.inf
-        if not self.waits:
-            self._stalled_s = None
-        elif now_s - self._nodeless_s >= CACHING_S:
-            self.close(Cause.TIMEOUT)
-        elif self._stalled_s is None:
-            self._stalled_s = now_s
-        elif now_s - self._stalled_s >= self._proxy.limits.timeout_s:
-            is_held_back = self._proxy.nodes.current is not None and len(self._died()) >= DEATHS_MAX
-            cause = Cause.FATAL if is_held_back else Cause.TIMEOUT
+        cause = self._failover.count_wait(self._now_s(), self._proxy.limits.timeout_s, waits=self.waits)
+        if cause is not None:
             self.close(cause, f"CLUSTERDOWN {self._proxy.nodes.problems()}")
         return self.cause is not None
 

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from respraft.proxy import wire
-from respraft.proxy.connection import BUSY_S, HEAVY_BYTES
+from respraft.proxy.failover import BUSY_S, HEAVY_BYTES
 from respraft.proxy.histories import LEADERLESS_S
 from respraft.proxy.host import Limits
 from respraft.proxy.nodes import RETURN_S

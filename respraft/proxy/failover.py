@@ -1,0 +1,131 @@
+"""When one connection leaves its node, which node it tries next, and when it gives up.
+
+It remembers the attempts since the connection's last progress. None of these choices is ever unsafe.
+"""
+
+import math
+from typing import Final
+
+from respraft.proxy.checkpoint import Checkpoint
+from respraft.proxy.kept import KeptBytes
+from respraft.proxy.link import Link
+from respraft.proxy.nodes import Nodes
+from respraft.proxy.place import Leave, Place
+from respraft.proxy.probe import Node
+from respraft.proxy.wire import Cause
+
+BUSY_S: Final = 5.0
+"""A silent node may only be busy. A connection stays so long if it cannot be resumed, if its commands are
+heavy, or if another node has fallen silent over them."""
+
+HEAVY_BYTES: Final = 8 << 20
+"""So many unanswered bytes can stall a node, and are slow to send again."""
+
+CACHING_S: Final = 5.0
+"""A client that tracks keys is closed after so long without a node. It may take silence for a held lock."""
+
+LACKING_S: Final = 2.0
+"""If the usable nodes lack messages of a subscriber, it waits so long for the others."""
+
+DEATHS_MAX: Final = 2
+"""After so many nodes have failed over the same command, it goes to no further node. It gets a last try when
+one of them returns."""
+
+
+class Failover:
+    def __init__(self, nodes: Nodes, kept: KeptBytes, checkpoint: Checkpoint, place: Place) -> None:
+        self.dead_links = 0
+        self.avoided: set[Node] = set()
+        self.carriers: set[tuple[Node, int]] = set()
+        """The nodes that have got unanswered bytes, with their `failures` at that time."""
+        self._nodes = nodes
+        self._kept = kept
+        self._checkpoint = checkpoint
+        self._place = place
+        self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
+        self._stalled_s: float | None = None  # Since when the client waits for a working node.
+        self._nodeless_s = math.inf  # The same, but replies that need no leader do not end it.
+
+    def note_progress(self, link: Link) -> None:
+        self._stalled_s = None
+        if not link.is_served:
+            link.is_served, self.dead_links = True, 0
+            self.avoided.clear()
+            self.carriers.clear()
+            self._lacking.clear()
+
+    def note_working_node(self, *, is_served: bool) -> None:
+        self._nodeless_s = math.inf
+        if is_served:
+            self._stalled_s = None
+
+    # -- Leaving a node ------------------------------------------------------------------------------
+
+    def bears_with(self, link: Link, now_s: float) -> bool:
+        """Tell whether to stay with a node that others leave."""
+        node, last = link.node, self._checkpoint
+        is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
+        if self._place.leave is Leave.GIVEN_UP or (last.caches and last.is_fragile):
+            return False
+        is_costly = last.is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES
+        if is_costly and self._place.departure is None:
+            return node.is_usable or is_recent
+        has_moved = is_recent and any(each is not node for each, _ in self.carriers)
+        if status is not None and not node.is_overdue:
+            return has_moved and status.waits_for_disk  # All disks may be slow.
+        # A large value may fill the network, so that the probe waits.
+        is_heard = now_s - link.heard_s < node.patience_s and not last.caches
+        return link.frames > 0 and (has_moved or is_heard)
+
+    def leave(self, link: Link, *, avoids: bool) -> bool:
+        """Note that a link is given up. Return False if its node has failed this connection before."""
+        if self._kept.sent > self._kept.start:
+            self.carriers.add((link.node, link.node_failures))
+        if avoids and link.node in self.avoided:
+            self.avoided = {link.node}
+            return False
+        if avoids:
+            self.avoided.add(link.node)
+        return True
+
+    # -- The next node -------------------------------------------------------------------------------
+
+    def next_node(self) -> Node | None:
+        died = self._died()
+        if len(died) >= DEATHS_MAX:
+            return next((each for each in self._nodes if each in died and each.is_usable), None)
+        return self._nodes.pick(self.avoided)
+
+    def spares(self, node: Node) -> bool:
+        """Tell whether the next command must not go to this node (`DEATHS_MAX`)."""
+        return len(died := self._died()) >= DEATHS_MAX and node not in died
+
+    def _died(self) -> list[Node]:
+        """Return the nodes that have failed while they had the next command, once for each time."""
+        return [node for node, failures in self.carriers if node.failures > failures]
+
+    # -- Giving up -----------------------------------------------------------------------------------
+
+    @property
+    def is_fatal(self) -> bool:
+        """Whether the next command has had its last try."""
+        return len(self._died()) > DEATHS_MAX
+
+    def lacks_messages(self, node: Node, now_s: float) -> bool:
+        """Note that a node lacks messages for this subscriber. Tell whether that is final."""
+        waited_s = now_s - self._lacking.setdefault(node, now_s)
+        return waited_s >= LACKING_S or all(each in self._lacking for each in self._nodes)
+
+    def count_wait(self, now_s: float, timeout_s: float, *, waits: bool) -> Cause | None:
+        """Note that there is no working node. At the limit, return why the connection is closed."""
+        self._nodeless_s = min(self._nodeless_s, now_s) if self._checkpoint.caches else math.inf
+        if not waits:
+            self._stalled_s = None
+        elif now_s - self._nodeless_s >= CACHING_S:
+            return Cause.TIMEOUT
+        elif self._stalled_s is None:
+            self._stalled_s = now_s
+        elif now_s - self._stalled_s >= timeout_s:
+            is_held_back = self._nodes.current is not None and len(self._died()) >= DEATHS_MAX
+            return Cause.FATAL if is_held_back else Cause.TIMEOUT
+        return None
