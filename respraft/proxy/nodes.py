@@ -31,7 +31,8 @@ UNOPENED_S: Final = 30.0
 """New links avoid a node for so long after one of them has not got through."""
 
 RETURN_S: Final = 10.0
-"""The proxy goes to a nearer node when that has been ready for so long."""
+"""The proxy goes to a nearer node when that has been ready for so long. It also returns to a leader that it
+has left, if that still leads the same term."""
 
 
 class Nodes:
@@ -58,6 +59,7 @@ class Nodes:
         self._next, self._next_s = 0, 0.0  # The last choice of a cluster, and since when it stands.
         self._led_s = host.now_s()  # When the cluster in use last seemed to have a leader.
         self._term, self._term_s = 0, 0.0  # The newest one that has a leader, and since when that is known.
+        self._left_leader: tuple[Node, int] | None = None  # With its term, until all links have returned.
 
     def __iter__(self) -> Iterator[Node]:
         return iter(list(self._nodes.values()))
@@ -122,9 +124,20 @@ class Nodes:
 
     def _is_nearer(self, node: Node, other: Node) -> bool:
         """Tell whether it pays to go to `node` from a working one."""
-        since_s = max(node.health_since_s, other.health_since_s)
-        is_steady = node.health == Health.GOOD and self._host.now_s() - since_s >= RETURN_S
-        return is_steady and node.round_trip_s + NEAR_S < other.round_trip_s
+        now_s, since_s = self._host.now_s(), max(node.health_since_s, other.health_since_s)
+        if node.health != Health.GOOD or now_s - since_s < RETURN_S or now_s - node.unopened_s <= UNOPENED_S:
+            return False
+        returns = node is not other and self._left_leader == (node, self._term)
+        return node.round_trip_s + (-NEAR_S if returns else NEAR_S) < other.round_trip_s
+
+    def _note_leaving(self, before: Node) -> None:
+        """A follower adds a hop to each command. So a false alarm must not keep the proxy there."""
+        status = before.last_status
+        if before is not self.current:
+            if status is not None and status.is_quick and status.leader == status.node:
+                self._left_leader = before, status.term
+        elif self._left_leader == (before, self._term) and before.links == sum(each.links for each in self):
+            self._left_leader = None
 
     def _is_outdated(self, node: Node) -> bool:
         return node.is_quick and node.status is not None and node.status.term < self._term
@@ -194,6 +207,8 @@ class Nodes:
         has_changed |= failed != self.failed
         self.failed = failed
         self.current = current = self._choose()
+        if before is not None:
+            self._note_leaving(before)
         self.far = {node for node in self if current is not None and self._is_nearer(current, node)}
         if self.current is not before or refusal != self.refusal:
             self.refusal, has_changed = refusal, True
@@ -270,7 +285,7 @@ class Nodes:
             return "it may belong to another cluster"
         if node.is_balancer:
             return "the address leads to several nodes"
-        return status.refusal or ("another node is nearer" if status.is_ready else "it is not ready")
+        return status.refusal or ("another node is nearer, or leads" if status.is_ready else "it is not ready")
 
     def _log_choice(self, before: Node | None) -> None:
         if self.current is None:

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from respraft.proxy import wire
+from respraft.proxy.nodes import RETURN_S
 from respraft.proxy.older_nodes import is_harmless
 from respraft.proxy.proxy import IDLE_MOVES_MAX
 from respraft.proxy.wire import Cause
@@ -67,6 +68,28 @@ def test_an_ailing_node_is_left_although_it_answers(fields):
     client = cluster.client(b"INCR n\r\n")
     cluster.fields[1] |= fields
     assert (cluster.used_after(0.2), client.node.address) == (2, "2")
+
+
+@pytest.mark.parametrize(("term", "node"), [(1, "1"), (2, "2")])
+def test_it_returns_to_a_leader_that_was_only_busy(term, node):
+    cluster = Cluster()
+    client = cluster.client()
+    cluster.fields[1]["waits_for_disk"] = True
+    assert (cluster.used_after(8), client.node.address) == (2, "2")
+    for each in cluster.fields.values():
+        each.update(waits_for_disk=False, term=term)
+    assert cluster.used_after(RETURN_S) == 2
+    assert (str(cluster.used_after(RETURN_S)), client.node.address) == (node, node)
+    assert not cluster.proxy.nodes.far
+
+
+def test_a_link_stays_on_a_far_node_while_the_near_one_takes_none():
+    cluster = Cluster(0.01)
+    cluster.round_trips_s[1] = 0.0001
+    cluster.used_after(RETURN_S)
+    cluster.proxy.nodes.current.unopened_s = cluster.now_s()
+    assert cluster.client().node.address == "2"
+    assert (cluster.used_after(5), cluster.kinds()[wire.HELLO]) == (1, 1)
 
 
 @pytest.mark.parametrize("dropped", [slice(-1, None), slice(None)], ids=["the link", "the probes too"])
