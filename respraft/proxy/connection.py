@@ -386,6 +386,8 @@ class Connection(asyncio.Protocol):
             self._place.exposed = 0
         if cause is Cause.MESSAGES:
             is_final |= self._failover.lacks_messages(link.node, self._now_s())
+        elif cause is Cause.NODE and link.resumes and not link.frames:
+            self._failover.note_refusal(link, self._now_s())
         if is_final:
             self.close(Cause.CLIENT if cause is Cause.NODE and self._has_ended else cause)
         else:
@@ -439,7 +441,7 @@ class Connection(asyncio.Protocol):
         )
         assert self not in proxy.caching, "rule 8: the cache is dropped before the next link"
         proxy.unlinked[self] = None
-        node = self._failover.next_node()
+        node = self._failover.next_node(self._now_s())
         if self._failover.is_fatal:
             self.close(Cause.FATAL)
         elif self._ever_sent and last.history != nodes.history:

@@ -11,7 +11,7 @@ from respraft.proxy.kept import KeptBytes
 from respraft.proxy.link import Link
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.place import Leave, Place
-from respraft.proxy.probe import Node
+from respraft.proxy.probe import Health, Node
 from respraft.proxy.wire import Cause
 
 BUSY_S: Final = 5.0
@@ -31,6 +31,11 @@ DEATHS_MAX: Final = 2
 """After so many nodes have failed over the same command, it goes to no further node. It gets a last try when
 one of them returns."""
 
+BACKOFF_MAX: Final = 16
+BACKOFF_S_MAX: Final = 10.0
+"""Each resume is a write. If those time out in an overloaded log, more of them would keep it overloaded. So a
+connection pauses for a growing multiple of the last attempt's time, up to these limits."""
+
 
 class Failover:
     def __init__(self, nodes: Nodes, kept: KeptBytes, checkpoint: Checkpoint, place: Place) -> None:
@@ -45,11 +50,14 @@ class Failover:
         self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
         self._stalled_s: float | None = None  # Since when the client waits for a working node.
         self._nodeless_s = math.inf  # The same, but replies that need no leader do not end it.
+        self._backoff = 0
+        self._overloaded: Node | None = None
+        self._refused_s = self._pause_s = 0.0  # When that node has refused, and for how long it counts.
 
     def note_progress(self, link: Link) -> None:
         self._stalled_s = None
         if not link.is_served:
-            link.is_served, self.dead_links = True, 0
+            link.is_served, self.dead_links, self._backoff = True, 0, 0
             self.avoided.clear()
             self.carriers.clear()
             self._lacking.clear()
@@ -90,7 +98,22 @@ class Failover:
 
     # -- The next node -------------------------------------------------------------------------------
 
-    def next_node(self) -> Node | None:
+    def note_refusal(self, link: Link, now_s: float) -> None:
+        """Note that a node could not complete a resume. If it was healthy all the time, it is overloaded."""
+        if _is_well_since(link.node, link.began_s):
+            self._overloaded, self._refused_s = link.node, now_s
+            self._pause_s = min(self._backoff * (now_s - link.began_s), BACKOFF_S_MAX)
+            self._backoff = min(max(1, 2 * self._backoff), BACKOFF_MAX)
+
+    def _pauses(self, now_s: float) -> bool:
+        node = self._overloaded
+        if node is None or self._place.departure is not None:  # Others wait for a departure.
+            return False
+        return now_s - self._refused_s < self._pause_s and _is_well_since(node, self._refused_s)
+
+    def next_node(self, now_s: float) -> Node | None:
+        if self._pauses(now_s):
+            return None
         died = self._died()
         if len(died) >= DEATHS_MAX:
             return next((each for each in self._nodes if each in died and each.is_usable), None)
@@ -129,3 +152,7 @@ class Failover:
             is_held_back = self._nodes.current is not None and len(self._died()) >= DEATHS_MAX
             return Cause.FATAL if is_held_back else Cause.TIMEOUT
         return None
+
+
+def _is_well_since(node: Node, since_s: float) -> bool:
+    return node.health == Health.GOOD and node.health_since_s <= since_s

@@ -38,6 +38,7 @@ class Link:
         self.node_failures: Final = node.failures
         self.stream: Final = stream
         self.resumes: Final = resumes
+        self.began_s: Final = now_s
         self.frames = 0
         self.granted = -1
         """-1: it takes nothing yet."""

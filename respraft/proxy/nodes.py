@@ -285,7 +285,9 @@ class Nodes:
             return "it may belong to another cluster"
         if node.is_balancer:
             return "the address leads to several nodes"
-        return status.refusal or ("another node is nearer, or leads" if status.is_ready else "it is not ready")
+        return status.refusal or (
+            "another node is nearer, or leads" if status.is_ready else "it is not ready"
+        )
 
     def _log_choice(self, before: Node | None) -> None:
         if self.current is None:

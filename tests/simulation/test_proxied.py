@@ -35,3 +35,7 @@ def test_the_simulator_finds_the_mutation_of_the_proxy(mutation: Mutation) -> No
 
 def test_the_log_is_kept_for_a_node_that_fails_right_after_it_has_turned_ready() -> None:
     assert run_seed(99, kind=ProxiedSimulation).passed
+
+
+def test_resumes_that_time_out_do_not_keep_the_log_overloaded() -> None:
+    assert run_seed(484, kind=ProxiedSimulation).passed

@@ -77,13 +77,7 @@ FAULTS_KEPT: Final = {
 
 def _milder(seed: int, rng: random.Random) -> dict[str, Any]:
     """Return fields of `Faults` with which the time of a run goes to applications, and not to heartbeats."""
-    drawn = draw(random.Random(seed))
-    raft = drawn.raft
-    # Such a log takes some dozen commands a second. Each request that times out is resumed with a further
-    # write, so a short timeout would keep the log overloaded for good.
-    is_narrow = raft.append_bytes_max <= 200 and (
-        raft.inflight_appends_max == 1 or raft.inflight_bytes_max <= 300
-    )
+    raft = draw(random.Random(seed)).raft
     timers = (
         RaftConfig()
         if rng.random() < DEFAULT_TIMERS
@@ -95,7 +89,6 @@ def _milder(seed: int, rng: random.Random) -> dict[str, Any]:
         "raft": replace(
             raft, heartbeat_ms=timers.heartbeat_ms, election_timeout_ms=timers.election_timeout_ms
         ),
-        "request_timeout_ms": 3000 if is_narrow and drawn.delay_us > 1000 else drawn.request_timeout_ms,
         "down_ms": rng.choice((20, 300, 1000)),
         "transfer_us": rng.choice((5_000, 200_000)),
         "rest_ticks_max": REST_TICKS_MAX,

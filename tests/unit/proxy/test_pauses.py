@@ -18,6 +18,8 @@ CURRENT = {"version": wire.VERSION, "level": 7, "term": 1, "is_quick": True, "st
 class Cluster(Network):
     """Its nodes answer PING, too."""
 
+    refuses_after_s = None
+
     def __init__(self, round_trip_s=0.0001, **fields):
         self.ends, self.sent, self.unreachable = [], [], set()
         super().__init__(*[round_trip_s] * 3, given=("1", "2", "3"))
@@ -45,11 +47,18 @@ class End(Transport):
     is_dropped = False
 
     def write(self, data):
-        self._network.sent.append(data.removeprefix(wire.GREETING))
-        if not self.is_dropped:
+        cluster = self._network
+        cluster.sent.append(data.removeprefix(wire.GREETING))
+        if cluster.refuses_after_s and cluster.sent[-1][0] == wire.HELLO:
+            cluster.call_later(cluster.refuses_after_s, self.refuse)
+        elif not self.is_dropped:
             super().write(data)
             if data[0] == wire.PING:
                 self._answer(wire.TO_PROXY.pack(wire.FRAME | wire.PONG, *[0] * 7))
+
+    def refuse(self):
+        news = wire.encode(wire.News(cause=Cause.NODE.value))
+        self._answer(wire.TO_PROXY.pack(wire.FRAME, len(news), len(news), *[0] * 5) + news)
 
 
 @pytest.mark.parametrize(("is_quick", "node"), [(True, "2"), (False, "1")])
@@ -109,6 +118,19 @@ def test_a_slow_command_keeps_its_link_at_any_distance(round_trip_s):
     cluster.client(b"INCR n\r\n")
     assert (cluster.used_after(20), cluster.kinds()[wire.HELLO]) == (1, 1)
     assert cluster.kinds()[wire.PING] < 40
+
+
+@pytest.mark.parametrize(("leader", "resumes"), [(1, 5), (0, 17)], ids=["overload", "outage"])
+def test_resumes_that_time_out_back_off_only_in_a_healthy_cluster(leader, resumes):
+    cluster = Cluster()
+    cluster.client(b"INCR n\r\n")
+    for each in cluster.fields.values():
+        each["leader"] = leader
+    cluster.sent.clear()
+    cluster.refuses_after_s = 1
+    cluster.ends[-1].refuse()
+    cluster.used_after(17)
+    assert cluster.kinds()[wire.HELLO] == resumes
 
 
 def test_new_links_avoid_a_node_that_takes_none():
