@@ -25,7 +25,7 @@ from typing import Final, Protocol
 from respraft.proxy import wire
 from respraft.proxy.host import Host
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.older_nodes import OwnFence
+from respraft.proxy.own_fence import OwnFence
 
 CARRY_S: Final = 0.1
 """If a link has not confirmed its fences after this time, another one gets them too."""

@@ -275,9 +275,7 @@ class ProxiedConnection(ClientConnection):
                 self.renew_check()
                 if self.tracking is not None:
                     self.tracking.caching = False
-            if (
-                self._continuity.caches
-            ):  # Nobody has tracked what it has read meanwhile, as in stored replies.
+            if self._continuity.caches:  # Nobody has tracked the reads among its stored replies.
                 self._link.add(wire.DROP_CACHE)
 
     def forsake(self) -> None:

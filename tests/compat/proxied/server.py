@@ -40,7 +40,7 @@ class Proxied(Remote):
         return plain if self.relays is None else _Changing(plain, self)
 
     def key_events(self) -> list[KeyEvent] | None:
-        """Return None if the node changes, which a subscriber of these events would prevent."""
+        """Return None if the node changes, because `UNTIL_CLOSED` would keep it for a subscriber."""
         return super().key_events() if self.relays is None else None
 
 
