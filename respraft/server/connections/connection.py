@@ -372,7 +372,7 @@ class ClientConnection(ClientSocket):
         if count <= self._hangs_seen:
             return False
         self._hangs_seen = count
-        if self._queue.is_proxied or self._transport is None:  # A proxy fences its commands itself.
+        if self._transport is None:
             return False
         connection = self._transport.get_extra_info("socket")
         if connection is not None and self._pending is None and self._hangs.may_hide_close(self.query_bytes):

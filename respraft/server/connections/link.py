@@ -39,9 +39,9 @@ class Link:
     def __init__(self, hello: wire.Hello) -> None:
         self.hello = hello
         self.phase = Phase.GREETED
-        self.runs_commands = False
+        self.has_ended = self.runs_commands = False
         self.is_open = False
-        """Frames flow. Only `enter` changes these three."""
+        """Frames flow. Only `enter` changes these four."""
         self.received: int = hello.kept_offset
         self.granted: int = hello.kept_offset if hello.resumes else wire.WINDOW_BYTES
         self.proxy_has_seen = 0
@@ -68,13 +68,9 @@ class Link:
 
     def enter(self, phase: Phase) -> None:
         assert phase is Phase.ENDED or phase in _NEXT.get(self.phase, ()), f"{phase} follows {self.phase}"
-        self.phase = phase
+        self.phase, self.has_ended = phase, phase is Phase.ENDED
         self.runs_commands = phase is Phase.ON_TRIAL or phase is Phase.SERVING
         self.is_open = self.runs_commands or phase is Phase.NAMING or phase is Phase.REPLAYING
-
-    @property
-    def has_ended(self) -> bool:
-        return self.phase is Phase.ENDED
 
     @property
     def is_acknowledged(self) -> bool:

@@ -103,7 +103,7 @@ class ProxiedConnection(ClientConnection):
             self.name, self.last_active_ms = b"respraft-proxy", self._server.now_ms
             self._proxies.add(self, body[:16], is_probe=True)
             self._send_status(wire.SERVED)
-        elif link.phase is Phase.GREETED and kind == wire.HELLO:
+        elif kind == wire.HELLO and link.phase is Phase.GREETED:
             self._begin(wire.decode_hello(body), seen)
         elif kind == wire.PING and link.hello is not _NO_HELLO:
             self._pong()
@@ -442,13 +442,18 @@ class ProxiedConnection(ClientConnection):
 
     # -- Commands ------------------------------------------------------------------------------------
 
+    def _notice_hang(self) -> bool:
+        """A proxy fences its commands itself."""
+        return False
+
     def _proceed(self) -> None:
         queue = self._queue
         self._depth += 1
         try:
-            self._catch_up()
-            if self._link.phase is Phase.NAMING:
-                self._refuse_frame()
+            if not self._link.runs_commands:
+                self._catch_up()
+                if self._link.phase is Phase.NAMING:
+                    self._refuse_frame()
             for _ in range(LOCAL_COMMANDS_MAX):
                 if not queue.commands or self._pending is not None or self._closing:
                     break
