@@ -39,9 +39,10 @@ def open_files_of(pid: int) -> list[str]:
 def children_of(pid: int, title: str = "") -> list[int]:
     """Return the children of all threads of a process, if their titles contain `title`."""
     children: list[int] = []
-    for path in Path(f"/proc/{pid}/task").glob("*/children"):
-        with contextlib.suppress(OSError):
-            children += map(int, path.read_text().split())
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process may end at any time.
+        for thread in list(Path(f"/proc/{pid}/task").iterdir()):
+            with contextlib.suppress(OSError):
+                children += map(int, (thread / "children").read_text().split())
     return [child for child in children if title in title_of(child)]
 
 
