@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from respraft import version
+from tests.support.processes import descendants_of
 
 QUIET_CORES: Final = 0.25
 """Servers that take less have no work left in the background."""
@@ -92,12 +93,7 @@ def cpu_seconds(pids: Iterable[int]) -> float:
 
 def family(pid: int) -> list[int]:
     """Return a process and all its descendants."""
-    children: list[str] = []
-    with suppress(OSError):  # It has ended.
-        for thread in list(Path(f"/proc/{pid}/task").iterdir()):
-            with suppress(OSError):
-                children += (thread / "children").read_text().split()
-    return [pid, *(member for child in children for member in family(int(child)))]
+    return [pid, *descendants_of(pid)]
 
 
 def family_cpu_seconds(pids: Iterable[int]) -> float:
