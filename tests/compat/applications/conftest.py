@@ -13,8 +13,8 @@ from tests.compat.applications import node_packages
 from tests.compat.applications.trial import Trial
 from tests.integration.cluster import PATIENT, STEADY, Cluster, merged
 
-ALWAYS: Final = {"test_celery.py", "test_lock.py"}
-"""The modules that `make test-all` runs as well. The packages that they need are in the extra `test`."""
+ALWAYS: Final = {"test_celery.py", "test_java_sample.py", "test_lock.py"}
+"""The modules that `make test-all` runs as well. Their Python packages are in the extra `test`."""
 
 _ALL: Final = os.environ.get("ALL_APPLICATIONS") == "1"
 
@@ -61,7 +61,7 @@ def pytest_runtest_makereport(
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Show the processor time that each backlog needed in the workers of one node."""
+    """Show what tests have recorded as an `outcome`: a backlog's processor time, or a driver's errors."""
     for report in terminalreporter.getreports(""):
-        if outcome := dict(report.user_properties).get("outcome"):
+        for outcome in (value for name, value in report.user_properties if name == "outcome"):
             terminalreporter.write_line(f"{outcome}: {report.nodeid.rpartition('/')[2]}")

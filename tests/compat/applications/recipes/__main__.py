@@ -13,23 +13,21 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
 from benchmarks.machine import end_servers_on_sigterm
-from tests.chaos.firewall import ALL, Firewall, Unavailable
+from tests.chaos.firewall import Firewall, Unavailable
 from tests.compat.applications import node_packages
 from tests.compat.applications.recipes.application import NAMES, Application
+from tests.compat.applications.recipes.faults import FAULT_S, NetworkFaults
 from tests.compat.applications.recipes.route import ROUTES, Route, route_to
 from tests.compat.applications.trial import Trial
 from tests.integration.cluster import Cluster
 
 FAULTS: Final = ("kill", "pause", "cut_from_peers", "cut_from_all")
-
-FAULT_S: Final = 8.0
-"""An application has stalled if it runs no job in the second half of this time."""
 
 OUTAGE_S: Final = 20.0
 """The nodes need some more seconds to start, within the proxy's timeout."""
@@ -38,51 +36,20 @@ RECOVERY_S: Final = 150.0
 """If no job runs for so long, the missing ones are lost. This outlasts a lock of BullMQ."""
 
 
-class Faults:
-    """Each lasts as long as its context."""
-
-    def __init__(self, cluster: Cluster, firewall: Firewall) -> None:
-        self._cluster = cluster
-        self._firewall = firewall
-
-    @contextmanager
-    def kill(self, *node_ids: int) -> Iterator[None]:
-        self._cluster.kill(*node_ids)
-        yield
-        self._cluster.start()
-
-    def outage(self, _node_id: int) -> AbstractContextManager[None]:
-        return self.kill(*self._cluster.nodes)
-
-    @contextmanager
-    def pause(self, node_id: int) -> Iterator[None]:
-        self._cluster.pause(node_id)
-        yield
-        self._cluster.resume(node_id)
-
-    def cut_from_peers(self, node_id: int) -> AbstractContextManager[None]:
-        nodes = self._cluster.nodes
-        pairs = [(nodes[a], nodes[b]) for a, b in itertools.permutations(nodes, 2) if node_id in (a, b)]
-        return self._firewall.dropping(pairs, ALL)
-
-    @contextmanager
-    def cut_from_all(self, node_id: int) -> Iterator[None]:
-        """The clients are cut first, so that writes commit whose replies do not arrive."""
-        with self._firewall.dropping_clients(self._cluster.nodes[node_id]), self.cut_from_peers(node_id):
-            yield
-
-
 class Run:
     """All applications on one route."""
 
-    def __init__(self, applications: list[Application], route: Route, faults: Faults) -> None:
+    def __init__(self, applications: list[Application], route: Route, faults: NetworkFaults) -> None:
         self._applications = applications
         self._route = route
         self._faults = faults
         self._stalls: Counter[str] = Counter()
 
     def inject(self, fault: str) -> None:
-        """Wait until all applications work, and then hurt their node."""
+        """Wait until all applications work, and then hurt their node.
+
+        An application has stalled if it runs no job in the second half of the fault.
+        """
         before = self._runs()
         self._wait(RECOVERY_S, lambda: not self._idle_since(before))
         assert not (idle := self._idle_since(before)), f"no job has run in {RECOVERY_S} s: {idle}"
@@ -147,7 +114,7 @@ def measure(route_name: str, faults: list[str], directory: Path, firewall: Firew
         applications = [
             Application(name, stack.enter_context(closing(trials[name])), route) for name in NAMES
         ]
-        run = Run(applications, route, Faults(cluster, firewall))
+        run = Run(applications, route, NetworkFaults(cluster, firewall))
         for fault in faults:
             run.inject(fault)
         return run.finish()
