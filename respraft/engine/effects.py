@@ -47,7 +47,7 @@ NEW_EVENT: Final = 1 << 13
 """A key was created. Another effect follows that says how."""
 
 KEY_READS: Final = 1 << 14
-"""No effect, but wanted like one: the outcome of a command says which keys its scripts have read."""
+"""No effect, but wanted like one: the outcome of a command says which keys its nested commands have read."""
 
 PENDING_CHANGED: Final = 1 << 15
 """A consumer group may have an entry for XREADGROUP CLAIM sooner than before. Only blocked clients care."""
@@ -76,7 +76,7 @@ SLOTS_TAKEN: Final = "slots-taken"
 class Effects:
     """The effects of the present run. It is also the journal's step that takes back the last effect."""
 
-    __slots__ = ("_collected", "kept_kinds", "receivers", "wanted")
+    __slots__ = ("_changes", "_collected", "_revision", "kept_kinds", "receivers", "wanted")
 
     def __init__(self) -> None:
         self.wanted = 0
@@ -86,10 +86,17 @@ class Effects:
         self.kept_kinds: Callable[[int], int] = no_kinds
         """Takes `Settings.notify_keyspace_events`. Returns the kinds that are wanted under an event lease."""
         self._collected: list[Effect] = []
+        self._revision = self._changes = 0  # The last command with effects on keys, and their number.
 
     def add(self, effect: Effect) -> None:
         """Collect an effect. The caller has checked that it is wanted."""
         self._collected.append(effect)
+        if self.wanted & KEY_READS and effect.kind & ALL_EFFECTS:
+            self._changes, self._revision = self.changes_by(effect.revision) + 1, effect.revision
+
+    def changes_by(self, revision: int) -> int:
+        """Return how many effects on keys the present command has had, if KEY_READS is wanted."""
+        return self._changes if revision == self._revision else 0
 
     def add_expired(
         self, expired: list[Expired], revision: int, counts: Callable[[bytes], bool] | None
@@ -107,7 +114,8 @@ class Effects:
 
     def undo(self) -> None:
         """Take back the last effect: its command has failed."""
-        self._collected.pop()
+        if self._collected.pop().kind & ALL_EFFECTS and self.wanted & KEY_READS:
+            self._changes -= 1
 
     def take(self) -> list[Any]:
         """Return the effects of the run that ends, of both classes, and begin the next run."""

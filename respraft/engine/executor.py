@@ -34,6 +34,7 @@ from respraft.engine.catalog.definition import (
     INTERNAL,
     NO_SCRIPT,
     PUBSUB,
+    READONLY,
     UNMETERED,
     Args,
     Definition,
@@ -235,6 +236,8 @@ class Executor(CommandRunner):
             refusal = self._check_wrapped(definition, rejection)
         elif rejection is not None:  # It is charged and counted as a call that fails.
             definition = refusing(definition, rejection.error)
+        elif caller is _MULTI and definition.flags & (READONLY | CALLS) == READONLY:
+            self.scripting.note_read(definition, args)
         if refusal is not None:
             return refusal
         function = definition.function

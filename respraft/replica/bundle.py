@@ -25,6 +25,7 @@ class Bundle:
         "client",
         "database",
         "is_long",
+        "read_index",
         "reads",
         "replies",
         "request_bytes",
@@ -63,6 +64,8 @@ class Bundle:
         """Of a proxied connection. Then no read precedes a write."""
         self.barrier = 0
         """Without writes: the read barrier that was reserved after all commands had arrived. 0: none."""
+        self.read_index = 0
+        """Without writes: the last entry that was applied when the reads began."""
         self.is_long = False
         """The next command is a write that has reached a limit for work. It needs a long entry."""
         self.arrived_ms = 0.0

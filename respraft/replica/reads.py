@@ -162,6 +162,9 @@ class Reads:
 
     def _read(self, bundles: list[Bundle], log_time_ms: int, now_ms: int) -> list[Reply] | None:
         """Return the replies of the first reads. A read that needs more turns is replaced in its bundle."""
+        index = self._applier.index
+        for bundle in bundles:
+            bundle.read_index = bundle.read_index or index
         commands = [pair for bundle in bundles for pair in bundle.database_reads()]
         replies = self._machine.read(commands, log_time_ms, now_ms)
         if replies and isinstance(replies[-1], ContinueLater):

@@ -11,7 +11,7 @@ from respraft.engine.acl.rules import Denial
 from respraft.engine.catalog.definition import DESTRUCTIVE
 
 KEY_BYTES_MAX: Final = 4 << 20
-"""Memory for the keys that the scripts of one command have read. Above it, they may have read any key."""
+"""Memory for the keys that one script or transaction has read. Above it, it may have read any key."""
 
 KEY_OVERHEAD_BYTES: Final = 100
 
@@ -35,8 +35,9 @@ class Denied(NamedTuple):
 class Observations:
     """Those of one command of a client."""
 
-    keys: dict[bytes, None] | None = field(default_factory=dict)
-    """What its scripts have read, in order. None: too many to note."""
+    keys: dict[bytes, tuple[int, int]] | None = field(default_factory=dict)
+    """What its nested commands have read, in order. Each key has `Effects.changes_by` at its first and its
+    last read. None: too many to note."""
     denials: dict[Denied, int] = field(default_factory=dict)
     """With how often each has happened."""
     key_bytes: int = 0
@@ -49,11 +50,14 @@ class Observations:
         if len(self.destroyed) < DENIALS_MAX or all(each[0] != name for each in self.destroyed):
             self.destroyed[name, tuple(words), database, index] = None
 
-    def read(self, keys: Iterable[bytes]) -> None:
-        """Note keys that a script reads."""
+    def read(self, keys: Iterable[bytes], changes: int) -> None:
+        """Note keys that are read after so many effects of the command."""
         for key in keys:
-            if self.keys is not None and key not in self.keys:
-                self.keys[key] = None
+            if self.keys is None:
+                return
+            earlier = self.keys.get(key)
+            self.keys[key] = changes if earlier is None else earlier[0], changes
+            if earlier is None:
                 self.key_bytes += len(key) + KEY_OVERHEAD_BYTES
                 if self.key_bytes > KEY_BYTES_MAX:
                     self.keys = None

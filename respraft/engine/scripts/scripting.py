@@ -305,6 +305,13 @@ class Scripting:
             self.observations = Observations()
         return self.observations
 
+    def note_read(self, definition: Definition, args: Args) -> None:
+        """Observe the keys of a nested command that only reads, if clients track keys."""
+        ctx = self._ctx
+        if ctx.effects.wanted & KEY_READS:
+            changes = ctx.effects.changes_by(ctx.revision) if ctx.is_write else 0
+            self.observe().read(keys_of(definition, args), changes)
+
     def retract(self) -> None:
         """End a client's command that will run again."""
         self.writes_checksum = self._checksum_before
@@ -474,8 +481,8 @@ class Scripting:
             self.writes_checksum = crc32(b" ".join(args), self.writes_checksum)
             if flags & WRITE:
                 self._is_dirty = True
-        if flags & READONLY and ctx.effects.wanted & KEY_READS:
-            self.observe().read(keys_of(definition, args))
+        if flags & READONLY:
+            self.note_read(definition, args)
         if self.show is not None and not flags & UNMETERED:
             self.show(ctx.database, args)
         if definition is NO_ROOM and self._may_catch_no_room():

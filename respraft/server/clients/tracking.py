@@ -3,6 +3,9 @@
 In the default mode the server remembers which keys a client has read. It tells the client once when such a
 key changes, and forgets the key. In broadcast mode a client hears of all changes of keys with its prefixes.
 
+Effects arrive after the replies of their turn. So a read enters the table only when the effects in front of
+it have passed. As in Redis, a client then hears nothing of a change that precedes its read.
+
 An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
 Without REDIRECT, a client gets the replies and the invalidations of a turn together. So it never uses an old
 value after its own write. The reply comes first, unless a blocked client gets an element and tracks none of
@@ -14,16 +17,16 @@ meanwhile, their invalidation follows the reply.
 
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, Protocol
+from functools import partial
+from heapq import heappop, heappush
+from typing import Any, Final, Protocol, TypeAlias
 
 from respraft.engine.acl.users import original
 from respraft.engine.catalog.definition import CALLS, READONLY, Args, Definition, keys_of
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, KEY_READS
-from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import decode_transaction
-from respraft.engine.outcomes import Observed
+from respraft.engine.outcomes import NeedsLog, Observed
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
@@ -61,6 +64,9 @@ MISSED_MAX: Final = 100_000
 
 _KEEP_CACHING: Final = (b"CLIENT|", b"MULTI", b"EXEC", HELD)
 """After commands whose names begin like this, CLIENT CACHING still concerns the next command."""
+
+_Moment: TypeAlias = tuple[int, int]
+"""A place among all effects on keys: a revision, and how many effects of that revision precede it."""
 
 
 class Tracking:
@@ -147,8 +153,9 @@ class TrackingTable(EffectReceiver):
         self._subscribes = subscribes
         self._long_readers = long_readers
         self._clients: dict[Client, None] = {}
-        # Key -> id of a reader -> revision. The reader has seen its own writes below this revision.
-        self._by_key: OrderedDict[bytes, dict[int, int]] = OrderedDict()
+        self._by_key: OrderedDict[bytes, dict[int, None]] = OrderedDict()  # The ids of its readers.
+        self._ahead: dict[bytes, list[tuple[_Moment, int]]] = {}  # Heaps of the reads that enter it later.
+        self._moment: _Moment = (0, 0)  # Of the last effect.
         self._keys_bytes = 0
         self._readers_total = 0
         self._to_forget = 0  # Limit for the next `_forget_oldest`. 0: no call is scheduled.
@@ -162,9 +169,11 @@ class TrackingTable(EffectReceiver):
 
     def counts(self) -> dict[str, int]:
         """Return what INFO says of the table."""
+        ahead = {(key, each) for key, reads in self._ahead.items() for _, each in reads}
         return {
-            "tracking_total_keys": len(self._by_key),
-            "tracking_total_items": self._readers_total,
+            "tracking_total_keys": len(self._by_key) + sum([key not in self._by_key for key in self._ahead]),
+            "tracking_total_items": self._readers_total
+            + sum([each not in self._by_key.get(key, ()) for key, each in ahead]),
             "tracking_total_prefixes": len(self._by_prefix),
         }
 
@@ -196,6 +205,7 @@ class TrackingTable(EffectReceiver):
         del self._clients[client]
         if not self._clients:
             self._forget_keys()
+            self._ahead.clear()
             self._effects.listen(self, 0)
 
     def _forget_prefixes(self, client: Client) -> None:
@@ -231,8 +241,9 @@ class TrackingTable(EffectReceiver):
         tracking = client.tracking
         if tracking is not None and not tracking.broadcast:
             tracking.caching = False
-            for args in commands:
-                self._remember(client.id, self._keys_read(args), tracking.own[-1].stop if tracking.own else 0)
+            keys = [key for args in commands for key in self._keys_read(args, of_scripts=True)]
+            moment = tracking.own[-1].stop if tracking.own else 0, 0
+            self._remember(client.id, [(moment, key) for key in keys])
 
     def _replies_late(self, client: Client, keys: list[bytes] | None) -> None:
         """Tell a client to drop keys, or its whole cache. Send this message after the replies of this turn.
@@ -269,9 +280,9 @@ class TrackingTable(EffectReceiver):
         bundle, tracking.bundle = tracking.bundle, None
         if bundle is None:
             return
-        first = self._first_revision(answer.index) if answer.index else 0
+        first = self._first_revision(answer.index or bundle.read_index + 1)
         revision = first + answer.position
-        if first and tracking.no_loop:
+        if first and bundle.writes and answer.index and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(bundle.writes)))
         if bundle.replies or tracking.missed is None:
             self._replies_late(client, None)
@@ -289,38 +300,50 @@ class TrackingTable(EffectReceiver):
         if tracking.broadcast:
             return
         if not answer.index and tracking.own:
-            revision = tracking.own[-1].stop
-        # The commands in the order of their replies, each with the number of writes that it has seen.
-        commands = [(args, place + 1) for place, args in enumerate(bundle.writes)]
+            revision = max(revision, tracking.own[-1].stop)
+        # The commands in the order of their replies, each with the number of writes before it.
+        commands = [(args, place) for place, args in enumerate(bundle.writes)]
         for place, (before, args) in enumerate(bundle.reads):
             commands.insert(before + place, (args, before))
-        outcomes = answer.replies[len(bundle.replies) :]
-        chosen = int(caching)  # CLIENT CACHING concerns the first command.
-        for place in range(chosen) if tracking.opt_in else range(chosen, len(commands)):
-            args, seen = commands[place]
-            keys = self._keys_read(args, of_scripts=False)
-            outcome = outcomes[place] if place < len(outcomes) else None
-            if isinstance(outcome, Observed):
-                if outcome.observations.keys is None:
-                    self._replies_late(client, None)
-                keys += outcome.observations.keys or ()
-            self._remember(client.id, keys, revision + seen)
+        reads: list[tuple[_Moment, bytes]] = []
+        for place in range(len(bundle.replies), len(answer.replies)):
+            if (caching and not place) != tracking.opt_in:
+                continue
+            (args, before), outcome = commands[place - len(bundle.replies)], answer.replies[place]
+            reads += [((revision + before, 0), key) for key in self._keys_read(args)]
+            nested = outcome.observations.keys if isinstance(outcome, Observed) else {}
+            if nested is None:
+                self._replies_late(client, None)
+            else:
+                reads += [((revision + before, at), key) for key, both in nested.items() for at in set(both)]
+        self._remember(client.id, reads)
 
-    def _remember(self, client_id: int, keys: Sequence[bytes], revision: int) -> None:
-        for key in keys:
-            readers = self._by_key.get(key)
+    def _remember(self, client_id: int, reads: list[tuple[_Moment, bytes]]) -> None:
+        for moment, key in reads:
+            heappush(self._ahead.setdefault(key, []), (moment, client_id))
+        if reads:
+            self._effects.when_delivered().when_resolved(partial(self._enter_all, reads))
+
+    def _enter_all(self, reads: list[tuple[_Moment, bytes]], _delivered: object) -> None:
+        for moment, key in reads:
+            self._enter(key, moment)
+        self._forget_later(len(reads))
+
+    def _enter(self, key: bytes, moment: _Moment) -> None:
+        """Put the reads of a key up to a moment into the table."""
+        reads = self._ahead.get(key)
+        while reads and reads[0][0] <= moment:
+            readers, client_id = self._by_key.get(key), heappop(reads)[1]
             if readers is None:
                 readers = self._by_key[key] = {}
                 self._keys_bytes += len(key)
             self._readers_total += client_id not in readers
-            readers[client_id] = max(readers.get(client_id, 0), revision)
-        self._forget_later(len(keys))
+            readers[client_id] = None
+        if not reads:
+            self._ahead.pop(key, None)
 
-    def _keys_read(self, args: Args, *, of_scripts: bool = True) -> list[bytes]:
-        """Return the keys that a command has read. `of_scripts`: also all keys that are given to scripts."""
-        if args[0] == TRANSACTION:
-            commands = decode_transaction(args).commands
-            return [key for each in commands for key in self._keys_read(each, of_scripts=of_scripts)]
+    def _keys_read(self, args: Args, *, of_scripts: bool = False) -> list[bytes]:
+        """Return the keys that a command reads itself. `of_scripts`: also all that are given to a script."""
         args = original(args)
         definition = self._table.check(args)
         if isinstance(definition, ReplyError):
@@ -350,7 +373,7 @@ class TrackingTable(EffectReceiver):
         """Forget keys above the limits. Their clients are told, as if the keys had changed."""
         while self._to_forget and self._is_too_large:
             self._to_forget -= 1
-            self._tell_readers(next(iter(self._by_key)), [0])
+            self._tell_readers(next(iter(self._by_key)), 0)
         self._to_forget = 0
         self._forget_later(0)
 
@@ -360,14 +383,24 @@ class TrackingTable(EffectReceiver):
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
         """Tell clients which keys have changed."""
-        if any(effect.kind == DATABASE_CHANGED for effect in effects):
-            self.on_effects_missed()
-            return
         changed: dict[bytes, list[int]] = {}
+        flushed = -1  # The revision of the last command that has changed whole databases.
         for effect in effects:
-            changed.setdefault(effect.key, []).append(effect.revision)
-        self._note_missed(changed)
-        self._tell_all(changed)
+            key, revision = effect.key, effect.revision
+            self._moment = revision, self._moment[1] + 1 if revision == self._moment[0] else 0
+            if effect.kind != DATABASE_CHANGED:
+                if key in self._ahead:
+                    self._enter(key, self._moment)
+                self._tell_readers(key, revision)
+                changed.setdefault(key, []).append(revision)
+            elif revision != flushed:
+                flushed = revision
+                for each in list(self._ahead):
+                    self._enter(each, self._moment)
+                self.on_effects_missed()
+        if changed:
+            self._note_missed(changed)
+            self._broadcast(changed)
 
     def on_effects_missed(self) -> None:
         """Tell all clients that any key may have changed."""
@@ -386,10 +419,8 @@ class TrackingTable(EffectReceiver):
             if keys is None or len(tracking.missed) > MISSED_MAX:
                 tracking.missed = None
 
-    def _tell_all(self, changed: dict[bytes, list[int]]) -> None:
-        """Tell the clients of changed keys. Each key comes with the revisions of its changes."""
-        for key, revisions in changed.items():
-            self._tell_readers(key, revisions)
+    def _broadcast(self, changed: dict[bytes, list[int]]) -> None:
+        """Tell the clients with prefixes. Each key comes with the revisions of its changes."""
         oldest = min([revisions[0] for revisions in changed.values()])
         for prefix, keys in self._with_prefixes(changed):
             encoded: dict[int, bytes] = {}
@@ -412,7 +443,7 @@ class TrackingTable(EffectReceiver):
                     found.setdefault(key[:length], []).append(key)
         return sorted(found.items())
 
-    def _tell_readers(self, key: bytes, revisions: list[int]) -> None:
+    def _tell_readers(self, key: bytes, revision: int) -> None:
         """Tell the clients that have read a key, and forget it."""
         readers = self._by_key.pop(key, None)
         if readers is None:
@@ -420,14 +451,12 @@ class TrackingTable(EffectReceiver):
         self._keys_bytes -= len(key)
         self._readers_total -= len(readers)
         encoded: dict[int, bytes] = {}
-        for client_id, seen in readers.items():
+        for client_id in readers:
             client = self._find_client(client_id)
             if client is None or client.tracking is None or client.tracking.broadcast:
                 continue
-            if not _are_own(client.tracking, revisions):
+            if not _are_own(client.tracking, [revision]):
                 self._tell(client, [key], encoded)
-            elif revisions[-1] < seen:  # The client has read the key after its own change.
-                self._remember(client_id, [key], seen)
 
     def _tell(
         self, client: Client, keys: list[bytes] | None, encoded: dict[int, bytes] | None = None
@@ -459,11 +488,11 @@ class TrackingTable(EffectReceiver):
 
 
 def _is_still_chosen(tracking: Tracking, outcome: object) -> bool:
-    """Tell whether CLIENT CACHING YES outlasts a command, because that runs again after a move.
+    """Tell whether CLIENT CACHING outlasts a command, because that runs again: in the log, or after a move.
 
-    If it fails instead, one command too many is tracked. CLIENT CACHING NO must not last for that reason.
+    If a held one fails instead, one command too many is tracked. So CLIENT CACHING NO must not outlast it.
     """
-    return tracking.opt_in and isinstance(outcome, Held)
+    return isinstance(outcome, NeedsLog) or (tracking.opt_in and isinstance(outcome, Held))
 
 
 def _prefixes_of(tracking: Tracking | None) -> Iterable[bytes]:

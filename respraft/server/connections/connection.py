@@ -479,9 +479,11 @@ class ClientConnection(ClientSocket):
         pending = Submitted(bundle, count, self.user, sent, ask)
         refusal = self._propose(bundle)
         if refusal is not None:
+            if self.tracking is not None:
+                self.tracking.caching = False
             return self._server.refusal_error(refusal)
         self._pending = pending
-        if self.tracking is not None:
+        if self.tracking is not None and (ask is None or self.last_local != b"WATCH"):
             self._server.tracking.submitted(self, bundle)
         self._scheduler.submitted(count)
         return None
@@ -564,6 +566,8 @@ class ClientConnection(ClientSocket):
             return None
         if self._may_wait and is_refusal(reply):
             return self._hang_up()
+        if self.tracking is not None and self.last_local == b"EXEC":  # It may have ended without a bundle.
+            self.tracking.caching = False
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
 
     def _await(self, reply: Deferred, pending: Awaited | HeldBack) -> None:

@@ -105,7 +105,7 @@ def test_the_reply_says_that_keys_were_read_only_while_clients_track(machine: Ke
     machine.want_effects(KEY_READS)
     outcome = keep(machine, command).reply
     assert isinstance(outcome, Observed)
-    assert (outcome.reply, outcome.observations.keys) == (0, {b"k": None})
+    assert (outcome.reply, outcome.observations.keys) == (0, {b"k": (0, 0)})
 
 
 def test_the_first_try_leaves_no_trace(machine: KeyspaceMachine, caplog: pytest.LogCaptureFixture) -> None:
