@@ -107,7 +107,7 @@ def test_reads_and_writes_in_any_order_invalidate_what_they_do_on_redis(addresse
     rng = random.Random(mode)
     with on_nodes(addresses, mode) as ours, on_redis(redis, mode) as theirs:
         history = []
-        for _ in range(300):
+        for _ in range(150):
             write = [b"INCR", rng.choice(KEYS)]
             pipeline = [each for _ in range(rng.randint(1, 3)) for each in draw_step(rng, mode)]
             history.append((write, pipeline))

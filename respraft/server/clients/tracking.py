@@ -38,6 +38,8 @@ from respraft.server.runtime.effect_queue import EffectQueue
 CHANNEL: Final = b"__redis__:invalidate"
 """In RESP2 another connection gets the invalidations, as messages of this channel."""
 
+CACHING: Final = b"CLIENT|CACHING"
+
 PREFIXES_MAX: Final = 500
 """Prefixes that a client can have."""
 
@@ -77,6 +79,7 @@ class Tracking:
         "broken",
         "bundle",
         "caching",
+        "chosen",
         "missed",
         "no_loop",
         "opt_in",
@@ -102,6 +105,8 @@ class Tracking:
         """The client does not want to hear of its own changes."""
         self.bundle: Bundle | None = None
         """The commands under way."""
+        self.chosen: Sequence[int] = ()
+        """The positions of those behind the first that follow CLIENT CACHING."""
         self.missed: set[int] | None = set()
         """Hashes of the keys that have changed during its long read. None: any key may have changed."""
         self.own: deque[range] = deque(maxlen=OWN_BUNDLES)
@@ -219,11 +224,11 @@ class TrackingTable(EffectReceiver):
                 if not self._lengths[len(prefix)]:
                     del self._lengths[len(prefix)]
 
-    def submitted(self, client: Client, bundle: Bundle) -> None:
-        """Note which commands of a client are under way."""
+    def submitted(self, client: Client, bundle: Bundle, chosen: Sequence[int] = ()) -> None:
+        """Note which commands of a client are under way. See `Tracking.chosen`."""
         tracking = client.tracking
         assert tracking is not None, "the caller has checked this"
-        tracking.bundle = bundle if bundle.count else None
+        tracking.bundle, tracking.chosen = bundle if bundle.count else None, chosen
 
     def runs_local(self, client: Client, definition: Definition | ReplyError, args: Args) -> None:
         """Note that a client runs a local command, a refused one, or one that may wait for a key."""
@@ -306,8 +311,9 @@ class TrackingTable(EffectReceiver):
         for place, (before, args) in enumerate(bundle.reads):
             commands.insert(before + place, (args, before))
         reads: list[tuple[_Moment, bytes]] = []
+        chosen = {0, *tracking.chosen} if caching else set(tracking.chosen)
         for place in range(len(bundle.replies), len(answer.replies)):
-            if (caching and not place) != tracking.opt_in:
+            if (place in chosen) != tracking.opt_in:
                 continue
             (args, before), outcome = commands[place - len(bundle.replies)], answer.replies[place]
             reads += [((revision + before, 0), key) for key in self._keys_read(args)]
@@ -485,6 +491,14 @@ class TrackingTable(EffectReceiver):
                 if encoded is not None:
                     encoded[protocol] = data
             receiver.push(data)
+
+
+def is_choice(tracking: Tracking | None, definition: Definition | ReplyError, args: Args) -> bool:
+    """Tell whether a command is a CLIENT CACHING that succeeds."""
+    if tracking is None or isinstance(definition, ReplyError) or definition.name != CACHING:
+        return False
+    word = args[2].upper()
+    return (tracking.opt_in and word == b"YES") or (tracking.opt_out and word == b"NO")
 
 
 def _is_still_chosen(tracking: Tracking, outcome: object) -> bool:

@@ -5,8 +5,8 @@
 
 **Order.** A client has at most one bundle in flight. Its later commands wait in the queue. So replies leave
 in the order of the commands. A bundle ends before a local command, because that may change the connection
-(SELECT, HELLO) or return facts about it. PING and ECHO are part of bundles. An answer without exactly one
-reply for each command closes the connection. `pending.py` lists what a connection can wait for.
+(SELECT, HELLO) or return facts about it. PING, ECHO and CLIENT CACHING are part of bundles. An answer without
+exactly one reply for each command closes the connection. `pending.py` lists what a connection can wait for.
 
 **Distance.** If the nodes are apart, reads in the queue reserve their barrier when they arrive
 (`replica/reservations.py`). So they do not wait for the round trip of the bundle in front of them.
@@ -484,7 +484,8 @@ class ClientConnection(ClientSocket):
             return self._server.refusal_error(refusal)
         self._pending = pending
         if self.tracking is not None and (ask is None or self.last_local != b"WATCH"):
-            self._server.tracking.submitted(self, bundle)
+            chosen = [each.position for each in self._queue.announced if each.is_chosen]
+            self._server.tracking.submitted(self, bundle, chosen)
         self._scheduler.submitted(count)
         return None
 

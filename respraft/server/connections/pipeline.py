@@ -12,6 +12,7 @@ size of earlier replies.
 Commands after MULTI go to a `Transaction` (`clients/multi.py`). If its EXEC is already here, as from a
 pipeline, it becomes one command of a bundle at once, and the client gets the replies to MULTI and to the
 queued commands with that to EXEC. A transaction of one write becomes that write, which has the same effect.
+In the same way, CLIENT CACHING within a bundle joins the command that it concerns.
 
 No read of a proxied connection may run again after a later write. So short reads in front of a write become
 writes of the bundle, whose replies are stored. Behind other reads, the bundle ends at the next write.
@@ -42,6 +43,7 @@ from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import QUEUED, Reply, append_all
 from respraft.resp.requests import RequestParser
 from respraft.server.clients.multi import AT_ONCE, Transaction
+from respraft.server.clients.tracking import CACHING, is_choice
 from respraft.server.commands.views import ClientView
 
 PIECE_BYTES: Final = 16 << 10
@@ -70,47 +72,48 @@ BUNDLE_REPLY_BYTES: Final = 1 << 20
 SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
 """Commands that may write or not."""
 
-_MULTI: Final = b"+OK\r\n"
+_OK: Final = b"+OK\r\n"
 _QUEUED: Final = b"+QUEUED\r\n"
 _ONE_REPLY: Final = b"*1\r\n"
 """What is in front of the only reply of a transaction."""
 
 
 @dataclass(slots=True)
-class WholeTransaction:
-    """A transaction that is one command of a bundle."""
+class Joined:
+    """Several commands that are one in a bundle: a transaction, or CLIENT CACHING and what it concerns."""
 
     position: int
     """In the bundle."""
     sent: list[Command]
-    """From MULTI to EXEC, as the client sent them."""
+    """As the client sent them."""
+    answered: bytes
+    """The replies to all but the last."""
+    is_chosen: bool
+    """The first is CLIENT CACHING."""
     single: bool
     """The bundle has its only command, and no transaction around it, because the effect is equal."""
 
 
-def encode_with(
-    transactions: Sequence[WholeTransaction], replies: Sequence[Reply], ran: int, protocol: int
-) -> bytes:
+def encode_with(joined: Sequence[Joined], replies: Sequence[Reply], ran: int, protocol: int) -> bytes:
     """Return the bytes of the replies to a bundle.
 
     Args:
-        transactions: Those in the bundle, in order.
-        replies: To the commands of the bundle. Transactions behind the last reply will be submitted again.
+        joined: Those in the bundle, in order.
+        replies: To the commands of the bundle. Those behind the last reply will be submitted again.
         ran: So many replies are of commands that have run. The others are refusals.
         protocol: RESP2 or RESP3.
     """
     parts: list[bytes] = []
     start = 0
-    for transaction in transactions:
-        position = transaction.position
+    for each in joined:
+        position = each.position
         if position >= len(replies):
             break
         append_all(parts, replies[start:position], protocol)
-        parts.append(_MULTI)
-        parts.append(_QUEUED * (len(transaction.sent) - 2))
+        parts.append(each.answered)
         reply = replies[position]
         is_refused = isinstance(reply, Held) or (isinstance(reply, ReplyError) and reply.code == MOVED)
-        if transaction.single and position < ran and not is_refused:
+        if each.single and position < ran and not is_refused:
             parts.append(_ONE_REPLY)
         start = position
     append_all(parts, replies[start:], protocol)
@@ -144,8 +147,8 @@ class RequestQueue:
         """Size of the parsed requests that are not part of a bundle yet."""
         self.transaction: Transaction | None = None
         """The commands since MULTI."""
-        self.announced: list[WholeTransaction] = []
-        """The transactions in the last bundle."""
+        self.announced: list[Joined] = []
+        """Those in the last bundle."""
         self.check: Callable[[Command], Definition | ReplyError] = table.check
         """Returns the definition of a command, or the error that refuses it. `LoginCheck.check` until the
         client has logged in."""
@@ -380,6 +383,7 @@ class RequestQueue:
         reads: list[tuple[int, Command]] = []
         position = start
         tries = False
+        choice = 0  # The position of a CLIENT CACHING that has not joined the next command yet.
         while position < end:
             args = queue[position]
             definition = check(args)
@@ -395,6 +399,10 @@ class RequestQueue:
                 is_multi = not isinstance(definition, ReplyError) and definition.name == b"MULTI"
                 whole = self._whole_transaction(client, position) if is_multi and not alone else None
                 if whole is None:
+                    if position > start and not choice and is_choice(client.tracking, definition, args):
+                        choice, position = position, position + 1
+                        end = min(len(queue), end + 1)
+                        continue
                     if position > start:
                         break
                     if isinstance(definition, ReplyError):
@@ -405,6 +413,8 @@ class RequestQueue:
                 args = self._announce(whole, user, position, len(writes) + len(reads))
                 is_write = whole.writes
                 position += whole.count + 1
+                if not is_write:  # It counts as one, so that `adapt` lets such bundles grow.
+                    end = min(len(queue), start + self._bundle_commands_max, end + whole.count + 1)
             elif definition.kind is Kind.ANYWHERE and position == start:
                 return definition, 1
             else:
@@ -420,6 +430,10 @@ class RequestQueue:
             else:
                 reads.append((len(writes), args))
             position += 1
+            if choice:
+                self._choose(queue[choice:position], len(writes) + len(reads) - 1)
+                choice = 0
+        position = choice or position
         size = self._take_bytes(start, position)
         stale = client.stale_reads and not tries
         bundle = Bundle(client, client.database, writes, reads, size, stale=stale)
@@ -495,8 +509,14 @@ class RequestQueue:
         if single:
             self._meter.of(TRANSACTION).untimed += 1
         sent = self.commands[start : start + len(commands) + 2]
-        self.announced.append(WholeTransaction(position, sent, single))
+        self.announced.append(Joined(position, sent, _OK + _QUEUED * len(commands), False, single))
         return commands[0] if single else encode_transaction(commands, transaction.databases)
+
+    def _choose(self, sent: list[Command], position: int) -> None:
+        """Join CLIENT CACHING and the command or transaction behind it, which has `position` in its bundle."""
+        self._meter.of(CACHING).untimed += 1
+        plain = self.announced.pop() if len(sent) > 2 else Joined(position, sent, b"", False, False)
+        self.announced.append(Joined(position, sent, _OK + plain.answered, True, plain.single))
 
     def _take_bytes(self, start: int, end: int) -> int:
         """Return the size of the commands from `start` to `end`, and subtract it from `bytes`."""

@@ -183,6 +183,8 @@ class Resumption:
         elif name == b"MULTI":
             self._queued = []
             self._replies.append(OK)
+        elif name == b"CLIENT":  # CACHING is the only one that joins a bundle.
+            self._replies.append(OK)
         else:
             self._replies.append(self._next(self._queued or [args]))
             self._queued = None

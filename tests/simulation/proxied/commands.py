@@ -383,7 +383,8 @@ class Commands:
         *choice, read = self._cached_read(rng.choice(missing or CACHED))
         way = rng.randrange(4)
         if way == 0:
-            return [*choice, *self._multi([read, self._ordered()][: rng.randint(1, 2)])]
+            before = [self._ordered()] if choice else []  # So CLIENT CACHING lies within a record.
+            return [*before, *choice, *self._multi([read, self._ordered()][: rng.randint(1, 2)])]
         if way == 1:
             return [self._ordered(), *choice, read, self._ordered()]
         if way == 2 and b"OPTOUT" in self.tracking:

@@ -862,6 +862,47 @@ def test_a_reply_does_not_wait_for_invalidations_that_go_to_another_connection(p
     assert peer.take() == b"+OK\r\n"
 
 
+def opt_in(peer):
+    tracking = peer.connection.tracking = Tracking()
+    tracking.opt_in, tracking.redirect = True, 2
+    return tracking
+
+
+def test_client_caching_does_not_end_a_bundle(peer):
+    tracking, choice = opt_in(peer), "CLIENT CACHING yes"
+    peer.send("GET a", choice, "GET b", "GET c", choice, "MULTI", "GET d", "EXEC", choice, "INFO")
+    assert tracking.chosen == [1, 3]
+    peer.answer(1, 2, 3, [4])
+    assert len(peer.owner.bundles) == 1
+    local = b"$18\r\nCLIENT CACHING yes\r\n$4\r\nINFO\r\n"
+    assert peer.take() == b":1\r\n+OK\r\n:2\r\n:3\r\n+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:4\r\n" + local
+
+
+@pytest.mark.parametrize("word", ["no", "perhaps"])
+def test_client_caching_that_fails_joins_no_bundle(peer, word):
+    opt_in(peer)
+    peer.send("GET a", f"CLIENT CACHING {word}", "GET b")
+    assert peer.owner.bundles == [([], [(0, [b"GET", b"a"])])]
+
+
+def test_a_read_that_did_not_fit_into_its_turn_is_still_chosen(peer):
+    tracking = opt_in(peer)
+    peer.send("GET a", "GET b", "CLIENT CACHING yes", "GET c")
+    peer.connection.answer(Answer(peer.connection, 1, [1], unrun=[[b"GET", b"b"], [b"GET", b"c"]]))
+    assert tracking.chosen == [1]
+    peer.answer(2, 3)
+    assert peer.take() == b":1\r\n:2\r\n+OK\r\n:3\r\n"
+
+
+def test_the_cached_reads_of_rueidis_need_few_bundles(peer):
+    opt_in(peer)
+    peer.send(*["CLIENT CACHING YES", "MULTI", "PTTL k", "GET k", "EXEC"] * 200)
+    while peer.connection.in_flight:
+        peer.answer(*[[-2, None]] * len(peer.owner.bundles[-1][1]))
+        peer.owner.next_pass()
+    assert [len(reads) for _, reads in peer.owner.bundles] == [32, 64, 104]
+
+
 def test_the_socket_of_a_blocked_client_is_read_so_that_its_end_is_noticed(peer: Peer) -> None:
     peer.send("RAFT.LEADER")
     line = "ECHO " + "x" * 993
