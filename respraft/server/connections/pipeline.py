@@ -513,7 +513,7 @@ class RequestQueue:
         return commands[0] if single else encode_transaction(commands, transaction.databases)
 
     def _choose(self, sent: list[Command], position: int) -> None:
-        """Join CLIENT CACHING and the command or transaction behind it, which has `position` in its bundle."""
+        """Join CLIENT CACHING and the next command or transaction, which has `position` in its bundle."""
         self._meter.of(CACHING).untimed += 1
         plain = self.announced.pop() if len(sent) > 2 else Joined(position, sent, b"", False, False)
         self.announced.append(Joined(position, sent, _OK + plain.answered, True, plain.single))
