@@ -150,6 +150,7 @@ MODULES: Final = (
     "respraft/replica/applier.py",
     "respraft/replica/batch.py",
     "respraft/replica/bundle.py",
+    "respraft/replica/catch_up.py",
     "respraft/replica/columns.py",
     "respraft/replica/compaction.py",
     "respraft/replica/fingerprints.py",

@@ -273,7 +273,8 @@ class ClientConfig:
     max_stale_ms: int = limit(5000, 0, _DAY_MS)
     """Maximum staleness of the reads of a connection after READONLY. Such reads do not ask the leader, so
     they work even if there is none. If the node's data is older, they wait like other reads. READONLY has no
-    effect on a leader, nor on a connection that was open while its node led. 0: it never has an effect.
+    effect on a leader, nor on a connection that was open while its node led. 0: it never has an effect. A
+    healthy follower is about as fresh as a replica of Redis.
     """
 
     bulk_bytes_max: int = limit(64 * MIB, 1, 64 * MIB)

@@ -41,6 +41,8 @@ class Leader:
             raft: Limits the time of a leadership transfer, and the bytes that wait for the disk.
         """
         self.transfer = LeaderTransfer(raft)
+        self.followers_with_readers: list[NodeId] = []
+        """They serve stale reads, so they get each entry and each commit at once."""
         self._raft = raft
         self._core = core
         self._applier = applier

@@ -17,7 +17,7 @@ linearizable.
 * Reads that wait behind other commands of their client *reserve* a request when they arrive
   (`reservations.py`). Their bundle later joins that request, or runs at once if it has passed.
 
-A *stale* read (READONLY) runs at once if the state is recent enough: if the request of the last passed
+A *stale* read (READONLY) needs no barrier if the state is recent enough: if the request of the last passed
 barrier was sent at most `max_stale_ms` ago. Then the state contains every write that was acknowledged before
 that request. Otherwise the read waits for a barrier like other reads. While stale reads arrive, a barrier is
 requested whenever half of `max_stale_ms` has passed."""
@@ -111,9 +111,12 @@ class ReadBarrier:
         bundles, self._stale = self._stale, []
         if not bundles:
             return []
-        age_ms = now_ms - self.fresh_ms
-        self._refresh = age_ms > self._client.max_stale_ms / 2
-        if age_ms <= self._client.max_stale_ms:
+        self._refresh = now_ms - self.fresh_ms > self._client.max_stale_ms / 2
+        return self.if_fresh(bundles, now_ms)
+
+    def if_fresh(self, bundles: list[Bundle], now_ms: float) -> list[Bundle]:
+        """Do the same for stale reads that were taken earlier."""
+        if now_ms - self.fresh_ms <= self._client.max_stale_ms:
             return bundles
         for bundle in bundles:
             bundle.stale = False

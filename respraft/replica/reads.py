@@ -19,6 +19,7 @@ from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.bundle import Bundle, Client
+from respraft.replica.catch_up import CatchUp
 from respraft.replica.long_reads import LongReads
 from respraft.replica.lookahead import ColdReads
 from respraft.replica.read_barrier import ReadBarrier
@@ -70,6 +71,7 @@ class Reads:
         self._stale: list[Bundle] = []  # Run at the end of this turn.
         self._left: list[Bundle] = []  # Were too much work for the last turn.
         self._cold, self._cold_stale = ColdReads(machine), ColdReads(machine)
+        self._catch_up = CatchUp()
         self._oldest_first = True  # In the next turn.
         self._leads = False  # In the last turn.
         self._led_ms = -math.inf  # The last turn in which this node led, or stopped leading.
@@ -78,6 +80,11 @@ class Reads:
     def is_fetching(self) -> bool:
         """Whether reads wait for their rows."""
         return bool(self._cold.waiting) or bool(self._cold_stale.waiting)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether reads wait for their rows, or stale ones for a commit."""
+        return self.is_fetching or bool(self._catch_up.waiting)
 
     def follows_since(self, since_ms: float) -> bool:
         """Tell whether this node has not led since a monotonic time.
@@ -125,12 +132,17 @@ class Reads:
     def refuse_left(self, reason: Refusal) -> list[Answer]:
         """Refuse the reads that wait for the next turn."""
         left, self._left, self.again = self._left, [], False
+        left += self._catch_up.take_all()
         return refuse(left + self._cold.take_all() + self._cold_stale.take_all(), reason)
 
     def answer(self, index: Index, now_ms: float) -> list[Answer]:
         """Run the reads whose barrier is at or before `index`, as many as fit into one turn."""
         self._now_ms = now_ms
         answers = self._answer_due(self._cold.exchange(self._barrier.due(index, now_ms), now_ms))
+        if self._stale or self._catch_up.waiting:
+            heard = max(self._core.commit_index, self._core.leaders_index)
+            due = self._catch_up.exchange(self._stale, heard, index, self._barrier.passed, now_ms)
+            self._stale = self._barrier.if_fresh(due, now_ms)
         if self._stale or self._cold_stale.waiting:
             stale, self._stale = self._cold_stale.exchange(self._stale, now_ms), []
             if stale:
@@ -153,10 +165,12 @@ class Reads:
         return self._share(bundles, replies)
 
     def _answer_stale(self, bundles: list[Bundle]) -> list[Answer]:
-        """Run stale reads at the time of the last applied entry."""
+        """Run stale reads. If a key has expired since the last applied entry, they use the time of that."""
         self._counters.reads_stale += sum([bundle.count for bundle in bundles])
         log_time_ms = self._applier.log_time_ms
-        replies = self._read(bundles, log_time_ms, log_time_ms)
+        replies = self._read(bundles, log_time_ms, max(log_time_ms, self._core.clock.now_ms()))
+        if replies is None:
+            replies = self._read(bundles, log_time_ms, log_time_ms)
         assert replies is not None, "at the log's time, reads need no log entry"
         return self._share(bundles, replies)
 

@@ -291,7 +291,7 @@ class Replica:
             or self._barrier.is_waiting
             or self.readiness.is_trying
             or self.long_reads.is_waiting
-            or self._reads.is_fetching
+            or self._reads.is_waiting
             or self.level_wait.active
             or self.suspects.is_active
             or self.health.waited_ms
@@ -581,6 +581,8 @@ class Replica:
         applies = self._machine.takes_more() and not self.snapshots.state_is_wrong and not is_gated
         applies = applies and not is_suspect and self.membership.lets_apply()
         applies = self._cold_entries.advance(self._now_ms) and applies
+        for follower in self.leading.followers_with_readers:
+            core.expect_commit(follower, core.last_index)
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
         self._lookahead.show(ready.write)
         if ready.write is not None:

@@ -215,6 +215,7 @@ class Server:
             send=self.bus.sender(Topic.COMMIT_HINTS),
             other_leader=lambda: NOBODY if self.replica.leading.active else self.replica.leader,
             report_commit=self._report_commit,
+            report_all=self._report_all_commits,
         )
         self.bus.receive(Topic.COMMIT_HINTS, self._commit_hints)
 
@@ -561,6 +562,8 @@ class Server:
             self.config.client.max_stale_ms and self.replica.follows_since(commands.client.created_ms)
         ):
             commands.stale = False
+        if commands.stale and not commands.writes and self._commit_hints.note_stale_read():
+            commands.barrier = self.reserve_barrier()
         refusal = self._driver.submit(commands)
         if refusal is None:
             self.blocked.queues.submitted(commands)
@@ -727,6 +730,9 @@ class Server:
     def _report_commit(self, follower: NodeId) -> None:
         self._driver.wake()
         self.replica.leading.report_commit(follower)
+
+    def _report_all_commits(self, followers: list[NodeId]) -> None:
+        self.replica.leading.followers_with_readers = followers
 
     def _long_commands(self) -> list[LongWriteStatus | LongReadStatus]:
         write = self.replica.gate.status(self.now_ms)

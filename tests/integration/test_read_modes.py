@@ -1,5 +1,6 @@
 """Reads under a lease, and reads that may be a little old, on real processes."""
 
+import itertools
 import re
 from typing import Final
 
@@ -59,6 +60,24 @@ def test_a_node_that_is_left_alone_serves_clients_that_accept_stale_reads(
             new.get("k")
         for each in others:
             cluster.resume(each)
+
+
+def test_readonly_on_a_healthy_follower_nearly_always_finds_the_last_write(steady_cluster):
+    cluster = steady_cluster
+    writer = cluster.client(cluster.leader())
+    readers = [cluster.client(each, single_connection_client=True) for each in cluster.followers()]
+    for each in readers:
+        each.execute_command("READONLY")
+    numbers = itertools.count()
+
+    def finds_its_write():
+        writer.set("k", number := next(numbers))
+        return all(each.get("k") == b"%d" % number for each in readers)
+
+    # A disk that stalls makes a follower lag, so a busy host may need several rounds.
+    eventually(lambda: all(finds_its_write() for _ in range(200)), what="200 fresh reads in a row")
+    for each in (writer, *readers):
+        each.close()
 
 
 def stale_reads(cluster: Cluster, node_id: int, client: redis.Redis) -> int:

@@ -545,6 +545,8 @@ class SimulatedNode:
                 self.is_in_turn = False
 
         self.replica.finish_turn = watched_turn
+        if self.world.faults.stale:  # Some followers have told this node of their readers.
+            self.replica.leading.followers_with_readers = list(range(1, self.lives))
         self._loop = self.loop_type(self)
         self.room = Room(self, self._loop)
         self.space = Space(self, self._loop)

@@ -6,6 +6,7 @@ from respraft.engine.long import sliced_reads
 from respraft.raft.message import ReadIndexRequest
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
+from respraft.replica.catch_up import WAIT_MS_MAX
 from respraft.resp.replies import EncodedParts
 from tests.unit.replica.cluster import Cluster, Node
 
@@ -123,7 +124,7 @@ def test_a_lost_request_for_this_barrier_is_repeated() -> None:
     assert follower.replies(late) == [b"old"], "it was fresh again"
 
 
-def test_a_stale_read_uses_the_time_of_the_last_applied_entry() -> None:
+def test_a_stale_read_of_an_expired_key_uses_the_time_of_the_last_applied_entry() -> None:
     """A later time would need a leader."""
     cluster, follower = fresh_cluster()
     cluster.ask(follower.id, "SET k v PX 100")
@@ -170,3 +171,51 @@ def test_a_stale_read_that_needs_several_turns_needs_no_leader(monkeypatch: pyte
     behind = ask_stale(cluster, follower, "SCARD set")
     assert follower.replies(behind) == [600]
     assert [type(reply) for reply in follower.replies(long)] == [EncodedParts]
+
+
+def test_the_ttl_of_a_stale_read_falls_while_nobody_writes():
+    cluster, follower = fresh_cluster()
+    cluster.ask(follower.id, "SET k v EX 100")
+    cluster.advance(2_000)
+    assert follower.replies(ask_stale(cluster, follower, "TTL k")) == [98]
+
+
+@pytest.mark.parametrize("writer", [1, 2, 3])
+def test_followers_with_readers_have_each_write_without_a_tick(writer):
+    cluster = Cluster()
+    followers = cluster.followers()
+    cluster.leader().replica.leading.followers_with_readers = [each.id for each in followers]
+    for each in followers:
+        cluster.ask(each.id, "GET k")
+    for number in range(5):
+        cluster.ask(writer, f"SET k {number}")
+        for each in followers:
+            assert each.replies(ask_stale(cluster, each, "GET k")) == [b"%d" % number]
+    assert [each.replica.counters.reads_stale for each in followers] == [5, 5]
+
+
+def behind_its_disk():
+    """Return a cluster, and a follower that knows of a commit which it has not written."""
+    cluster, follower = fresh_cluster()
+    cluster.leader().replica.leading.followers_with_readers = [each.id for each in cluster.followers()]
+    follower.disk_held = True
+    cluster.ask(cluster.leader_id(), "SET k new")
+    return cluster, follower
+
+
+def test_a_stale_read_waits_for_the_disk_but_needs_no_leader():
+    cluster, follower = behind_its_disk()
+    cut_off(cluster, follower)
+    client = ask_stale(cluster, follower, "GET k")
+    assert follower.replies(client) == []
+    follower.disk_held = False
+    cluster.settle()
+    assert follower.replies(client) == [b"new"]
+
+
+def test_a_slow_disk_delays_only_the_first_stale_read():
+    cluster, follower = behind_its_disk()
+    client = ask_stale(cluster, follower, "GET k")
+    cluster.advance(WAIT_MS_MAX + 10)
+    assert follower.replies(client) == [b"old"]
+    assert follower.replies(ask_stale(cluster, follower, "GET k")) == [b"old"]

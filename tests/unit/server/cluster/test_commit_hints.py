@@ -5,7 +5,7 @@ import pytest
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import LIST_EVENT, STRING_EVENT
 from respraft.raft.message import NOBODY, NodeId
-from respraft.server.cluster.commit_hints import CommitHints
+from respraft.server.cluster.commit_hints import READERS_TICKS, CommitHints
 from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.runtime.test_effect_queue import Listener
 
@@ -15,6 +15,7 @@ class Nodes:
 
     def __init__(self) -> None:
         self.notices = 0
+        self.with_readers = {}
         self.reported: list[NodeId] = []
         self.effects: dict[NodeId, EffectQueue] = {}
         self.leader, self.follower = self._make(1, NOBODY), self._make(2, 1)
@@ -32,7 +33,11 @@ class Nodes:
             want=lambda _kinds: None, call_soon=lambda call: call(), on_awaited=hint
         )
         hints = CommitHints(
-            self.effects[node_id], send=tell, other_leader=lambda: leader, report_commit=self.reported.append
+            self.effects[node_id],
+            send=tell,
+            other_leader=lambda: leader,
+            report_commit=self.reported.append,
+            report_all=lambda followers: self.with_readers.update({node_id: followers}),
         )
         return hints
 
@@ -78,3 +83,15 @@ def test_a_hint_lasts_as_long_as_clients_wait(kinds: int) -> None:
 def test_a_bus_message_that_makes_no_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="1 bytes instead of 4"):
         Nodes().leader.on_bus_message(2, b"x")
+
+
+def test_a_follower_gets_all_commits_until_a_while_after_its_last_stale_read():
+    nodes = Nodes()
+    assert [nodes.follower.note_stale_read() for _ in range(2)] == [True, False]
+    for _ in range(READERS_TICKS):
+        assert nodes.with_readers[1] == [2]
+        nodes.tick()
+    for _ in range(3):
+        nodes.tick()
+    assert nodes.with_readers[1] == []
+    assert nodes.follower.note_stale_read()
