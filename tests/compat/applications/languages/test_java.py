@@ -1,0 +1,63 @@
+"""Jedis, Lettuce, Redisson and Spring Boot. `java/pom.xml` pins their versions."""
+
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.compat.applications.languages import java, scenarios
+from tests.compat.applications.languages.scenarios import ROUTES, Program, Record
+from tests.compat.applications.trial import Trial
+from tests.integration.proxy.harness import addresses_of
+
+pytestmark = java.NEEDS_JAVA
+
+WORKLOADS: Final = {
+    "jedis": ("writes", "messages", "caches"),
+    "lettuce": ("writes", "messages"),
+    "redisson": ("writes", "messages", "locks", "caches"),
+    "spring": ("writes", "messages", "locks", "caches", "sessions"),
+}
+
+MASTER_REPLICA: Final = "lettuce-master-replica"
+
+
+def _program(library: str, directory: Path) -> Program:
+    command = java.program("Workloads", directory)
+    if library == MASTER_REPLICA:
+        return Program(library, command, WORKLOADS["lettuce"], needs_sentinel_ports=True)
+    return Program(library, command, WORKLOADS[library])
+
+
+@pytest.mark.parametrize(
+    ("library", "route"),
+    [
+        *((library, route) for library in WORKLOADS for route in ROUTES),
+        ("redisson", "replicated"),
+        (MASTER_REPLICA, "sentinel"),
+    ],
+)
+def test_a_library_works_on_a_healthy_cluster(
+    library: str, route: str, tmp_path: Path, record_property: Record
+) -> None:
+    scenarios.on_a_healthy_cluster([_program(library, tmp_path)], route, tmp_path, record_property)
+
+
+@pytest.mark.parametrize("library", WORKLOADS)
+def test_the_proxy_hides_kills_hangs_and_restarts(
+    library: str, tmp_path: Path, record_property: Record
+) -> None:
+    scenarios.through_faults_behind_the_proxy([_program(library, tmp_path)], tmp_path, record_property)
+
+
+@pytest.mark.parametrize("library", [*WORKLOADS, MASTER_REPLICA])
+def test_transfers_and_restarts_double_no_write_in_sentinel_mode(
+    library: str, tmp_path: Path, record_property: Record
+) -> None:
+    scenarios.through_transfers_in_sentinel_mode([_program(library, tmp_path)], tmp_path, record_property)
+
+
+@pytest.mark.parametrize("mode", ["cluster", "sentinel", "replicated"])
+def test_redisson_reads_its_own_writes(trial: Trial, tmp_path: Path, mode: str) -> None:
+    reads = trial.run(*java.program("OwnWrites", tmp_path), "redisson", mode, *addresses_of(trial.cluster))
+    assert reads == [str(number) for number in range(100)]
