@@ -1,14 +1,13 @@
 """The programs of examples/clients: how each driver reaches another node when its own dies.
 
-docs/clients.md says which packages the programs need. `test_nodejs.py` runs those for Node.js.
+docs/clients.md says which packages the programs need. `test_nodejs.py` runs those for Node.js, and
+`languages/` those for Java, Go and Rust.
 """
 
-import os
 import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 import pytest
 from glide_sync import GlideClient, GlideClientConfiguration, NodeAddress
@@ -17,8 +16,6 @@ from tests.compat.applications.counting import count_on
 from tests.compat.applications.trial import Trial
 from tests.integration.cluster import PATIENT, REPOSITORY, STEADY, Cluster, merged
 from tests.integration.ports import LOOPBACK
-
-LIBRARIES_OF_DEBIAN: Final = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
 
 
 def _python(source: str, _directory: Path) -> list[str]:
@@ -31,12 +28,6 @@ def _php(source: str, _directory: Path) -> list[str]:
 
 def _ruby(source: str, _directory: Path) -> list[str]:
     return ["ruby", source]
-
-
-def built_with_go(source: str, directory: Path) -> list[str]:
-    environment = {**os.environ, **LIBRARIES_OF_DEBIAN, "GOCACHE": str(directory / "cache")}
-    subprocess.run(["go", "build", "-o", directory / "program", source], check=True, env=environment)
-    return [str(directory / "program")]
 
 
 def _c(source: str, directory: Path) -> list[str]:
@@ -52,7 +43,6 @@ def _c(source: str, directory: Path) -> list[str]:
         pytest.param("phpredis.php", _php, marks=pytest.mark.requires_tool("php")),
         pytest.param("predis.php", _php, marks=pytest.mark.requires_tool("php")),
         pytest.param("redis_rb.rb", _ruby, marks=pytest.mark.requires_tool("ruby")),
-        pytest.param("go_redis.go", built_with_go, marks=pytest.mark.requires_tool("go")),
         pytest.param("hiredis.c", _c, marks=pytest.mark.requires_tool("gcc")),
     ],
 )

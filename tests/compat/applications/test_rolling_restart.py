@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.compat.applications.test_drivers import built_with_go
+from tests.compat.applications.languages import go
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK, free_ports
@@ -144,7 +144,7 @@ def test_no_driver_gets_more_errors_than_on_redis_cluster(tmp_path, node_path, m
     programs = {
         **dict.fromkeys(["redis-py", "glide"], (sys.executable, PROGRAMS / "count.py")),
         **dict.fromkeys(["ioredis", "node-redis"], ("node", PROGRAMS / "count.js")),
-        "go-redis": built_with_go(str(PROGRAMS / "count.go"), tmp_path),
+        "go-redis": (go.single_file(PROGRAMS / "count.go"),),
         "redis-rb": ("ruby", PROGRAMS / "count.rb"),
     }
     own, other = on_respraft(programs, tmp_path), on_redis(programs, tmp_path)

@@ -124,7 +124,7 @@ class Run:
         self.advance(steps)
 
     def restart_each_node(self, steps: int = 5) -> None:
-        """Begin with the leader, so that leadership moves at least twice."""
+        """Do a rolling restart. It begins with the leader, so that leadership moves at least twice."""
         for node_id in (self._cluster.leader(), *self._cluster.followers()):
             assert self._cluster.stop(node_id) == 0, f"node {node_id} did not stop cleanly"
             self._cluster.start(node_id)
