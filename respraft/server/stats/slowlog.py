@@ -44,7 +44,8 @@ class SlowCommand:
     time_s: int
     took_us: int
     args: list[bytes]
-    address: bytes = b""
+    address: bytes = b"?:0"
+    """Redis has this for a client without an address, too. Drivers split it."""
     name: bytes = b""
 
     def blame(self, client: Sender) -> None:
