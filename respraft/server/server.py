@@ -239,7 +239,7 @@ class Server:
             when_delivered=self.effects.when_delivered,
         )
         self._switch_master = SwitchMasterEvents(
-            self._loop, self.stats.raft_status, self.subscriptions.publish
+            self._loop, self.stats.raft_status, self.subscriptions.announce
         )
         self.change_feed = ChangeFeed(
             self.effects,

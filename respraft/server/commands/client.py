@@ -498,7 +498,8 @@ def tracking(server: ServerView, client: ClientView, args: Args) -> Reply:
     if switch != b"ON":
         raise syntax_error()
     _check_tracking(wanted, client.tracking)
-    server.tracking.begin(client, wanted)
+    if not client.at_sentinel:  # rueidis sends it there, too.
+        server.tracking.begin(client, wanted)
     return OK
 
 
@@ -562,7 +563,7 @@ def _parse_tracking(server: ServerView, args: Args) -> Tracking:
             if wanted.redirect:
                 raise ReplyError("ERR", "A client can only redirect to a single other client")
             wanted.redirect = parse_int64(args[at])
-            if wanted.redirect not in [each.id for each in server.clients]:
+            if wanted.redirect not in [each.id for each in server.clients if not each.at_sentinel]:
                 raise ReplyError("ERR", "The client ID you want redirect to does not exist")
             at += 1
         elif option == b"PREFIX" and at < len(args):

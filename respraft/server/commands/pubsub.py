@@ -170,12 +170,14 @@ def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names)
 
 def _subscribe_now(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
     kind = args[0].lower()
+    subscriptions = server.subscriptions
+    add = subscriptions.subscribe_at_sentinel if client.at_sentinel else subscriptions.subscribe
 
     def begin(wanted: Args) -> list[Reply]:
         replies: list[Reply] = []
         for name in wanted:
             try:
-                server.subscriptions.subscribe(client, names, name)
+                add(client, names, name)
             except ReplyError as error:
                 return [*replies, error.caught()]
             replies.append(Push([kind, name, server.subscriptions.count(client, names)]))

@@ -9,7 +9,7 @@ that has no other commands, and says so in ROLE, HELLO and INFO.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
 from functools import wraps
 from typing import Any, Final
@@ -17,7 +17,6 @@ from typing import Any, Final
 from respraft.config import parse_address
 from respraft.engine.catalog.definition import ADMIN, LOADING, STALE, Args, Definition, Function
 from respraft.engine.catalog.documentation import argument, help_reply, own_command
-from respraft.engine.effects import MESSAGE
 from respraft.resp.errors import ReplyError, unknown_command
 from respraft.resp.quoting import info_value
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
@@ -27,8 +26,6 @@ from respraft.server.stats.status import MemberStatus, NodeStatus
 
 MASTER_NAME: Final = b"mymaster"
 """The name that most clients are configured with. The cluster's id works as well."""
-
-CHANNEL: Final = b"+switch-master"
 
 LOOK_S: Final = 0.1
 """How often this node checks for a new leader while it has subscribers."""
@@ -272,7 +269,7 @@ class SwitchMasterEvents:
         self,
         loop: asyncio.AbstractEventLoop,
         status: Callable[[], NodeStatus],
-        publish: Callable[[Iterable[tuple[int, bytes, bytes]]], None],
+        publish: Callable[[list[bytes]], None],
     ) -> None:
         """Publish nothing before `start`.
 
@@ -305,5 +302,5 @@ class SwitchMasterEvents:
             if self._leader:
                 addresses = [f"{host} {port}" for host, port in map(parse_address, (self._leader, leader))]
                 text = " ".join(addresses).encode()
-                self._publish([(MESSAGE, CHANNEL, name + b" " + text) for name in names_of(status)])
+                self._publish([name + b" " + text for name in names_of(status)])
             self._leader = leader

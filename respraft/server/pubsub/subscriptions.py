@@ -7,6 +7,8 @@ A client gets all messages of a portion in one write, unless they are very long.
 
 A message is compared with the patterns of this node. If there are so many patterns that this takes long, the
 messages for patterns come later than those for channels, and other clients are served in between.
+
+A client of the Sentinel port gets only `announce`, and nobody counts its subscriptions.
 """
 
 from collections import defaultdict, deque
@@ -33,6 +35,9 @@ from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CH
 from respraft.server.runtime.bus import Send
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits, Subscriber
+
+SWITCH_MASTER: Final = b"+switch-master"
+"""The channel of Sentinel's only event."""
 
 NAMES_BYTES_MAX: Final = 64 << 20
 """Memory for the names that one client subscribes to. It is enough for 100,000 channels with short names."""
@@ -80,8 +85,8 @@ class Names:
         self.bytes = 0
         """The memory for the names of all clients."""
 
-    def add(self, client: Subscriber, name: bytes) -> None:
-        """Note a subscription.
+    def add(self, client: Subscriber, name: bytes, *, is_listed: bool = True) -> None:
+        """Note a subscription. Only a listed one is in `by_name`.
 
         Raises:
             ReplyError: The client has too many.
@@ -95,7 +100,8 @@ class Names:
             raise ReplyError("ERR", "this node has too many subscriptions. Connect to another node")
         self.bytes += len(name) + NAME_BYTES
         self.bytes_of[client] = size
-        self.by_name.setdefault(name, {})[client] = None
+        if is_listed:
+            self.by_name.setdefault(name, {})[client] = None
         self.by_client.setdefault(client, {})[name] = None
 
     def remove(self, client: Subscriber, name: bytes) -> None:
@@ -103,13 +109,15 @@ class Names:
         names = self.by_client.get(client)
         if names is None or name not in names:
             return
-        del names[name], self.by_name[name][client]
+        del names[name]
         self.bytes -= len(name) + NAME_BYTES
         self.bytes_of[client] -= len(name) + NAME_BYTES
         if not names:
             del self.by_client[client], self.bytes_of[client]
-        if not self.by_name[name]:
-            del self.by_name[name]
+        clients = self.by_name.get(name, {})
+        clients.pop(client, None)
+        if not clients:
+            self.by_name.pop(name, None)
 
     def count(self, client: Subscriber) -> int:
         """Return how many names a client has subscribed to."""
@@ -153,6 +161,7 @@ class Subscriptions(EffectReceiver):
             send=send, count=self._count_here, names=self._names_here, call_soon=call_soon
         )
         self._compared: Final = Patterns()  # The names in `patterns`.
+        self._at_sentinel: dict[tuple[Subscriber, Names, bytes], None] = {}  # Those that get `announce`.
         self._count_until: int | None = None  # Steps, until the next pass. None: this pass has taken none.
         self._deliveries = 0  # Work for sending messages for patterns so far. See `_steps`.
         self._late: deque[tuple[bytes, bytes]] = deque()
@@ -206,9 +215,29 @@ class Subscriptions(EffectReceiver):
             raise
         self._update(client, names, name)
 
+    def subscribe_at_sentinel(self, client: Subscriber, names: Names, name: bytes) -> None:
+        """Do the same for a client of the Sentinel port."""
+        patterns = Patterns()
+        if names is self.patterns:
+            patterns.add(name)
+        names.add(client, name, is_listed=False)
+        if name == SWITCH_MASTER or patterns.matching(SWITCH_MASTER):
+            self._at_sentinel[client, names, name] = None
+        self._update(client, names, name)
+
+    def announce(self, texts: list[bytes]) -> None:
+        """Publish `SWITCH_MASTER` to the subscribers on both ports of this node."""
+        self.publish([(MESSAGE, SWITCH_MASTER, text) for text in texts])
+        outgoing: _Outgoing = defaultdict(list)
+        for client, names, name in self._at_sentinel:
+            start = [b"pmessage", name] if names is self.patterns else [b"message"]
+            _add(outgoing, [client], [*start, SWITCH_MASTER], texts)
+        self._send(outgoing)
+
     def unsubscribe(self, client: Subscriber, names: Names, name: bytes) -> None:
         """End a subscription, if there is one."""
         names.remove(client, name)
+        self._at_sentinel.pop((client, names, name), None)
         if names is self.patterns and name not in names.by_name:
             self._compared.remove(name)
         self._update(client, names, name)
@@ -466,7 +495,7 @@ class Subscriptions(EffectReceiver):
             if not self.event_subscribers[client]:
                 del self.event_subscribers[client]
         self.remote.changed(names.kind, name)
-        used = any(each.by_name for each in self._kinds())
+        used = any(each.by_client for each in self._kinds())
         if used != self.is_used:
             self.is_used = used
             self.follow_setting()
