@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from respraft.commands.search.indexes import schema_of
 from respraft.compat import Compat, at_level
-from respraft.config import OFF, Config, parse_address
+from respraft.config import OFF, REPLICA, Config, parse_address
 from respraft.config.outside import OutsidePath
 from respraft.config.schema import socket_mode
 from respraft.engine.catalog.table import CommandTable
@@ -49,6 +49,7 @@ from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.cache_guard import CacheGuard
 from respraft.server.clients.draining import Draining
+from respraft.server.clients.drivers import Drivers
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.parked import ParkedCommands
@@ -297,6 +298,7 @@ class Server:
             leads=lambda: self.replica.leading.active,
             submit=self._driver.submit,
         )
+        self.drivers = Drivers()
         self.syncs = Syncs()
         self.held = HeldClients(self._loop, self.effects)
         self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
@@ -471,17 +473,19 @@ class Server:
 
     def is_standalone(self, client: ClientView) -> bool:
         """Tell whether this node describes itself to a client as one plain Redis."""
-        is_wanted = self.config.client.standalone or client in self.proxies
+        config = self.config.client
+        is_misled = client.driver.wants_standalone and config.follower_role != REPLICA
+        is_wanted = config.standalone or is_misled or client in self.proxies
         return is_wanted and not client.at_sentinel and self.slots is None
 
     def _leave_standalone(self) -> None:
-        """Give all clients the commands of a cluster, if it is sharded despite `client.standalone`."""
+        """Give all clients the commands of a cluster, if it is sharded."""
         if self.config.client.standalone and self.slots is not None:
             logging.getLogger("respraft.clients").error(
                 "client.standalone has no effect, because the cluster is sharded. Set it to false, and let "
                 "clients use Cluster mode"
             )
-            self.clients.renew_checks()
+        self.clients.renew_checks()
 
     def standing(self) -> Standing:
         """Return whether this node may serve keys."""

@@ -8,6 +8,7 @@ import pytest
 
 from tests.integration import wire
 from tests.integration.cluster import STEADY
+from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 
 
@@ -48,3 +49,57 @@ def test_the_sentinel_port_carries_only_the_events_of_sentinel(make_cluster, con
         for name in ("mymaster", "test")
     ]
     assert ask(events, "PUNSUBSCRIBE * | RESET") == [[b"punsubscribe", b"*", 3], b"RESET"]
+
+
+DISCOVERY = (
+    "CONFIG GET databases | SENTINEL MASTERS | INFO replication | INFO server | CLUSTER NODES | GET tie"
+)
+
+
+@pytest.mark.parametrize(
+    "greeting",
+    [
+        "CLIENT SETNAME web1(SE.Redis-v2.6.66)",
+        "CLIENT SETNAME shop | CLIENT SETINFO lib-name SE.Redis",
+        "HELLO 3 SETNAME web1(SE.Redis-v2.8.0)",
+        "CLIENT SETINFO lib-name SE.Redis-aspnet-DC | CLIENT SETINFO lib-name other",
+    ],
+)
+def test_stackexchange_redis_finds_only_the_node_that_it_was_given(shared_cluster, connect, greeting):
+    for node in shared_cluster.nodes.values():
+        *_, masters, replication, server, nodes, _ = ask(
+            connect(node.client_port), f"{greeting} | {DISCOVERY}"
+        )
+        assert masters.startswith("error: ERR unknown command")
+        assert b"role:master\r\nconnected_slaves:0\r\n" in replication
+        assert b"redis_mode:standalone" in server
+        assert nodes == "error: ERR This instance has cluster support disabled"
+
+
+@pytest.mark.parametrize("library", ["go-redis(,go1.26)", "rueidis", "Lettuce"])
+def test_other_drivers_find_a_sentinel_and_a_cluster(shared_cluster, connect, library):
+    client = connect(shared_cluster.nodes[1].client_port)
+    *_, masters, _, _, nodes, _ = ask(client, f"CLIENT SETINFO lib-name {library} | {DISCOVERY}")
+    assert masters[0][:2] == [b"name", b"mymaster"]
+    assert b"myself" in nodes
+
+
+OPENINGS = {
+    "client.cluster_replies = false": "HELLO 3 | CLIENT SETINFO LIB-NAME rueidis | CLUSTER SLOTS",
+    "client.sentinel_listen": "CLIENT SETINFO LIB-NAME redis-rs | ROLE",
+    'client.follower_role = "replica"': "PING | PING | INFO REPLICATION | INFO REPLICATION",
+}
+HARMLESS = ("CLIENT SETINFO LIB-NAME redis-rs | GET k | ROLE", "PING | GET k | PING | INFO | INFO")
+
+
+@pytest.mark.parametrize("has_settings", [False, True])
+def test_a_node_logs_once_which_setting_a_driver_lacks(make_cluster, connect, has_settings):
+    address = f"{LOOPBACK}:{free_ports(1)[0]}"
+    settings = {"cluster_replies": False, "sentinel_listen": address, "follower_role": "replica"}
+    cluster = make_cluster(nodes=1, settings={"client": settings if has_settings else {}}).start()
+    for opening in (*HARMLESS, *OPENINGS.values(), *OPENINGS.values(), DISCOVERY):
+        ask(connect(cluster.nodes[1].client_port), opening)
+    eventually(lambda: "client.standalone = true" in cluster.log_text(1))
+    *lines, _ = [line for line in cluster.log_text(1).splitlines() if "the client at" in line]
+    for line, setting in zip(lines, [] if has_settings else OPENINGS, strict=True):
+        assert setting in line

@@ -45,6 +45,10 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
         )
     except ReplyError as error:
         reply = error.caught()
+    if client.driver.is_opening:
+        server.drivers.note(client, definition.name, server.now_ms)
+        if slots is None and not (client.at_sentinel or server.is_standalone(client)):
+            server.drivers.advise(client, server.config.client)
     if not _runs_later(definition, reply):
         stats.slow_log.count_local(client, definition, args, start_s)
         stats.meter.count_failure(definition, reply)

@@ -1,5 +1,6 @@
-"""The commands of a node that describes itself as one plain Redis: to a proxy, or with `client.standalone`.
+"""The commands of a node that describes itself as one plain Redis.
 
+It does so with `client.standalone`, to a proxy, and to some drivers (`server/clients/drivers.py`).
 It knows no SENTINEL, and each subcommand of CLUSTER fails. READONLY stays, as in a standalone Valkey.
 """
 

@@ -21,6 +21,7 @@ from respraft.server.belonging.members import Cluster
 from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
+from respraft.server.clients.drivers import Driver, Drivers
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
@@ -127,6 +128,7 @@ class ClientView(Protocol):
     database: int
     lib_name: bytes
     lib_version: bytes
+    driver: Driver
     authenticated: bool
     """Whether it may run all commands. True if there is no password."""
     user: User
@@ -224,6 +226,7 @@ class ServerView(Protocol):
     history_fetch: HistoryFetch
     accounts: Accounts
     blocked: BlockedClients
+    drivers: Drivers
     pause: Pause
     proxies: Proxies
     syncs: Syncs

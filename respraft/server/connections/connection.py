@@ -36,6 +36,7 @@ from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.clients.auth import still_allowed
+from respraft.server.clients.drivers import Driver
 from respraft.server.clients.held import Hold, first_held
 from respraft.server.clients.login_check import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
@@ -97,6 +98,7 @@ class ClientConnection(ClientSocket):
         self.database = 0
         self.lib_name = b""
         self.lib_version = b""
+        self.driver = Driver()
         self.created_ms = server.now_ms
         self.last_active_ms = server.now_ms
         self.last_command = b""
@@ -441,6 +443,7 @@ class ClientConnection(ClientSocket):
                 following, count = queue.next_bundle(self, taken, alone=alone)
             taken += count
             if isinstance(following, Bundle):
+                self.driver.is_opening = False
                 may_be_held = bool(following.reads) or self._server.slots is not None
                 sent = commands[taken - count : taken] if may_be_held else None
                 refusal = self._submit(following, count, sent, None)

@@ -24,6 +24,7 @@ from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.draining import Draining
+from respraft.server.clients.drivers import Driver, Drivers
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
@@ -201,6 +202,7 @@ class FakeClient:
     database: int = 0
     lib_name: bytes = b""
     lib_version: bytes = b""
+    driver: Driver = field(default_factory=Driver)
     authenticated: bool = True
     user: User = field(default_factory=lambda: make_accounts().default)
     at_sentinel: bool = False
@@ -388,6 +390,7 @@ class FakeServer:
         self.limited_log = LimitedLog(lambda: 0.0)
         self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
         self.output_limits = make_output_limits()
+        self.drivers = Drivers()
         self.syncs = Syncs()
         self.persistence = Persistence(
             SimpleNamespace(
