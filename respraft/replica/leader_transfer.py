@@ -11,6 +11,7 @@ If this node's disk shows that the election is slow, the client waits for its ou
 """
 
 import contextlib
+from collections.abc import Callable
 from math import inf
 
 from respraft.config import RaftConfig
@@ -38,6 +39,8 @@ class LeaderTransfer:
         """Begin without a leadership transfer. The election timeout in `raft` limits how long one takes."""
         self.begun_total = 0
         self.done_total = 0  # Those that ended with another leader.
+        self.on_begin: Callable[[], None] | None = None
+        """Called before another node hears of a transfer."""
         self._patience_ms = 2 * raft.election_timeout_ms  # For catching up, and for the election.
         self._term: Term = 0  # The term of the transfer in progress; 0: none.
         self._end_ms = 0.0
@@ -45,6 +48,11 @@ class LeaderTransfer:
         self._waiting: list[tuple[Client, NodeId]] = []  # Clients, and the node that each one wants.
         self._passed_on: list[_PassedOn] = []  # Clients that asked while another node led.
         self._held: dict[NodeId, Index] = {}  # Nodes that sent batches meanwhile, and their sessions.
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this node has begun a transfer, and does not know its outcome."""
+        return self._term != 0
 
     def begin(self, core: RaftNode, to: NodeId, client: Client, now_ms: float) -> None:
         """Begin a transfer, or join the one that is under way. `client` is answered in a later turn.
@@ -63,6 +71,8 @@ class LeaderTransfer:
             self.begun_total += 1
             self._term = core.term
             self._end_ms = now_ms + self._patience_ms
+            if self.on_begin is not None:
+                self.on_begin()
 
     def ask(
         self, core: RaftNode, to: NodeId, client: Client, now_ms: float

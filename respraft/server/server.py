@@ -55,6 +55,7 @@ from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.parked import ParkedCommands
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.switchover import LOOK_S, Switchover
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -188,6 +189,7 @@ class Server:
         )
         self._create_pubsub()
         self._create_client_state()
+        self._create_switchover()
         self._create_cluster_work()
         if keyspace is not None:
             self._connect_keyspace(keyspace)
@@ -240,7 +242,7 @@ class Server:
             when_delivered=self.effects.when_delivered,
         )
         self._switch_master = SwitchMasterEvents(
-            self._loop, self.stats.raft_status, self.subscriptions.announce
+            self._loop, self.stats.raft_status, self.subscriptions.announce, lambda: self.switchover.must_wait
         )
         self.change_feed = ChangeFeed(
             self.effects,
@@ -329,6 +331,21 @@ class Server:
         self.monitors = Monitors(
             self.table, self.output_limits, time_s=time.time, when_used=self._monitors_changed
         )
+
+    def _create_switchover(self) -> None:
+        transfer = self.replica.leading.transfer
+        self.switchover: Switchover = Switchover(
+            self._loop,
+            self.pause,
+            send=self.bus.sender(Topic.SWITCHOVER),
+            direct_clients=lambda: [each for each in self.clients if each not in self.proxies],
+            is_transferring=lambda: transfer.is_open,
+            leads=lambda: self.replica.leading.active,
+            hold_blocked=partial(setattr, self.blocked, "holds_direct"),
+            announce=self._switch_master.look,
+        )
+        self.bus.receive(Topic.SWITCHOVER, self.switchover)
+        transfer.on_begin = self._transfer_begins
 
     def _create_cluster_work(self) -> None:
         node, bus = self.node, self.bus
@@ -440,6 +457,8 @@ class Server:
 
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and close each one when it has its replies (`ConnectionRegistry.drain`)."""
+        while self.switchover.is_under_way:  # noqa: ASYNC110 (it polls, too)
+            await asyncio.sleep(LOOK_S)
         self._peer_port.close()
         await self.cluster.close()
         for listener in self._listeners:
@@ -658,8 +677,14 @@ class Server:
         self.history_fetch.tick()
         self._older_history.tick()
         self.sentinel_ports.tick()
+        self.switchover.tick(has_subscribers=self.subscriptions.awaits_announcement)
         if self.waiting.must_leave:
             self.clients.close_waiting()
+
+    def _transfer_begins(self) -> None:
+        """A node whose disk hangs answers nothing, so its clients should leave at once."""
+        if not self.replica.health.stall and (self.slots is None or self.slots.has_all):
+            self.switchover.begin()
 
     def _record_changes(self, effects: Sequence[Any]) -> None:
         self.change_feed.record(effects)

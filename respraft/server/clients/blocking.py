@@ -117,6 +117,8 @@ class BlockedClients:
         self._by_client: dict[Client, BlockedClient] = {}
         self.proxied: dict[Client, Proxied] = {}
         """Such connections add themselves."""
+        self.holds_direct = False
+        """While this is set, only proxied clients take elements (`switchover.py`)."""
         self.queues = WaitQueues(
             owner,
             self._by_client,
@@ -150,6 +152,11 @@ class BlockedClients:
         """Tell whether a client waits, and has no try under way."""
         blocked = self._by_client.get(client)
         return blocked is not None and blocked.is_idle
+
+    def is_tried(self, client: Client) -> bool:
+        """Tell whether a client may be taking an element."""
+        blocked = self._by_client.get(client)
+        return blocked is not None and blocked.tried is not None and not blocked.reads
 
     def count_timeouts(self) -> int:
         """Return how many blocked clients have a timeout."""
@@ -394,7 +401,9 @@ class BlockedClients:
                 for place, blocked in enumerate(request.clients)
                 if blocked.client in self.proxied
             ]
-        refusal = self._owner.submit(bundle)
+        is_held = self.holds_direct and any(each.client not in self.proxied for each in request.clients)
+        # A held try is repeated as after a long write, which also outlasts a timeout.
+        refusal = Refusal.LONG_WRITE if is_held and writes else self._owner.submit(bundle)
         if refusal is not None:
             self._loop.call_soon(partial(give, [Answer(request, 1, (), refusal)]))
 

@@ -1,7 +1,7 @@
 """CLIENT PAUSE: commands of this node's clients wait until the pause ends.
 
 While a pause lasts, another function decides which commands a client may send (`Pause.check`). So a node
-without a pause does nothing for this.
+without a pause does nothing for this. `switchover.py` pauses the writes of single clients.
 """
 
 import asyncio
@@ -37,6 +37,8 @@ class Pausable(Protocol):
     @property
     def transaction(self) -> Transaction | None: ...
 
+    def renew_check(self) -> None: ...
+
     def run_again(self, args: Args) -> None:
         """Run a command that had to wait."""
         ...
@@ -58,6 +60,7 @@ class Pause:
         self._everything = False  # Reads wait, too.
         self._timer: asyncio.TimerHandle | None = None
         self._held: dict[Pausable, Args] = {}
+        self._singled_out: dict[Pausable, ReplyError | None] = {}
         # Takes the place of a command that must wait.
         self._hold = Definition(name=HELD, arity=-1, kind=Kind.LOCAL, function=self._wait)
 
@@ -92,6 +95,22 @@ class Pause:
         for client, args in held.items():
             client.run_again(args)
 
+    def single_out(self, client: Pausable, refusal: ReplyError | None) -> None:
+        """Let the writes of one client wait, or give them a refusal, until `release`."""
+        self._singled_out[client] = refusal
+        client.renew_check()
+
+    def release(self, client: Pausable) -> None:
+        """End `single_out`."""
+        self._singled_out.pop(client, None)
+        client.renew_check()
+        if client in self._held:
+            client.run_again(self._held.pop(client))
+
+    def concerns(self, client: Pausable) -> bool:
+        """Tell whether a client needs `check`."""
+        return self.active or client in self._singled_out
+
     def check(self, client: Pausable, check: Check) -> Check:
         """Return what decides which commands a client may send during the pause."""
         return partial(self._check, client, check)
@@ -99,6 +118,7 @@ class Pause:
     def leave(self, client: Pausable) -> None:
         """Forget a client that has disconnected."""
         self._held.pop(client, None)
+        self._singled_out.pop(client, None)
 
     def _check(self, client: Pausable, check: Check, args: Args) -> Definition | ReplyError:
         definition = check(args)
@@ -108,6 +128,8 @@ class Pause:
         if definition.name == b"EXEC":
             commands = [] if client.transaction is None else client.transaction.commands
         writes = any(self._writes(check(each), each) for each in commands)
+        if writes and (refusal := self._singled_out.get(client)) is not None:
+            return refusal
         return self._hold if writes or self._everything else definition
 
     def _writes(self, definition: Definition | ReplyError, args: Args) -> bool:

@@ -92,7 +92,7 @@ def node_name(cluster_id: str, node_id: int) -> bytes:
     return hashlib.sha1(f"{cluster_id}/{node_id}".encode(), usedforsecurity=False).hexdigest().encode()
 
 
-def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply]) -> Callable[..., Ask]:
+def with_certain_leader(function: Local) -> Callable[..., Ask]:
     """Run the function of a command when it is certain who leads.
 
     Clients ask for the leader just when it has died. So the command waits, as a read does. A node without a

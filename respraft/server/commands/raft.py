@@ -18,7 +18,7 @@ from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
 from respraft.server.belonging.members import reply_of
 from respraft.server.belonging.peer_port import ELSEWHERE, OTHER_PASSWORD, Request
-from respraft.server.commands.views import ClientView, LocalReply, ServerView
+from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import MemberStatus, SnapshotStatus
 
@@ -387,12 +387,13 @@ async def run_for_node(server: ServerView, request: Request) -> Reply:
     admin=True,
     arguments=[argument("node-id", "integer", optional=True)],
 )
-def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
+def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) -> LocalReply:
     """Transfer leadership to a node, or to the voter with the longest log."""
     name, arguments = split_name(args)
     if len(arguments) > 1:
         raise wrong_arity(name)
-    return server.cluster.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
+    ended = server.cluster.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
+    return after(ended, lambda reply: after(server.switchover.when_announced(), lambda _: reply))
 
 
 @raft_command(

@@ -3,6 +3,7 @@
 Every node answers these commands on its client port, so clients name respraft nodes as their sentinels. The
 master is the leader, and the other nodes are its replicas. Clients may as well connect to any node.
 Subscribers learn of a new leader through `+switch-master`. Replicas and sentinels are left out as in CLUSTER.
+After a transfer, both wait until clients can leave the old leader (`server/clients/switchover.py`).
 
 Some drivers want a server that is nothing but a sentinel. For them, `client.sentinel_listen` opens a port
 that has no other commands, and says so in ROLE, HELLO and INFO.
@@ -20,8 +21,8 @@ from respraft.engine.catalog.documentation import argument, help_reply, own_comm
 from respraft.resp.errors import ReplyError, unknown_command
 from respraft.resp.quoting import info_value
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
-from respraft.server.commands.cluster import host_and_port, node_name, with_certain_leader
-from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.commands.cluster import Local, host_and_port, node_name, with_certain_leader
+from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
 from respraft.server.stats.status import MemberStatus, NodeStatus
 
 MASTER_NAME: Final = b"mymaster"
@@ -86,8 +87,22 @@ def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
     return unless_sharded
 
 
+def _naming_the_master(function: Local) -> Local:
+    @wraps(function)
+    def waiting(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+        wait = server.switchover.ask(client.driver)
+        return (
+            function(server, client, args)
+            if wait is None
+            else after(wait, lambda _: ask(server, client, args))
+        )
+
+    ask = with_certain_leader(waiting)
+    return ask
+
+
 @_sentinel("MASTERS", 2)
-@with_certain_leader
+@_naming_the_master
 def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the leader, under each of its names."""
     status = server.stats.raft_status()
@@ -95,14 +110,14 @@ def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @_sentinel("MASTER", 3)
-@with_certain_leader
+@_naming_the_master
 def master(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the leader."""
     return _master(_known(server, args[2]), args[2])
 
 
 @_sentinel("GET-MASTER-ADDR-BY-NAME", 3)
-@with_certain_leader
+@_naming_the_master
 def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return host and port of the leader; nil for an unknown name."""
     status = server.stats.raft_status()
@@ -112,7 +127,7 @@ def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args)
 
 @_sentinel("REPLICAS", 3)
 @_sentinel("SLAVES", 3)
-@with_certain_leader
+@_naming_the_master
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the nodes that do not lead."""
     status = _known(server, args[2])
@@ -270,6 +285,7 @@ class SwitchMasterEvents:
         loop: asyncio.AbstractEventLoop,
         status: Callable[[], NodeStatus],
         publish: Callable[[list[bytes]], None],
+        must_wait: Callable[[], bool],
     ) -> None:
         """Publish nothing before `start`.
 
@@ -277,7 +293,9 @@ class SwitchMasterEvents:
             loop: For the timer.
             status: Returns the status of this node.
             publish: Sends messages to the subscribers of this node.
+            must_wait: See `Switchover.must_wait`.
         """
+        self._must_wait = must_wait
         self._loop = loop
         self._status = status
         self._publish = publish
@@ -286,16 +304,23 @@ class SwitchMasterEvents:
 
     def start(self) -> None:
         """Look who leads from now on."""
-        self._leader = ""
-        self._look()
+        self._leader = self._status().leader_addr or ""
+        self._poll()
 
     def stop(self) -> None:
         """End this."""
         if self._timer is not None:
             self._timer.cancel()
+            self._timer = None
 
-    def _look(self) -> None:
-        self._timer = self._loop.call_later(LOOK_S, self._look)
+    def _poll(self) -> None:
+        self._timer = self._loop.call_later(LOOK_S, self._poll)
+        self.look()
+
+    def look(self) -> None:
+        """Publish a change now."""
+        if self._timer is None or self._must_wait():
+            return
         status = self._status()
         leader = status.leader_addr
         if leader and leader != self._leader:

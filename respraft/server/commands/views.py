@@ -25,6 +25,7 @@ from respraft.server.clients.drivers import Driver, Drivers
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
@@ -229,6 +230,7 @@ class ServerView(Protocol):
     drivers: Drivers
     pause: Pause
     proxies: Proxies
+    switchover: Switchover
     syncs: Syncs
     tracking: TrackingTable
     watches: WatchedKeys

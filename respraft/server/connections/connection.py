@@ -129,6 +129,7 @@ class ClientConnection(ClientSocket):
         self._waits = False  # True: the client waits for its turn.
         self._head: bytes | None = b""  # The first bytes, while they may be the greeting of a proxy.
         self._is_stepwise = False  # True: `_proceed` returns after each local command.
+        self._switchover = server.switchover
         self._hangs = server.hangs
         self._hangs_seen = server.hangs.count_before_accept()
         self._has_departed = False  # True: it may have closed during a hang, and the decision is pending.
@@ -172,7 +173,7 @@ class ClientConnection(ClientSocket):
     def renew_check(self) -> None:
         """Decide again which commands the client may send."""
         self._queue.check = self._check()
-        self._queue.checks_each = self._server.pause.active or self._server.draining.active
+        self._queue.checks_each = self._server.pause.concerns(self) or self._server.draining.active
         if not self.user.may_do_all:
             self._queue.on_refused = partial(self._server.accounts.note_refused, self)
 
@@ -190,7 +191,7 @@ class ClientConnection(ClientSocket):
             check = partial(server.draining.check, check)
         if server.busy.is_wanted:
             check = server.busy.check(check)
-        return server.pause.check(self, check) if server.pause.active else check
+        return server.pause.check(self, check) if server.pause.concerns(self) else check
 
     def require_login(self) -> None:
         """Allow only what `LoginCheck` allows, until the client has logged in."""
@@ -236,6 +237,8 @@ class ClientConnection(ClientSocket):
             return
         self.last_active_ms = self._server.now_ms
         self.input_bytes += len(data)
+        if self._switchover.watches_input and not self._queue.is_proxied:
+            self._switchover.before_input(self)
         if self._never_logged_in:
             data = self._read_unauthenticated(data)
             if not data:
@@ -283,6 +286,8 @@ class ClientConnection(ClientSocket):
         """Note that no more data comes. Return True to keep the connection until all is answered."""
         if not self._queue.empty:
             self._notice_hang()
+        if self._switchover.watches_input:
+            self._switchover.before_end(self)
         self._ended, self._hangs_seen = True, _ALL_HANGS
         if self.in_flight and self._registry.long_read_ms(self) >= GIVEN_UP_MS:
             return False
@@ -413,6 +418,33 @@ class ClientConnection(ClientSocket):
         if self._may_run:  # After a reset, or with TLS, as much runs as without the wait.
             self._work()
         self.connection_lost(None)
+
+    # -- During a transfer of leadership (`server/clients/switchover.py`) -----------------------------
+
+    @property
+    def is_at_rest(self) -> bool:
+        return self._pending is None and not self._queue.commands and self.has_whole_requests
+
+    @property
+    def has_whole_requests(self) -> bool:
+        return not (self._queue.input_bytes or self._parser.pending_bytes)
+
+    @property
+    def may_write(self) -> bool:
+        pending, server = self._pending, self._server
+        if self._ended:
+            return False
+        if isinstance(pending, Awaited):
+            return self in server.replica_waits or server.blocked.is_tried(self)
+        if isinstance(pending, Submitted) and pending.replies_due > len(pending.reads):
+            return True
+        return not (self.is_at_rest or server.pause.concerns(self))
+
+    def drop_if_closed(self) -> None:
+        """Execute nothing more if the client has closed, although the event loop may not have seen that."""
+        connection = None if self._transport is None else self._transport.get_extra_info("socket")
+        if connection is not None and has_peer_closed(connection):
+            self.stop()
 
     # -- Bundles --------------------------------------------------------------------------------------
 

@@ -173,6 +173,7 @@ class ConnectionRegistry:
         server.backups.end(client)
         server.syncs.forget(client)
         server.pause.leave(client)
+        server.switchover.forget(client)
         server.monitors.remove(client)
         server.subscriptions.disconnected(client)
         server.tracking.end(client)

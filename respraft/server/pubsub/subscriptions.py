@@ -225,6 +225,12 @@ class Subscriptions(EffectReceiver):
             self._at_sentinel[client, names, name] = None
         self._update(client, names, name)
 
+    @property
+    def awaits_announcement(self) -> bool:
+        """Whether a client of this node would get `announce`."""
+        is_named = SWITCH_MASTER in self.channels.by_name
+        return is_named or bool(self._at_sentinel or self._compared.matching(SWITCH_MASTER))
+
     def announce(self, texts: list[bytes]) -> None:
         """Publish `SWITCH_MASTER` to the subscribers on both ports of this node."""
         self.publish([(MESSAGE, SWITCH_MASTER, text) for text in texts])

@@ -34,6 +34,7 @@ class Topic(bytes, Enum):
     BAD_READS = b"b"
     UPGRADE = b"u"
     WATCH_HISTORY = b"w"
+    SWITCHOVER = b"o"
 
 
 class Bus(BusReceiver):

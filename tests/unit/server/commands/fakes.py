@@ -30,6 +30,7 @@ from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
+from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
@@ -426,6 +427,16 @@ class FakeServer:
             call_soon=ignore,
         )
         self.pause = Pause(timers, ignore, says_reads)
+        self.switchover = Switchover(
+            timers,
+            self.pause,
+            send=ignore,
+            direct_clients=list,
+            is_transferring=bool,
+            leads=bool,
+            hold_blocked=ignore,
+            announce=ignore,
+        )
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
         self.watches = WatchedKeys(
             self.effects, holders_of=lambda _key: set(), newest_revision=lambda: 1, log_checks_absence=bool

@@ -66,8 +66,8 @@ class FakeTransport:
         self.closed = ""
         self.unsent = 0
 
-    def get_extra_info(self, name: str) -> tuple[str, int]:
-        return ("127.0.0.1", {"peername": 50000, "sockname": 7001}[name])
+    def get_extra_info(self, name: str) -> tuple[str, int] | None:
+        return {"peername": ("127.0.0.1", 50000), "sockname": ("127.0.0.1", 7001)}.get(name)
 
     def write(self, data: bytes) -> None:
         self.written += data
@@ -157,6 +157,10 @@ class FakeOwner(FakeServer):
 
     def disconnected(self, client: ClientConnection) -> None:
         self.gone = client.id
+
+    def __contains__(self, client: ClientConnection) -> bool:
+        """Nobody has sent WAIT."""
+        return False
 
     def unblock(self, client: ClientConnection, error: ReplyError | None) -> bool:
         waits = client.in_flight and not self.bundles

@@ -1,0 +1,45 @@
+"""A transfer or a stop of the leader doubles no write of a client that does what go-redis does."""
+
+import select
+import socket
+from contextlib import ExitStack
+
+import pytest
+
+from tests.integration import wire
+from tests.integration.ports import LOOPBACK
+
+
+@pytest.mark.parametrize("command", ["RAFT.TRANSFER_LEADER", "SHUTDOWN"])
+def test_the_writes_that_are_unanswered_at_the_announcement_never_run(steady_cluster, command):
+    cluster = steady_cluster.wait_for_features()
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    with ExitStack() as stack:
+
+        def connect(node_id):
+            address = LOOPBACK, cluster.nodes[node_id].client_port
+            return stack.enter_context(socket.create_connection(address, wire.TIMEOUT_S))
+
+        events, operator, *writers = connect(follower), *[connect(leader) for _ in range(5)]
+        sentinel = wire.Connection(events)
+        sentinel.send("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | DBSIZE | SUBSCRIBE +switch-master")
+        assert [sentinel.read() for _ in range(3)][-1][0] == b"subscribe"
+        acknowledged, ready = 0, writers
+        operator.sendall(command.encode() + b"\r\n")
+        while events not in ready:
+            for each in ready:
+                each.sendall(b"INCR count\r\n")
+            ready = select.select([events, *writers], [], [], wire.TIMEOUT_S)[0]
+            assert ready, "no reply and no event"
+            acknowledged += sum(each.recv(100).startswith(b":") for each in ready if each is not events)
+        for each in writers:
+            each.close()
+        if command == "SHUTDOWN":
+            assert cluster.wait(leader) == 0
+        else:  # This write is held, too, so the others would have run by its end.
+            staying = wire.Connection(operator)
+            assert staying.read() == b"OK"
+            staying.send("INCR other")
+            assert staying.read() == 1
+    with cluster.client(follower) as client:
+        assert int(client.get("count")) == acknowledged
