@@ -43,3 +43,22 @@ def test_the_writes_that_are_unanswered_at_the_announcement_never_run(steady_clu
             assert staying.read() == 1
     with cluster.client(follower) as client:
         assert int(client.get("count")) == acknowledged
+
+
+def test_a_stopping_node_does_not_reset_a_client_that_keeps_sending(make_cluster):
+    """Lettuce drops its unread replies when a send fails, and sends their commands again."""
+    cluster = make_cluster(nodes=1).start()
+    address = LOOPBACK, cluster.nodes[1].client_port
+    with (
+        socket.create_connection(address, wire.TIMEOUT_S) as client,
+        socket.create_connection(address) as other,
+    ):
+        client.sendall(b"INCR count\r\n")
+        assert client.recv(100) == b":1\r\n"
+        other.sendall(b"SHUTDOWN\r\n")
+        assert client.recv(100) == b""
+        for _ in range(3):
+            client.sendall(b"INCR count\r\n")
+    assert cluster.wait(1) == 0
+    with cluster.start().client(1) as client:
+        assert client.get("count") == b"1"

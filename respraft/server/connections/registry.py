@@ -237,6 +237,7 @@ class ConnectionRegistry:
         `seconds`.
         """
         for client in list(self.by_id.values()):
+            client.lingers = True
             client.hand_over()
             client.finish()
         await self._until_all_gone(seconds / 2)

@@ -16,7 +16,7 @@ Above the limit, the server closes the clients that use the most memory.
 
 import asyncio
 from collections import deque
-from typing import cast
+from typing import Final, cast
 
 from respraft.net.unix_socket import client_address
 from respraft.resp.replies import RESP2, encode
@@ -25,6 +25,10 @@ from respraft.server.clients.login_check import address_text, host_of
 from respraft.server.commands.views import ReplyMode
 from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pipeline import RequestQueue
+
+LINGER_S: Final = 0.2
+"""A stopping node ignores a client's input for so long. A reset could make a driver that keeps sending drop
+its last replies, and send those commands again."""
 
 
 class UnreadReplies:
@@ -77,6 +81,8 @@ class ClientSocket(asyncio.Protocol):
         self.output_bytes_total = 0
         self.held_bytes = 0
         """Memory that this client uses, including requests. Updated when it changes much."""
+        self.lingers = False
+        """Closing ends only this node's side at first. See `LINGER_S`."""
         self._server = server
         self._registry = registry
         self._parser = parser
@@ -246,7 +252,12 @@ class ClientSocket(asyncio.Protocol):
             self._close(self._transport)
 
     def _close(self, transport: asyncio.Transport) -> None:
-        transport.close()
+        if self.lingers and transport.can_write_eof() and not transport.is_closing():
+            self._closing = True
+            transport.write_eof()
+            asyncio.get_running_loop().call_later(LINGER_S, transport.close)
+        else:
+            transport.close()
 
     def _close_after_violation(self) -> None:
         """Close the connection because of an invalid request. All commands before it have been answered."""
