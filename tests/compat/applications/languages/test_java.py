@@ -1,5 +1,6 @@
 """Jedis, Lettuce, Redisson and Spring Boot. `java/pom.xml` pins their versions."""
 
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -8,6 +9,7 @@ import pytest
 from tests.compat.applications.languages import java, scenarios
 from tests.compat.applications.languages.scenarios import ROUTES, Program, Record
 from tests.compat.applications.trial import Trial
+from tests.integration.cluster import STEADY, Cluster, merged
 from tests.integration.proxy.harness import addresses_of
 
 pytestmark = java.NEEDS_JAVA
@@ -21,6 +23,9 @@ WORKLOADS: Final = {
 
 MASTER_REPLICA: Final = "lettuce-master-replica"
 
+ONE_MASTER: Final = merged(STEADY, {"client": {"follower_role": "replica"}})
+"""Redisson's Replicated mode needs this, because it switches to any node that claims to be a master."""
+
 
 def _program(library: str, directory: Path) -> Program:
     command = java.program("Workloads", directory)
@@ -33,7 +38,6 @@ def _program(library: str, directory: Path) -> Program:
     ("library", "route"),
     [
         *((library, route) for library in WORKLOADS for route in ROUTES),
-        ("redisson", "replicated"),
         (MASTER_REPLICA, "sentinel"),
     ],
 )
@@ -57,7 +61,22 @@ def test_transfers_and_restarts_double_no_write_in_sentinel_mode(
     scenarios.through_transfers_in_sentinel_mode([_program(library, tmp_path)], tmp_path, record_property)
 
 
+def test_redisson_works_in_replicated_mode(tmp_path: Path, record_property: Record) -> None:
+    programs = [_program("redisson", tmp_path)]
+    with (
+        Cluster(tmp_path, settings=ONE_MASTER) as cluster,
+        scenarios.running(programs, cluster, "replicated", record_property) as run,
+    ):
+        run.advance(steps=100)  # It polls the roles several times meanwhile.
+    assert not run.errors()
+
+
 @pytest.mark.parametrize("mode", ["cluster", "sentinel", "replicated"])
-def test_redisson_reads_its_own_writes(trial: Trial, tmp_path: Path, mode: str) -> None:
-    reads = trial.run(*java.program("OwnWrites", tmp_path), "redisson", mode, *addresses_of(trial.cluster))
+def test_redisson_reads_its_own_writes(tmp_path: Path, mode: str) -> None:
+    command = java.program("OwnWrites", tmp_path)
+    with (
+        Cluster(tmp_path, settings=ONE_MASTER if mode == "replicated" else STEADY) as cluster,
+        closing(Trial(cluster.start(), tmp_path)) as trial,
+    ):
+        reads = trial.run(*command, "redisson", mode, *addresses_of(cluster))
     assert reads == [str(number) for number in range(100)]

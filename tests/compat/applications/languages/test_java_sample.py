@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
-from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
+from urllib import request
 
 from tests.compat.applications.languages import java
 from tests.compat.applications.trial import Trial
@@ -20,11 +20,11 @@ PATIENCE_S: Final = 180.0
 def test_sessions_cache_and_lock_survive_the_death_of_the_node_in_use(trial: Trial, tmp_path: Path) -> None:
     command, cluster = java.sample(tmp_path), trial.cluster.wait_for_features()
     (port,) = free_ports(1)
-    browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+    browser = request.build_opener(request.ProxyHandler({}), request.HTTPCookieProcessor())
 
     def ask(method: str, path: str) -> int:
-        request = Request(f"http://{LOOPBACK}:{port}{path}", method=method)
-        with browser.open(request, timeout=PATIENCE_S) as response:
+        page = request.Request(f"http://{LOOPBACK}:{port}{path}", method=method)
+        with browser.open(page, timeout=PATIENCE_S) as response:
             return int(response.read())
 
     with ProxyProcess(addresses_of(cluster)) as proxy, proxy.client() as client, ThreadPoolExecutor() as pool:
