@@ -61,6 +61,22 @@ def test_transfers_and_restarts_double_no_write_in_sentinel_mode(
     scenarios.through_transfers_in_sentinel_mode([_program(library, tmp_path)], tmp_path, record_property)
 
 
+def test_transfers_fail_no_lock_of_redisson_in_sentinel_mode(tmp_path: Path, record_property: Record) -> None:
+    """Redisson sends a lock's script in a batch with WAIT, and a batch has its own rules for retries."""
+    programs = [Program("redisson", java.program("Workloads", tmp_path), ["writes", "locks"])]
+    with (
+        Cluster(tmp_path, settings=STEADY) as cluster,
+        scenarios.running(programs, cluster, "sentinel", record_property, pace_ms=5) as run,
+    ):
+        for _ in range(scenarios.FAULTS):
+            with cluster.client(cluster.leader()) as leader:
+                leader.execute_command("RAFT.TRANSFER_LEADER")
+            run.advance(steps=50)
+            assert not run.errors()
+        run.restart_each_node(steps=50)
+    assert not run.errors()
+
+
 def test_redisson_works_in_replicated_mode(tmp_path: Path, record_property: Record) -> None:
     programs = [_program("redisson", tmp_path)]
     with (
