@@ -11,8 +11,7 @@ has answered what it has begun:
 The held writes of a client that closes after GO are dropped. Those of the other clients then run. A pipeline
 that has begun is not cut, because drivers resend it whole. Clients of a proxy are not held.
 
-Redisson polls for the master, and so leaves too late for a hold. It gets the error of a Redis that has become
-a replica, upon which it retries.
+Redisson polls for the master, and so leaves too late for a hold. It gets an error upon which it retries.
 
 All this happens only if the cluster has clients in Sentinel mode. Each wait has a limit, so a lost message or
 a node of an older release costs only this protection.
@@ -64,7 +63,8 @@ _WAIT: Final = b"w"
 _GO: Final = b"g"
 _TOLD: Final = b"t"
 
-_DEMOTED: Final = ReplyError("READONLY", "leadership has moved, and nothing was executed. Try again")
+_DEMOTED: Final = ReplyError("TRYAGAIN", "leadership has moved, and nothing was executed")
+"""Not READONLY, as from Redis: on that, Redisson fails a lock's caller and still resends."""
 
 
 class Client(Pausable, Protocol):

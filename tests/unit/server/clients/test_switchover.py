@@ -198,7 +198,7 @@ def test_redisson_is_refused_until_it_has_polled_if_it_is_in_sentinel_mode(nodes
     nodes.sleep(REFUSE_S - SOON_S)
     peer.take()
     peer.send("INCR k")
-    assert peer.take().startswith(b"-READONLY") == polls
+    assert peer.take().startswith(b"-TRYAGAIN") == polls
     if not polls:
         peer.answer(OK)
     nodes.sleep(2 * SOON_S)
