@@ -10,6 +10,7 @@ from tests.integration import wire
 from tests.integration.cluster import STEADY
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
+from tests.unit.commands.redis_server import REFERENCE, reference
 
 
 @pytest.fixture
@@ -30,6 +31,21 @@ def test_the_slow_write_of_a_client_of_another_node_has_a_host_and_a_port(shared
     _, entries, _ = ask(other, "GET k | SLOWLOG GET 100 | CONFIG SET slowlog-log-slower-than 10000")
     assert [entry[4] for entry in entries if entry[3][0] == b"SET"] == [b"?:0"]
     assert all(re.fullmatch(rb".+:\d+", entry[4]) for entry in entries)
+
+
+@pytest.mark.requires_tool(REFERENCE)
+def test_memory_stats_has_the_fields_of_an_empty_redis(shared_cluster, connect):
+    with reference(REFERENCE) as redis, redis.connect() as there:
+        clients = connect(shared_cluster.nodes[1].client_port), wire.Connection(there)
+        ours, theirs = [ask(each, "HELLO 3 | MEMORY STATS")[1].items() for each in clients]
+    assert [(name, type(value)) for name, value in ours] == [(name, type(value)) for name, value in theirs]
+
+
+def test_replicas_and_sentinels_have_the_fields_of_their_kinds(shared_cluster, connect):
+    client = connect(shared_cluster.nodes[1].client_port)
+    _, replicas, sentinels = ask(client, "HELLO 3 | SENTINEL REPLICAS mymaster | SENTINEL SENTINELS mymaster")
+    assert replicas[0].keys() >= {b"master-link-down-time", b"replica-announced"}
+    assert sentinels[0].keys() >= {b"last-hello-message", b"voted-leader", b"voted-leader-epoch"}
 
 
 def test_the_sentinel_port_carries_only_the_events_of_sentinel(make_cluster, connect):

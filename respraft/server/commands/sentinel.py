@@ -135,11 +135,13 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     return [
         _instance(status, member, b"slave")
         | {
+            b"master-link-down-time": b"0",
             b"master-link-status": b"ok" if leader else b"err",
             b"master-host": host_and_port(leader.client)[0] if leader else b"?",
             b"master-port": host_and_port(leader.client)[1] if leader else b"0",
             b"slave-priority": b"100",
             b"slave-repl-offset": b"0",
+            b"replica-announced": b"1",
         }
         for member in status.members
         if member.id != status.leader_id and member.client and not member.problem
@@ -160,7 +162,8 @@ def sentinels(server: ServerView, client: ClientView, args: Args) -> Reply:
             for each in others
             if each.id in ports
         ]
-    return [_instance(status, member, b"sentinel") for member in others]
+    votes = {b"last-hello-message": b"0", b"voted-leader": b"?", b"voted-leader-epoch": b"0"}
+    return [_instance(status, member, b"sentinel") | votes for member in others]
 
 
 @_sentinel("CKQUORUM", 3)
