@@ -45,6 +45,9 @@ READING_S: Final = 0.05
 FINISH_MS: Final = 1500
 """Limit for answering what has begun. With `HOLD_MS`, it is below the default timeouts of drivers."""
 
+SILENT_MS: Final = 500
+"""Nobody waits for a client that has been in WAIT, or in the middle of a request, for so long."""
+
 HOLD_MS: Final = 250
 """How long a driver has to close its connections, from when all nodes have announced the new master."""
 
@@ -84,6 +87,11 @@ class Client(Pausable, Protocol):
     @property
     def may_write(self) -> bool:
         """Whether a write is under way or will follow without more input, and the client waits for it."""
+        ...
+
+    @property
+    def wants_no_reply(self) -> bool:
+        """Whether it has turned replies off, or has sent QUIT."""
         ...
 
     def drop_if_closed(self) -> None: ...
@@ -268,8 +276,8 @@ class Switchover(BusReceiver):
                 self._pause.single_out(client, None)
 
     def before_end(self, client: Client) -> None:
-        """Run the writes of a client that closes before GO, as `nc` does. It will not send them again."""
-        if client in self._held and self._last_id == inf:
+        """Run the writes of a client that closes and will not send them again, such as `nc` before GO."""
+        if client in self._held and (self._last_id == inf or client.wants_no_reply):
             del self._held[client]
             self._pause.release(client)
 
@@ -320,7 +328,8 @@ class Switchover(BusReceiver):
         self._holds_since_s = self._last_id = inf
         self._hold_blocked(False)
         for client in held:
-            client.drop_if_closed()
+            if not client.wants_no_reply:
+                client.drop_if_closed()
             self._pause.release(client)
 
 

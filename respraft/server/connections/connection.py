@@ -40,6 +40,7 @@ from respraft.server.clients.drivers import Driver
 from respraft.server.clients.held import Hold, first_held
 from respraft.server.clients.login_check import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
+from respraft.server.clients.switchover import SILENT_MS
 from respraft.server.clients.tracking import Tracking
 from respraft.server.clients.waiting import may_wait
 from respraft.server.commands import pubsub, sentinel
@@ -432,13 +433,19 @@ class ClientConnection(ClientSocket):
     @property
     def may_write(self) -> bool:
         pending, server = self._pending, self._server
-        if self._ended:
+        is_silent = server.now_ms - self.last_active_ms >= SILENT_MS
+        if self._ended or (is_silent and pending is None and self._queue.empty):
             return False
         if isinstance(pending, Awaited):
-            return self in server.replica_waits or server.blocked.is_tried(self)
+            return (self in server.replica_waits and not is_silent) or server.blocked.is_tried(self)
         if isinstance(pending, Submitted) and pending.replies_due > len(pending.reads):
             return True
         return not (self.is_at_rest or server.pause.concerns(self))
+
+    @property
+    def wants_no_reply(self) -> bool:
+        commands = self._queue.commands
+        return self.reply_mode != "on" or (bool(commands) and commands[-1][0].upper() == b"QUIT")
 
     def drop_if_closed(self) -> None:
         """Execute nothing more if the client has closed, although the event loop may not have seen that."""

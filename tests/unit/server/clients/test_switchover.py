@@ -11,6 +11,7 @@ from respraft.server.clients.switchover import (
     HOLD_MS,
     LOOK_S,
     REFUSE_S,
+    SILENT_MS,
     USED_S,
     WAIT_S,
     Switchover,
@@ -144,6 +145,24 @@ def test_a_client_that_connects_writes_and_closes_loses_nothing(nodes, delay_s):
     peer.send("INCR once")
     peer.connection.eof_received()
     assert nodes.keys() == ["once"]
+
+
+@pytest.mark.parametrize("lines", [("CLIENT REPLY OFF", "INCR once"), ("INCR once", "QUIT")])
+def test_a_client_that_wants_no_reply_loses_nothing_by_closing(nodes, lines):
+    peer = nodes.connect()
+    nodes.transfer()
+    nodes.sleep(SOON_S)
+    peer.send(*lines)
+    peer.connection.eof_received()
+    assert nodes.keys() == ["once"]
+
+
+def test_a_silent_client_with_half_a_request_delays_nothing(nodes):
+    nodes.connect().connection.data_received(b"INCR ha")
+    nodes.owner.now_ms += SILENT_MS
+    nodes.transfer()
+    nodes.sleep(SOON_S)
+    assert not nodes.sentinel.must_wait
 
 
 @pytest.mark.parametrize(("quiet_s", "succeeds"), [(USED_S + 1, True), (0, False)])
