@@ -39,6 +39,6 @@ def built(name: str, sources: Iterable[Path], command: Sequence[str]) -> Path:
         for path, file in files.items():
             (home / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(file, home / path)
-        subprocess.run(["nice", *command], cwd=home, stdout=sys.stderr, check=True)
+        subprocess.run(command, cwd=home, stdout=sys.stderr, check=True)
         stamp.write_text(digest)
     return home
