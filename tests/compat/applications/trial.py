@@ -58,8 +58,8 @@ class Trial:
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster: Final = cluster
-        self.node: Final = cluster.followers()[0]
-        """The application's node. It does not lead, so that it survives the leader."""
+        self.node: Final = (cluster.followers() or [cluster.leader()])[0]
+        """The application's node. Among several, it does not lead, so that it survives the leader."""
         self.directory: Final = directory
         self._notes = directory / "notes.txt"
         self._notes.touch()

@@ -21,8 +21,8 @@ from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 
-ROUTES: Final = ("node", "sentinel", "cluster", "proxy")
-"""With `node`, a program gets only the address of a follower."""
+ROUTES: Final = ("single", "node", "sentinel", "cluster", "proxy")
+"""`single` is a cluster of one node. With `node`, a program gets only the address of a follower."""
 
 FAULTS: Final = 10
 PACE_MS: Final = 50
@@ -48,7 +48,10 @@ class Program:
 
 def on_a_healthy_cluster(programs: Sequence[Program], route: str, directory: Path, record: Record) -> None:
     """Each workload makes progress on one of ROUTES, without any error."""
-    with Cluster(directory, settings=STEADY) as cluster, running(programs, cluster, route, record) as run:
+    with (
+        Cluster(directory, nodes=1 if route == "single" else 3, settings=STEADY) as cluster,
+        running(programs, cluster, route, record) as run,
+    ):
         run.advance(steps=30)
     assert not (errors := run.errors()), errors
 
@@ -185,6 +188,8 @@ def running(
         if route == "proxy":
             proxy = stack.enter_context(ProxyProcess(addresses)).wait_usable(len(addresses))
             mode, addresses = "node", [f"{LOOPBACK}:{proxy.port}"]
+        elif route == "single":
+            mode = "node"
         elif route == "node":
             addresses = addresses_of(cluster, cluster.followers()[0])
         run = Run(cluster, proxy)
