@@ -240,7 +240,7 @@ class Switchover(BusReceiver):
         if self._is_due:
             self._tell(_WAIT)
         self._answer()
-        self.watches_input = self.is_under_way or now_s < self._refuses_until_s or bool(self._refused)
+        self.watches_input = self.is_under_way or bool(self._refused)
         if self.watches_input or self._waits:
             self._keep_looking()
 
@@ -249,7 +249,7 @@ class Switchover(BusReceiver):
     @property
     def is_under_way(self) -> bool:
         """Whether clients are still to leave this node, which must not stop before."""
-        return self._steps is not None
+        return self._steps is not None or self._loop.time() < self._refuses_until_s
 
     def begin(self) -> None:
         """Note that this node begins a transfer."""

@@ -215,6 +215,7 @@ def test_redisson_is_refused_until_it_has_polled_if_it_is_in_sentinel_mode(nodes
         nodes.sentinel.ask(peer.connection.driver)
     nodes.transfer()
     nodes.sleep(REFUSE_S - SOON_S)
+    assert nodes.old.is_under_way == polls, "after a quick restart, the node would take its writes again"
     peer.take()
     peer.send("INCR k")
     assert peer.take().startswith(b"-TRYAGAIN") == polls
