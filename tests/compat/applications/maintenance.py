@@ -32,6 +32,7 @@ def start_haproxy(trial: Trial) -> str:
     """Start HAProxy with conf/haproxy.cfg in front of all nodes, and return its URL."""
     [port] = free_ports(1)
     text = (REPOSITORY / "conf" / "haproxy.cfg").read_text(encoding="utf-8")
+    text = re.sub(r"(?m)^#.*", "", text)
     text = re.sub(r"bind \S+", f"bind {LOOPBACK}:{port}", text)
     for number, node in trial.cluster.nodes.items():
         own = f"server node-{number} {LOOPBACK}:{node.client_port} port {node.http_port}"
