@@ -174,7 +174,7 @@ def test_the_outcome_of_a_script_says_on_request_which_keys_it_has_read(machine:
     checksum = machine.checksum([1000], 0)
     machine.want_effects(KEY_READS)
     read = Observations()
-    read.read([b"list"])
+    read.read([b"list"], 0)
     expected = [*[Observed(1000, read)] * UNIFORM_MIN, 7]
     assert machine.apply(3, NOON, commands, [], [(0, 0, args) for args in commands]) == expected * 2
     assert machine.checksum([Observed(1000, read)], 0) == checksum
