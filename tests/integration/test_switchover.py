@@ -7,7 +7,6 @@ from contextlib import ExitStack
 import pytest
 
 from tests.integration import wire
-from tests.integration.commands import address, done
 from tests.integration.ports import LOOPBACK
 
 
@@ -44,18 +43,6 @@ def test_the_writes_that_are_unanswered_at_the_announcement_never_run(steady_clu
             assert staying.read() == 1
     with cluster.client(follower) as client:
         assert int(client.get("count")) == acknowledged
-
-
-@pytest.mark.parametrize("asks_leader", [True, False])
-def test_a_leader_announces_its_successor_before_it_is_removed(steady_cluster, asks_leader):
-    cluster = steady_cluster.wait_for_features()
-    leader, follower = cluster.leader(), cluster.followers()[0]
-    with cluster.client(leader) as client, client.pubsub() as events:
-        events.subscribe("+switch-master")
-        assert events.get_message(timeout=wire.TIMEOUT_S)["type"] == "subscribe"
-        client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-        done("member", "remove", address(cluster, leader if asks_leader else follower), leader)
-        assert events.get_message(timeout=wire.TIMEOUT_S)["data"].startswith(b"mymaster ")
 
 
 def test_a_stopping_node_does_not_reset_a_client_that_keeps_sending(make_cluster):

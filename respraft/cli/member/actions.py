@@ -218,9 +218,6 @@ def _remove(connection: Connection, status: dict[str, Any], node_id: int, *, for
             )
         time.sleep(POLL_S)
         spare, reason = quorum_after_removal(_members(raft_status(connection)), node_id)
-    if is_guarded and spare >= 0 and node_id == status["leader_id"]:
-        # So clients in Sentinel mode leave it while it serves. If this is refused, the removal transfers.
-        connection.ask(("RAFT.TRANSFER_LEADER",))
     _change(connection, f"remove node {node_id}", "RAFT.NODE", "REMOVE", node_id)
     if all(each.id != node_id for each in members):
         say(f"Node {node_id} is no member any more.")
