@@ -35,6 +35,16 @@ groups:
       - record: respraft:removed
         expr: last_over_time(respraft:removal[3d]) == 1
 
+      - alert: RespraftFinding
+        expr: >-
+          max by (job, namespace, group, name) (
+          respraft_finding{severity="problem"} unless on (job, namespace, instance) respraft:removed) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }} has the problem {{ $labels.name }}"
+          description: "`respraft status` and the logs of the nodes say what to do. `docs/findings.md` lists all names."
+
       - alert: RespraftNoLeader
         expr: max by (job, namespace, group) (respraft_has_leader unless on (job, namespace, instance) respraft:removed) == 0
         for: 30s

@@ -31,7 +31,7 @@ from tools.deployment import manifest, sharded_manifest, unit_template
 from tools.library_reference import library_reference
 from tools.man_page import man_page
 from tools.markdown import size, table
-from tools.monitoring import alert_table, metric_table, proxy_metric_table
+from tools.monitoring import alert_table, finding_table, metric_table, proxy_metric_table
 from tools.published import published_commands
 from tools.source import PROJECT
 
@@ -82,6 +82,7 @@ def _default(key: Key) -> str:
 _BLOCKS: Final = {
     "commands": command_list,
     "conf/alerts.yml": alert_table,
+    "findings": finding_table,
     "library": library_reference,
     "metrics": metric_table,
     "proxy-metrics": proxy_metric_table,

@@ -1,9 +1,11 @@
-"""The tables of metrics and of alerts."""
+"""The tables of metrics, findings and alerts."""
 
 import ast
+import re
 
 import yaml
 
+from respraft.monitoring.findings import Kind, Onset
 from respraft.monitoring.proxy_metrics import FIGURES
 from respraft.server.stats import metrics
 from tools.markdown import table, with_code
@@ -35,6 +37,17 @@ def proxy_metric_table() -> str:
         for each in FIGURES
     ]
     return table(("metric", "type", "label", "meaning"), rows)
+
+
+def finding_table() -> str:
+    """Return each finding with its severity and its remedy."""
+    logged = {Onset.LASTING: "at once", Onset.PASSING: "if it lasts", Onset.TOOL: "no"}
+    rows = []
+    for kind in Kind:
+        parts = re.split(r"docs/([\w-]+\.md)", kind.remedy)
+        remedy = "".join(f"[{each}]({each})" if each.endswith(".md") else with_code(each) for each in parts)
+        rows.append((f"`{kind.label}`", kind.severity, logged[kind.onset], with_code(kind.meaning), remedy))
+    return table(("name", "severity", "logged", "meaning", "remedy"), rows)
 
 
 def alert_table() -> str:

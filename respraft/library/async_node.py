@@ -35,6 +35,7 @@ from respraft.library.errors import (
 )
 from respraft.library.inspection import Entry, Status, entry_of, status_of
 from respraft.library.machine import Machine
+from respraft.monitoring import node_findings
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import exposures
 from respraft.raft import ready as raft
@@ -97,6 +98,7 @@ class AsyncNode:
         self._log_store = log_store
         self._node: ConsensusNode[UserMachine] | None = None
         self._server: Server | None = None
+        self._findings: asyncio.Task[None] | None = None
         self._calls: set[Call] = set()
         self._ended = "the node has not been started"  # Why it is not running.
 
@@ -147,6 +149,7 @@ class AsyncNode:
         if node.replica.membership.joining:
             node.contact({each.id: each.peer for each in self._configuration.join})
         node.start()
+        self._findings = asyncio.create_task(node_findings.of_library(node, self._server).run())
         self._node = node
 
     async def stop(self) -> None:
@@ -161,6 +164,7 @@ class AsyncNode:
         if node is None:
             return
         self._ended = "the node has been stopped"
+        self._end_findings()
         if node.failure is None:
             await self._drain(node)
         for call in list(self._calls):
@@ -352,10 +356,16 @@ class AsyncNode:
 
     def _failed(self, error: BaseException) -> None:
         """End all calls, because the node has failed."""
+        self._end_findings()
         for call in list(self._calls):
             call.fail(node_failed(error))
         if self._server is not None:
             self._server.abort()
+
+    def _end_findings(self) -> None:
+        if self._findings is not None:
+            self._findings.cancel()
+            self._findings = None
 
     async def _drain(self, node: ConsensusNode[UserMachine]) -> None:
         with contextlib.suppress(TimeoutError):

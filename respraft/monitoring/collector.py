@@ -13,6 +13,8 @@ from respraft.engine.catalog.documentation import group
 from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.keyspace.shard_map import Phase, ShardMap
+from respraft.monitoring.finding_log import FindingLog
+from respraft.monitoring.findings import Kind, Onset
 from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.output_buffer import dropped_lines
 from respraft.peer.failure import Cause
@@ -75,9 +77,10 @@ def histogram(usage: Usage) -> Buckets:
 class Collector:
     """Updates the metrics: histograms in `collect`, gauges and counters in `update`."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, findings: FindingLog) -> None:
         """Read from the parts of `server`."""
         self._server = server
+        self._findings = findings
         self._totals: dict[int, float] = {}
         self._peers: set[NodeId] = set()  # Peers that have metrics.
         self._leader = NOBODY
@@ -115,6 +118,7 @@ class Collector:
         self._set_replica(state)
         self._set_long_commands(state)
         self._set_view(server.stats.view())
+        self._set_findings()
         self._set_storage()
         self._set_groups()
         self._set_clients(server.stats.totals())
@@ -200,6 +204,12 @@ class Collector:
             metrics.CERTIFICATE_EXPIRY.clear()
             for key, end_s in certificates.expiries.items():
                 metrics.CERTIFICATE_EXPIRY.labels(key).set(end_s)
+
+    def _set_findings(self) -> None:
+        found = {each.kind for each in self._findings.look()}
+        for kind in Kind:
+            if kind.onset is not Onset.TOOL:
+                metrics.FINDING.labels(kind.label, kind.severity).set(kind in found)
 
     def _set_groups(self) -> None:
         slots, directory = self._server.slots, self._server.groups.directory

@@ -1,52 +1,41 @@
-"""Say what is wrong with a cluster, and what to do. `respraft status` and the status page use this module.
+"""Say what is wrong with a cluster, and what to do.
 
-`judge` only compares what the nodes report (`node_view.py`). It needs no network. Each situation is a
-function in `_CHECKS`, or a few lines in `_weaknesses` if it concerns one node that is up.
+`judge` only compares what the nodes report (`node_view.py`). It needs no network. The functions in `_CHECKS`
+yield the findings that `findings.py` lists.
 """
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from enum import IntEnum, auto
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
 from respraft.compat import at_level
 from respraft.config.values import MIB
 from respraft.engine.long.commands import WRITE
+from respraft.monitoring.backup_findings import backup_findings
+from respraft.monitoring.findings import Finding, Kind, Weight, age_text
+from respraft.monitoring.host_findings import host_findings
 from respraft.monitoring.link_findings import LinkFindings, Pair, named, pair_of
-from respraft.net.certificates import expiry_text
 from respraft.peer.failure import Cause
-from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
 from respraft.server.stats.node_view import (
     CONNECTED,
-    DNS,
-    HARD_LINKS,
-    MEMORY,
     OVERRIDES,
     REFUSING,
     SILENT,
-    SLOW_FSYNC_MS,
     STOPPED,
     STUCK,
     UP,
     NodeView,
 )
+from respraft.server.stats.status import NodeStatus
 from respraft.sharding.standing import Standing
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
 
-
-CLOCK_DIFFERENCE_MS: Final = TOLERANCE_MS
-"""Clocks that differ by more than this are wrong."""
-
-OWN_CLOCK_DIFFERENCE_MS: Final = 10_000
-"""A larger difference between all nodes and the program that asks is worth a note."""
-
-LITTLE_ROOM_BYTES: Final = 1024 * MIB
 
 LONG_WRITE_MS: Final = 5000
 """A long write that is older is a problem: by default, other writes get BUSY after this time."""
@@ -83,19 +72,7 @@ _RECOVER: Final = (
 )
 
 
-class Weight(IntEnum):
-    """How bad a situation is, the worst one first."""
-
-    DOWN = auto()
-    CUT_OFF = auto()  # Only a minority is known, and the majority seems to run.
-    NO_SLOTS = auto()  # Raft works, but this group of a sharded cluster may not serve.
-    NO_WRITES = auto()  # All nodes refuse writes, or those that add data.
-    SOME_WRITES = auto()  # A node that looks ready refuses writes, or lets them wait.
-    OTHER_GROUP = auto()  # This group works, and another one of its sharded cluster does not.
-    WARNING = auto()
-    WAITING = auto()  # A note with a headline. Scripts await exit code 0 before they run `respraft shard`.
-    NOTE = auto()  # No problem. It changes neither the headline nor the exit code.
-
+_ORDER: Final = {kind: place for place, kind in enumerate(Kind)}
 
 _HEADLINES: Final = {
     Weight.DOWN: "The cluster does not work.",
@@ -114,18 +91,29 @@ _HEADLINES: Final = {
 class Diagnosis:
     """What an operator should know first."""
 
-    weight: Weight
-    """That of the worst finding."""
-    findings: list[str] = field(default_factory=list)
-    """What is wrong, and what to do. The worst one comes first."""
-    notes: list[str] = field(default_factory=list)
-    """What is going on, and is no problem."""
+    found: Sequence[Finding]
+    """The problems, the worst one first, and then the notes."""
     survives: int | None = None
     """How many more voters may fail now. None: there is no quorum."""
     margin: str = ""
     """The same as a sentence."""
     quarantined: Sequence[str] = ()
     """The kinds of commands that are in quarantine."""
+
+    @property
+    def weight(self) -> Weight:
+        """That of the worst finding."""
+        return min((each.kind.weight for each in self.found), default=Weight.NOTE)
+
+    @property
+    def findings(self) -> list[str]:
+        """The sentences of the problems."""
+        return [each.text for each in self.found if each.kind.is_problem]
+
+    @property
+    def notes(self) -> list[str]:
+        """The sentences about what is going on, and is no problem."""
+        return [each.text for each in self.found if not each.kind.is_problem]
 
     @property
     def works(self) -> bool:
@@ -182,15 +170,21 @@ class Cluster:
 def judge(nodes: Sequence[NodeView]) -> Diagnosis:
     """Say whether the cluster works, what is wrong, and what to do."""
     cluster = Cluster(nodes)
-    said = [(weight, text) for weight, check in _CHECKS for text in check(cluster)]
+    found = [finding for check in _CHECKS for finding in check(cluster)]
+    found += _absences(cluster, refuses=not Diagnosis(found).works)
     return Diagnosis(
-        min((weight for weight, _ in said), default=Weight.NOTE),
-        [text for weight, text in said if weight < Weight.WAITING],
-        [text for weight, text in said if weight >= Weight.WAITING],
+        sorted(found, key=lambda each: _ORDER[each.kind]),
         cluster.spare if cluster.has_quorum else None,
         _margin(cluster) if cluster.has_quorum else "",
         _quarantined(cluster),
     )
+
+
+def judge_on_node(nodes: Sequence[NodeView], own: NodeStatus) -> Diagnosis:
+    """Like `judge`, for a node, which may know no members yet."""
+    if own.members or own.link_failures:
+        return judge(nodes)
+    return Diagnosis([Finding(Kind.NO_CLUSTER, f"This node is not ready: {own.unready}.")])
 
 
 def _margin(cluster: Cluster) -> str:
@@ -217,7 +211,7 @@ def _leader_of(nodes: Sequence[NodeView]) -> tuple[int, int]:
 # -- Whether clients are served ----------------------------------------------------------------------
 
 
-def _no_quorum(cluster: Cluster) -> Iterator[str]:
+def _no_quorum(cluster: Cluster) -> Iterator[Finding]:
     if cluster.has_quorum or cluster.is_cut_off:
         return
     voters, links = cluster.voters, cluster.links
@@ -226,62 +220,79 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
     if not cluster.has_formed:
         [node] = cluster.nodes
         if node.state == "refused" and node.last_index:  # It has yielded to another cluster.
-            yield f"Node {node.id} is {node.unready}."
+            yield Finding(Kind.NO_CLUSTER, f"Node {node.id} is {node.unready}.")
             return
         peers = [failure.peer for failure in node.link_failures]
         lacks = f", and it cannot connect to {named(peers)}" if peers else ""
-        yield f"Node {node.id} belongs to no cluster yet. A first start needs all members{lacks}."
+        yield Finding(
+            Kind.NO_CLUSTER,
+            f"Node {node.id} belongs to no cluster yet. A first start needs all members{lacks}.",
+        )
     elif up < cluster.majority:
         missing = [node for node in voters if node.state in (SILENT, STOPPED) and node.id not in links.nodes]
         reporters = [node for node in cluster.nodes if node.answers]
         gone = [node for node in missing if all(node.id in each.peers_down for each in reporters)]
         majority_is_gone = reporters and len(voters) - len(gone) < cluster.majority
-        yield (
+        yield Finding(
+            Kind.NO_QUORUM,
             f"The cluster needs {cluster.majority} of its {len(voters)} voting nodes, and has only {up}. "
             f"Reads and writes wait.{' Start the missing nodes.' if missing else ''}"
-            f"{_RECOVER if majority_is_gone else ''}"
+            f"{_RECOVER if majority_is_gone else ''}",
         )
     elif links.pairs and not broken:
-        yield "A majority of the nodes is up, but has no leader, because they cannot connect to each other."
+        yield Finding(
+            Kind.NO_LEADER,
+            "A majority of the nodes is up, but has no leader, because they cannot connect to each other.",
+        )
     else:
-        yield (
+        yield Finding(
+            Kind.NO_LEADER,
             "A majority of the nodes is up, but has no leader. An election takes a second. If this lasts "
             f"longer, the nodes cannot reach each other{f' (nodes {broken})' if broken else ''}: check the "
-            "network and the firewalls between their peer addresses."
+            "network and the firewalls between their peer addresses.",
         )
 
 
-def _none_ready(cluster: Cluster) -> Iterator[str]:
+def _none_ready(cluster: Cluster) -> Iterator[Finding]:
     if (
         cluster.has_quorum
         and not cluster.standing.has_left
         and not any(node.is_ready or node.stall for node in cluster.nodes)
     ):
-        yield "The cluster has a leader, but no node is ready. Reads and writes wait."
+        yield Finding(
+            Kind.NONE_READY, "The cluster has a leader, but no node is ready. Reads and writes wait."
+        )
 
 
-def _no_slots(cluster: Cluster, *, is_planned: bool) -> Iterator[str]:
+def _no_slots(cluster: Cluster) -> Iterator[Finding]:
     planned = (Standing.WITHOUT_MAP, Standing.RESTORED)
-    if cluster.standing is not Standing.SERVING and (cluster.standing in planned) == is_planned:
-        yield cluster.standing.sentence
+    if cluster.standing is not Standing.SERVING:
+        kind = Kind.AWAITS_SLOTS if cluster.standing in planned else Kind.NO_SLOTS
+        yield Finding(kind, cluster.standing.sentence)
 
 
-def _silent_groups(cluster: Cluster) -> Iterator[str]:
+def _silent_groups(cluster: Cluster) -> Iterator[Finding]:
     """Only a ready node knows the present map."""
     silent = dict(each for node in cluster.nodes if node.is_ready for each in node.silent_groups)
     for group, slots in sorted(silent.items()):
-        yield f"Group {group}, with {slots} slots, does not answer. See `respraft shard status`."
+        yield Finding(
+            Kind.GROUP_SILENT,
+            f"Group {group}, with {slots} slots, does not answer. See `respraft shard status`.",
+            f"group {group}",
+        )
 
 
-def _stuck_nodes(cluster: Cluster) -> Iterator[str]:
+def _stuck_nodes(cluster: Cluster) -> Iterator[Finding]:
     """Name the entry and the command in which nodes are stuck."""
     stalls = [(node.id, node.stuck_in) for node in cluster.nodes if node.stuck_in is not None]
     if stalls:
         advice = max(stalls, key=lambda each: each[1].step.entry)[1].advice()
-        yield " ".join([*(f"Node {node_id} is {stall}." for node_id, stall in stalls), advice])
+        yield Finding(
+            Kind.NODE_STUCK, " ".join([*(f"Node {node_id} is {stall}." for node_id, stall in stalls), advice])
+        )
 
 
-def _bad_entry(cluster: Cluster) -> Iterator[str]:
+def _bad_entry(cluster: Cluster) -> Iterator[Finding]:
     """Name the first entry in front of which nodes wait, and what ends the wait."""
     waits = {
         node.id: node.bad_entry for node in cluster.nodes if node.bad_entry and node.bad_entry.is_waiting
@@ -294,66 +305,83 @@ def _bad_entry(cluster: Cluster) -> Iterator[str]:
     risk = "That drops all commands of the entry, which may have been acknowledged."
     past = [node for node in cluster.nodes if node.applied_index >= entry.index]
     if not entry.has_failed:
-        yield f"{begin} If it fails there, too, the cluster gets past it by itself."
+        yield Finding(Kind.BAD_ENTRY, f"{begin} If it fails there, too, the cluster gets past it by itself.")
     elif past and not any(node.voter for node in past):
-        yield (
+        yield Finding(
+            Kind.BAD_ENTRY,
             f"{begin} It fails there, too. Only a learner has executed it, and only a leader sends its data. "
-            f"Send `RAFT.NODE PROMOTE {past[0].id}` to that learner."
+            f"Send `RAFT.NODE PROMOTE {past[0].id}` to that learner.",
         )
     elif past:
-        yield f"{begin} It fails there, too. Another node has executed it, and its data is copied."
+        yield Finding(
+            Kind.BAD_ENTRY,
+            f"{begin} It fails there, too. Another node has executed it, and its data is copied.",
+        )
     elif entry.ruling or not at_level(level_of(cluster.nodes)).drops_bad_entries:
-        yield (
+        yield Finding(
+            Kind.BAD_ENTRY,
             f"{begin} It fails there, too. Start all members. If none can execute it, stop them, and run "
-            f"`respraft skip --config FILE --index {entry.index} --term {entry.term}` on each. {risk}"
+            f"`respraft skip --config FILE --index {entry.index} --term {entry.term}` on each. {risk}",
         )
     elif (entry.silent or entry.unsure) and cluster.has_quorum:
         why = f" There is no word from {named(entry.silent)}: start it if you can." if entry.silent else ""
         if entry.unsure:
             why += f" Before a crash or a reboot, {named(entry.unsure)} may have replied with it."
-        yield (
+        yield Finding(
+            Kind.BAD_ENTRY,
             f"{begin} It fails there, too, but is dropped only if no client can have seen its result."
             f"{why} To end the wait without that proof, send `RAFT.SKIP {entry.index} {entry.term}` to "
-            f"node {cluster.leader}. {risk}"
+            f"node {cluster.leader}. {risk}",
         )
     else:
-        yield f"{begin} It fails there, too. The leader drops it when all members have tried it."
+        yield Finding(
+            Kind.BAD_ENTRY,
+            f"{begin} It fails there, too. The leader drops it when all members have tried it.",
+        )
 
 
 def _quarantined(cluster: Cluster) -> list[str]:
     return sorted({kind for node in cluster.nodes if node.takes_part for kind in node.quarantined})
 
 
-def _after_bad_entry(cluster: Cluster) -> Iterator[str]:
+def _after_bad_entry(cluster: Cluster) -> Iterator[Finding]:
     ruled = [node.bad_entry for node in cluster.nodes if node.bad_entry and not node.bad_entry.is_waiting]
     if ruled:
         entry = max(ruled, key=attrgetter("index", "work"))
-        yield f"Within the last ten minutes, {entry} {entry.outcome}. Report this defect of respraft."
+        yield Finding(
+            Kind.BAD_ENTRY_PASSED,
+            f"Within the last ten minutes, {entry} {entry.outcome}. Report this defect of respraft.",
+        )
     if kinds := _quarantined(cluster):
-        yield (
+        yield Finding(
+            Kind.QUARANTINE,
             f"In quarantine: {', '.join(kinds)}. Calls like those that crashed nodes are slow or refused, "
-            "until `quarantine-time` has passed without a failure. See docs/bad-entries.md."
+            "until `quarantine-time` has passed without a failure. See docs/bad-entries.md.",
         )
 
 
-def _cut_off(cluster: Cluster) -> Iterator[str]:
+def _cut_off(cluster: Cluster) -> Iterator[Finding]:
     if cluster.is_cut_off:
-        yield f"There is no quorum without {named(cluster.silent)}. Ask one of them for the status."
+        yield Finding(
+            Kind.MINORITY,
+            f"There is no quorum without {named(cluster.silent)}. Ask one of them for the status.",
+        )
 
 
-def _one_side(cluster: Cluster) -> Iterator[str]:
+def _one_side(cluster: Cluster) -> Iterator[Finding]:
     """Say that the silent nodes may have a quorum of their own."""
     if not cluster.has_quorum and not cluster.is_cut_off and cluster.silent:
         seen = [node.id for node in cluster.nodes if node.answers]
         missing = " or node ".join(map(str, sorted(cluster.silent)))
         broken = "" if cluster.silent <= cluster.links.nodes else " the network between them is broken, and"
-        yield (
+        yield Finding(
+            Kind.PARTIAL_VIEW,
             f"This is the view of {named(seen)}. If node {missing} runs,{broken} the others may serve "
-            "clients: ask them."
+            "clients: ask them.",
         )
 
 
-def _full_disks(cluster: Cluster) -> Iterator[str]:
+def _full_disks(cluster: Cluster) -> Iterator[Finding]:
     """Name full disks. The other nodes know of one even if its node is down, or was removed."""
     answering = {node.id: node for node in cluster.nodes if node.answers}
     full = {node.id for node in answering.values() if node.disk_full}
@@ -361,77 +389,91 @@ def _full_disks(cluster: Cluster) -> Iterator[str]:
     for node_id in sorted(full):
         begin = f"The cluster refuses commands that add data, because the disk of node {node_id}"
         if node_id in answering:
-            yield (
+            yield Finding(
+                Kind.DISK_FULL,
                 f"{begin} is nearly full ({answering[node_id].disk_free_bytes // MIB} MiB are free). Make "
-                "room on this disk, or delete keys."
+                "room on this disk, or delete keys.",
+                f"node {node_id}",
             )
         else:
-            yield (
+            yield Finding(
+                Kind.DISK_FULL,
                 f"{begin} was nearly full when the node last reported. Without the node, this ends by itself "
-                "within seconds. Make room on its disk before you start it."
+                "within seconds. Make room on its disk before you start it.",
+                f"node {node_id}",
             )
 
 
-def _hanging_disks(cluster: Cluster, *, stops_writes: bool) -> Iterator[str]:
+def _hanging_disks(cluster: Cluster) -> Iterator[Finding]:
     """Name disks that hang. Writes stop if that of the leader does, or if too few logs can be written."""
     stalled = [node for node in cluster.nodes if node.stall]
     writers = [node for node in cluster.voters if node.takes_part and node.stall != LOG]
-    if stops_writes == (
-        len(writers) < cluster.majority or any(node.id == cluster.leader for node in stalled)
-    ):
-        for node in stalled:
-            yield (
-                f"The disk of node {node.id} hangs: its {node.stall} cannot be written. "
-                f"{'No other node can take over' if stops_writes else 'The other nodes serve the clients'}. "
-                "Check the disk (dmesg, iostat). The node comes back by itself when the disk answers."
-            )
+    stops_writes = len(writers) < cluster.majority or any(node.id == cluster.leader for node in stalled)
+    kind = Kind.DISK_STOPS_WRITES if stops_writes else Kind.DISK_HANGS
+    for node in stalled:
+        yield Finding(
+            kind,
+            f"The disk of node {node.id} hangs: its {node.stall} cannot be written. "
+            f"{'No other node can take over' if stops_writes else 'The other nodes serve the clients'}. "
+            "Check the disk (dmesg, iostat). The node comes back by itself when the disk answers.",
+            node.name,
+        )
 
 
-def _long_write(cluster: Cluster, *, refuses: bool) -> Iterator[str]:
+def _long_write(cluster: Cluster) -> Iterator[Finding]:
     writes = [each for node in cluster.nodes for each in node.long_commands if each.kind == WRITE]
     if not writes:
         return
     write = max(writes, key=attrgetter("age_ms"))
     has_refused = any(node.refusal == Refusal.LONG_WRITE.name for node in cluster.nodes)
-    if refuses == (has_refused or write.age_ms > LONG_WRITE_MS):
-        yield (
-            f"A long command, {write.name}, has been running for {write.age_ms / 1000:.1f} s. Reads go on. "
-            "Other writes wait, and then get BUSY. `RAFT.KILL` stops it and undoes it."
-        )
+    kind = Kind.LONG_WRITE_BLOCKS if has_refused or write.age_ms > LONG_WRITE_MS else Kind.LONG_WRITE
+    yield Finding(
+        kind,
+        f"A long command, {write.name}, has been running for {write.age_ms / 1000:.1f} s. Reads go on. "
+        "Other writes wait, and then get BUSY. `RAFT.KILL` stops it and undoes it.",
+    )
 
 
-def _refusing_nodes(cluster: Cluster) -> Iterator[str]:
+def _refusing_nodes(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         if node.pause_ms:
-            yield (
+            yield Finding(
+                Kind.CLIENTS_PAUSED,
                 f"CLIENT PAUSE holds the writes of the clients of node {node.id} for another "
-                f"{-(-node.pause_ms // 1000)} s. `CLIENT UNPAUSE` on this node ends it."
+                f"{-(-node.pause_ms // 1000)} s. `CLIENT UNPAUSE` on this node ends it.",
+                node.name,
             )
         if node.refusal in _REFUSALS and node.takes_part and cluster.has_quorum and not node.awaits_entry:
-            yield f"Node {node.id} refuses its clients {_REFUSALS[node.refusal]}."
+            yield Finding(
+                Kind.CLIENTS_REFUSED,
+                f"Node {node.id} refuses its clients {_REFUSALS[node.refusal]}.",
+                node.name,
+            )
         if node.clients_full:
-            yield (
+            yield Finding(
+                Kind.CLIENTS_FULL,
                 f"Node {node.id} refuses new connections, because it has `maxclients` of them. Close idle "
-                "connections, or raise client.max_clients and the limit for open files."
+                "connections, or raise client.max_clients and the limit for open files.",
+                node.name,
             )
 
 
 # -- Members and links -------------------------------------------------------------------------------
 
 
-def _split_brain(cluster: Cluster) -> Iterator[str]:
+def _split_brain(cluster: Cluster) -> Iterator[Finding]:
     if rivals := {peer for node in cluster.nodes for peer in node.rivals}:
-        yield (
+        yield Finding(
+            Kind.SPLIT_BRAIN,
             f"Another cluster with the same name or addresses runs on {named(rivals)}, as after `restore`, "
             "`recover` or the loss of a disk. Both may accept writes, which is a split brain. Decide which "
             "one has the right data, and stop "
-            'the other at once: see "End a split brain" in docs/recovery.md.'
+            'the other at once: see "End a split brain" in docs/recovery.md.',
         )
 
 
-def _absences(cluster: Cluster) -> Iterator[str]:
+def _absences(cluster: Cluster, *, refuses: bool) -> Iterator[Finding]:
     rest = f"and {cluster.spare} more may fail" if cluster.spare > 0 else "but no further node may fail"
-    refuses = any(any(check(cluster)) for weight, check in _CHECKS if weight <= Weight.SOME_WRITES)
     without = f" The cluster {'has a quorum' if refuses else 'works'} without it, {rest}."
     for node in cluster.nodes:
         is_needed = node.takes_part and cluster.sound < cluster.majority
@@ -440,17 +482,23 @@ def _absences(cluster: Cluster) -> Iterator[str]:
         )
 
 
-def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
+def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[Finding]:
     """Say that a node does not take part."""
     cut_off = node.state == UP and cluster.has_quorum and not node.leader
     if node.awaits_entry and not cut_off:
         return
     if node.id in cluster.links.heirs:
-        yield f"Node {node.id} is being replaced by node {cluster.links.heirs[node.id]}.{without}"
+        yield Finding(
+            Kind.NODE_REPLACED,
+            f"Node {node.id} is being replaced by node {cluster.links.heirs[node.id]}.{without}",
+            node.name,
+        )
     elif node.state == STOPPED:
-        yield (
+        yield Finding(
+            Kind.NODE_STOPPED,
             f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it stops "
-            "again, the last line of its log says why."
+            "again, the last line of its log says why.",
+            node.name,
         )
     elif not cluster.has_formed and all(each.cause != Cause.REFUSED for each in node.link_failures):
         return  # Its state may stem from a refusal that has ended.
@@ -458,18 +506,29 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
         node.id in cluster.links.misconfigured and node.state in _WITHOUT_LOG
     ):
         if cluster.has_quorum:  # Otherwise nobody knows which side takes part.
-            yield f"Node {node.id} takes no part until it can connect to the other nodes.{without}"
+            yield Finding(
+                Kind.NODE_CUT_OFF,
+                f"Node {node.id} takes no part until it can connect to the other nodes.{without}",
+                node.name,
+            )
     elif node.state == SILENT:
-        yield (
+        yield Finding(
+            Kind.NODE_SILENT,
             f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
-            "that the network reaches it. If so, the process or its disk hangs: restart it."
+            "that the network reaches it. If so, the process or its disk hangs: restart it.",
+            node.name,
         )
     elif node.state not in (UP, CONNECTED, STUCK):
-        yield f"Node {node.id} {NOT_READY.get(node.state, f'is not ready: {node.state}')}."
+        kind = Kind.NODE_DIVERGED if node.state == "diverged" else Kind.NODE_NOT_READY
+        yield Finding(
+            kind, f"Node {node.id} {NOT_READY.get(node.state, f'is not ready: {node.state}')}.", node.name
+        )
     elif cut_off:
-        yield (
+        yield Finding(
+            Kind.NODE_CUT_OFF,
             f"Node {node.id} runs, but it is cut off from the leader, and its clients wait.{without} Check "
-            "the network and the firewall between its peer address and the other nodes."
+            "the network and the firewall between its peer address and the other nodes.",
+            node.name,
         )
     elif (
         node.takes_part
@@ -478,37 +537,46 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
         and cluster.has_quorum
         and not cluster.standing.has_left
     ):
-        yield (
+        yield Finding(
+            Kind.NODE_NOT_READY,
             f"Node {node.id} is not ready: {node.unready}.{without} Stop no other node meanwhile. If this "
             "lasts, read its log, and check that its links to the other nodes carry large packets in both "
-            "directions."
+            "directions.",
+            node.name,
         )
 
 
-def _snapshots(cluster: Cluster) -> Iterator[str]:
+def _snapshots(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         for each in node.transfers:
             if each.size_bytes:
-                left = "" if each.left_ms is None else f", about {_age(each.left_ms)} left"
-                yield (
+                left = "" if each.left_ms is None else f", about {age_text(each.left_ms)} left"
+                yield Finding(
+                    Kind.SNAPSHOT_RUNNING,
                     f"Node {node.id} sends node {each.peer} a snapshot: {each.sent_bytes // MIB} of "
-                    f"{each.size_bytes // MIB} MiB ({100 * each.sent_bytes // each.size_bytes}%){left}."
+                    f"{each.size_bytes // MIB} MiB ({100 * each.sent_bytes // each.size_bytes}%){left}.",
+                    f"node {each.peer}",
                 )
 
 
-def _failed_snapshots(cluster: Cluster) -> Iterator[str]:
+def _failed_snapshots(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         for each in node.transfers:
             if each.failure:
-                yield f"A snapshot from node {node.id} for node {each.peer} has failed: {each.failure}."
+                yield Finding(
+                    Kind.SNAPSHOT_FAILED,
+                    f"A snapshot from node {node.id} for node {each.peer} has failed: {each.failure}.",
+                    f"node {each.peer}",
+                )
 
 
-def _two_voters(cluster: Cluster) -> Iterator[str]:
-    """This is no finding: a script that adds one node after the other may wait for exit code 0."""
+def _two_voters(cluster: Cluster) -> Iterator[Finding]:
+    """This is no problem: a script that adds one node after the other may wait for exit code 0."""
     if len(cluster.voters) == 2:
-        yield (
+        yield Finding(
+            Kind.TWO_VOTERS,
             "Warning: with two voters, the quorum needs both, so the cluster stops if either fails. Add a "
-            "third voter."
+            "third voter.",
         )
 
 
@@ -519,26 +587,30 @@ def _broken_links(cluster: Cluster, nodes: Sequence[NodeView]) -> list[Pair]:
     return sorted(link for link in links - cluster.links.pairs if answering.issuperset(link))
 
 
-def _cuts(cluster: Cluster) -> Iterator[str]:
+def _cuts(cluster: Cluster) -> Iterator[Finding]:
     """Name connections that are missing between nodes that take part."""
     with_leader = [node for node in cluster.nodes if cluster.has_quorum and node.leader == cluster.leader]
     for node, peer in _broken_links(cluster, with_leader):
-        yield (
+        yield Finding(
+            Kind.LINK_DOWN,
             f"Nodes {node} and {peer} cannot reach each other. That does no harm as long as the leader "
-            "reaches both. Check the network and the firewalls between their peer addresses."
+            "reaches both. Check the network and the firewalls between their peer addresses.",
+            named((node, peer)),
         )
 
 
-def _suspects(cluster: Cluster) -> Iterator[str]:
+def _suspects(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         if node.suspect:
-            yield (
+            yield Finding(
+                Kind.CLIENT_PORT_UNREACHED,
                 f"The other nodes reach node {node.id}, but clients may not: {node.unreached}. Check this "
-                "node and its client port."
+                "node and its client port.",
+                node.name,
             )
 
 
-def _upgrade(cluster: Cluster) -> Iterator[str]:
+def _upgrade(cluster: Cluster) -> Iterator[Finding]:
     """Say that an upgrade is unfinished. That is no problem: a script may wait for exit code 0 in it."""
     by_version: dict[str, list[int]] = defaultdict(list)
     for node in cluster.nodes:
@@ -551,17 +623,22 @@ def _upgrade(cluster: Cluster) -> Iterator[str]:
         stays = (
             f" Until then, the feature level stays at {level}." if level < max(supported, default=0) else ""
         )
-        yield f"An upgrade is unfinished: {versions}. Upgrade the older nodes, one at a time.{stays}"
+        yield Finding(
+            Kind.UPGRADE_UNFINISHED,
+            f"An upgrade is unfinished: {versions}. Upgrade the older nodes, one at a time.{stays}",
+        )
     if holding := [node.id for node in cluster.nodes if 0 < node.held_level <= level < node.level_max]:
-        yield (
+        yield Finding(
+            Kind.UPGRADE_HELD,
             f"The feature level is held at {level} by {named(holding)} (cluster.feature_level_max), so you "
             "can go back to the earlier release. To turn on the new features, confirm the upgrade with "
-            "`respraft member confirm-upgrade`."
+            "`respraft member confirm-upgrade`.",
         )
     elif len(by_version) <= 1 and cluster.has_quorum and 0 < level < min(supported, default=0):
-        yield (
+        yield Finding(
+            Kind.UPGRADE_UNFINISHED,
             f"An upgrade is unfinished: the feature level is {level}. It rises to {min(supported)} when all "
-            "members run this version and are connected to the leader."
+            "members run this version and are connected to the leader.",
         )
 
 
@@ -570,244 +647,110 @@ def level_of(nodes: Sequence[NodeView]) -> int:
     return max((node.level for node in nodes), default=0)
 
 
-# -- Data and hosts ----------------------------------------------------------------------------------
+# -- Data and commands -------------------------------------------------------------------------------
 
 
-def _data(cluster: Cluster) -> Iterator[str]:
+def _data(cluster: Cluster) -> Iterator[Finding]:
     if any(node.data_differs for node in cluster.nodes):
-        yield (
+        yield Finding(
+            Kind.DATA_DIFFERS,
             "The nodes have different data, and no majority has the same. Choose the node with the right "
-            'data: see "When nodes have different data" in docs/recovery.md.'
+            'data: see "When nodes have different data" in docs/recovery.md.',
         )
     if any(node.failed_indexes for node in cluster.nodes):
-        yield (
+        yield Finding(
+            Kind.INDEX_FAILED,
             "The upkeep of a search index has failed, so its searches get an error. FT.INFO has the reason. "
-            "Correct or delete the key that it names. Then drop the index, and create it again."
+            "Correct or delete the key that it names. Then drop the index, and create it again.",
         )
     if any(node.unloadable_items for node in cluster.nodes):
-        yield (
+        yield Finding(
+            Kind.ITEM_UNLOADABLE,
             "A stored user, setting or function library cannot be loaded, and does not work. RAFT.EVENTS "
-            "names it. Set it again, or delete it."
+            "names it. Set it again, or delete it.",
         )
 
 
-def restorable_age_ms(nodes: Sequence[NodeView]) -> int | None:
-    """Return the age of the newest point that can be restored. None: no node knows of one."""
-    ages = [node.backups.age_ms for node in nodes if node.backups]
-    return min([age_ms for age_ms in ages if age_ms is not None], default=None)
-
-
-def _empty_start(cluster: Cluster) -> Iterator[str]:
-    notes = {node.id: node.backups.empty_start for node in cluster.nodes if node.backups}
-    if nodes := [node_id for node_id, note in notes.items() if note]:
-        yield (
-            f"This cluster has started empty, but backup.directory of {named(nodes)} has an older history of "
-            "it, so its data may be lost. `respraft backups` lists that history. To get it back, stop all "
-            "nodes and run `respraft restore`: see docs/backup.md. If the empty start was intended, delete "
-            f"{notes[nodes[0]]} in that directory."
-        )
-
-
-def _late_backups(cluster: Cluster) -> Iterator[str]:
-    for node in cluster.nodes:
-        if (backups := node.backups) is None:
-            continue
-        if backups.failure:
-            yield (
-                f"Node {node.id} cannot write its backups{' or its archive' if backups.archives else ''}: "
-                f"{backups.failure}. Check backup.directory. The node keeps trying."
-            )
-        elif backups.has_gap:
-            yield (
-                f"The archive of node {node.id} has a gap until its next backup. `respraft backups` "
-                "shows what can be restored."
-            )
-        elif node.is_ready and (backups.age_ms or 0) > backups.age_ms_max:
-            yield (
-                f"What node {node.id} has saved in backup.directory is {_age(backups.age_ms or 0)} old. "
-                "Check whether the directory or bucket is slow or hangs."
-            )
-
-
-def _restorable(cluster: Cluster) -> Iterator[str]:
-    if (age_ms := restorable_age_ms(cluster.nodes)) is not None:
-        yield f"The newest point that can be restored from the backups is {_age(age_ms)} old."
-    elif any(node.backups for node in cluster.nodes):
-        yield "No backup of this cluster is known yet, so nothing can be restored."
-
-
-def _age(age_ms: int) -> str:
-    units = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
-    return next((f"{age_ms // ms} {unit}" for unit, ms in units if age_ms >= 2 * ms), f"{age_ms // 1000} s")
-
-
-def _overrides(cluster: Cluster) -> Iterator[str]:
+def _overrides(cluster: Cluster) -> Iterator[Finding]:
     for key, why in OVERRIDES.items():
         if nodes := [node.id for node in cluster.nodes if key in node.overridden]:
-            yield f"The setting {key} of {named(nodes)} does not count: {why}."
+            yield Finding(
+                Kind.SETTING_OVERRIDDEN, f"The setting {key} of {named(nodes)} does not count: {why}.", key
+            )
 
 
-def _imports(cluster: Cluster) -> Iterator[str]:
+def _imports(cluster: Cluster) -> Iterator[Finding]:
     if count := max((node.imports for node in cluster.nodes if node.takes_part), default=0):
         what = "An import is" if count == 1 else f"{count} imports are"
-        yield (
+        yield Finding(
+            Kind.IMPORT_RUNNING,
             f"{what} running. Only the source expires the imported keys. This ends with `respraft import`, "
-            "or a minute after the cluster has last heard from it."
+            "or a minute after the cluster has last heard from it.",
         )
 
 
-def _large_revisions(cluster: Cluster) -> Iterator[str]:
+def _large_revisions(cluster: Cluster) -> Iterator[Finding]:
     if any(node.large_revisions for node in cluster.nodes):
-        yield (
+        yield Finding(
+            Kind.LARGE_REVISIONS,
             "Revisions are above 2^53, so JavaScript and Lua round them, and RAFT.IF may refuse the holder "
-            "of a lock. Read fencing tokens as strings or 64-bit integers: see docs/locks.md."
+            "of a lock. Read fencing tokens as strings or 64-bit integers: see docs/locks.md.",
         )
 
 
-def _long_reads(cluster: Cluster) -> Iterator[str]:
+def _long_reads(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         for read in node.long_commands:
             if read.kind != WRITE:
-                yield (
+                yield Finding(
+                    Kind.LONG_READ,
                     f"A long read, {read.name}, has been running on node {node.id} for "
-                    f"{read.age_ms / 1000:.1f} s. No other command waits for it."
+                    f"{read.age_ms / 1000:.1f} s. No other command waits for it.",
+                    node.name,
                 )
 
 
-def _weak_nodes(cluster: Cluster) -> Iterator[str]:
+def _lagging_nodes(cluster: Cluster) -> Iterator[Finding]:
     last_index = end_of_log(cluster.nodes)
     for node in cluster.nodes:
-        if node.state == UP:
-            yield from _weaknesses(node, last_index)
-
-
-def _hosts(cluster: Cluster) -> Iterator[str]:
-    for node in cluster.nodes:
-        if DNS in node.host_problems:
-            yield (
-                f"DNS lookups of node {node.id} fail or are slow, so it may not find a node that moves or "
-                "restarts. RAFT.EVENTS has the names. Check them, and the name servers of its host."
-            )
-        if MEMORY in node.host_problems:
-            yield (
-                f"Node {node.id} may use more memory than its container or host has, so it can be killed "
-                "under load. Raise the limit, or lower node.memory_bytes. A node needs at least 256 MiB."
-            )
-        for key, left_s in node.expiring:
-            yield (
-                f"The certificate in tls.{key} of node {node.id} {expiry_text(left_s)}. With an expired one, "
-                "open connections stay, but new ones are refused. Replace the file before you restart a node."
-            )
-        if node.certificate_refusal:
-            yield (
-                f"New links between nodes refuse the certificate of node {node.id}: "
-                f"{node.certificate_refusal}. It must be signed by a CA in tls.ca_file, and be valid for "
-                "serverAuth and clientAuth. Replace it before you restart a node."
-            )
-        if HARD_LINKS in node.host_problems:
-            yield (
-                f"The file system of node {node.id} has no hard links, so backups, snapshots and long "
-                "commands can fail. Stop the node, and move its data directory to ext4 or XFS."
+        behind = last_index - node.applied_index
+        if node.state == UP and behind > BEHIND_ENTRIES and not node.awaits_entry:
+            yield Finding(
+                Kind.NODE_BEHIND,
+                f"Node {node.id} is {behind} entries behind. After a start this is normal. If the number "
+                "does not fall, its host is too slow for the load.",
+                node.name,
             )
 
 
-def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
-    """Say what is wrong with a node that takes part."""
-    if node.disk_free_bytes < LITTLE_ROOM_BYTES and not node.disk_full:
-        yield (
-            f"Only {node.disk_free_bytes // MIB} MiB are free on the disk of node {node.id}. If it gets "
-            "full, the cluster refuses commands that add data. Make room on this disk, or delete keys."
-        )
-    if node.fsync_ms > SLOW_FSYNC_MS and not node.stall:
-        yield (
-            f"The disk of node {node.id} is slow: a write takes {node.fsync_ms:.0f} ms. Clients wait for it "
-            "if another disk is slow or another node fails. Look for programs that use this disk (`iotop`). "
-            "If there are none, the disk may be failing."
-        )
-    behind = last_index - node.applied_index
-    if behind > BEHIND_ENTRIES and not node.awaits_entry:
-        yield (
-            f"Node {node.id} is {behind} entries behind. After a start this is normal. If the number does "
-            "not fall, its host is too slow for the load."
-        )
-
-
-def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[str]:
-    """Name clocks that differ from most others. A slow reply makes the comparison inexact."""
-    answering = sorted((node for node in nodes if node.state == UP), key=lambda node: node.clock_ms)
-    remedy = "Absolute times are wrong if most clocks are. Start a time service (NTP) on"
-    if len(answering) == 2:
-        first, second = answering
-        if second.clock_ms - first.clock_ms > CLOCK_DIFFERENCE_MS + first.reply_ms + second.reply_ms:
-            yield (
-                f"The clocks of nodes {first.id} and {second.id} differ by "
-                f"{(second.clock_ms - first.clock_ms) / 1000:.0f} s. {remedy} both hosts."
-            )
-        return
-    for node in answering:
-        difference_ms = node.clock_ms - answering[len(answering) // 2].clock_ms
-        if abs(difference_ms) > CLOCK_DIFFERENCE_MS + node.reply_ms:
-            yield (
-                f"The clock of node {node.id} is {abs(difference_ms) / 1000:.0f} s "
-                f"{'ahead of' if difference_ms > 0 else 'behind'} the others. {remedy} its host."
-            )
-
-
-def _all_clocks(cluster: Cluster) -> Iterator[str]:
-    """Say that the clocks of the cluster were set, or differ from that of this program."""
-    up = [node for node in cluster.nodes if node.state == UP]
-    if step_ms := max((node.clock_step_ms for node in up), key=abs, default=0):
-        yield (
-            f"The clocks of most nodes were set {'forward' if step_ms > 0 else 'back'} by "
-            f"{abs(step_ms) / 1000:.0f} s within the last ten minutes. Absolute times and TIME have followed "
-            "them. Keys have kept their TTLs."
-        )
-    nearest = min(up, key=lambda node: abs(node.clock_ms), default=None)
-    if nearest is not None and abs(nearest.clock_ms) > OWN_CLOCK_DIFFERENCE_MS + nearest.reply_ms:
-        yield (
-            f"The clocks of the nodes are {abs(nearest.clock_ms) / 1000:.0f} s "
-            f"{'ahead of' if nearest.clock_ms > 0 else 'behind'} the clock of this host. Absolute times, as "
-            "in EXPIREAT, count by the clocks of the nodes. Check the time service (NTP) on both sides."
-        )
-
-
-_CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
-    (Weight.WARNING, _split_brain),  # These three are the cause of the next ones.
-    (Weight.WARNING, _stuck_nodes),
-    (Weight.WARNING, _bad_entry),
-    (Weight.DOWN, _no_quorum),
-    (Weight.DOWN, _none_ready),
-    (Weight.NO_SLOTS, lambda cluster: _no_slots(cluster, is_planned=False)),
-    (Weight.NO_WRITES, lambda cluster: _hanging_disks(cluster, stops_writes=True)),
-    (Weight.CUT_OFF, _cut_off),
-    (Weight.NO_WRITES, _full_disks),
-    (Weight.NO_WRITES, lambda cluster: _long_write(cluster, refuses=True)),
-    (Weight.SOME_WRITES, _refusing_nodes),
-    (Weight.OTHER_GROUP, _silent_groups),
-    (Weight.WARNING, lambda cluster: _hanging_disks(cluster, stops_writes=False)),
-    (Weight.WARNING, _empty_start),
-    (Weight.WARNING, _data),
-    (Weight.WARNING, _hosts),
-    (Weight.WARNING, lambda cluster: cluster.links),
-    (Weight.WARNING, _failed_snapshots),
-    (Weight.WARNING, _absences),
-    (Weight.WARNING, _cuts),
-    (Weight.WARNING, _suspects),
-    (Weight.WARNING, _weak_nodes),
-    (Weight.WARNING, lambda cluster: _wrong_clocks(cluster.nodes)),
-    (Weight.WARNING, _one_side),
-    (Weight.WARNING, _late_backups),
-    (Weight.WAITING, lambda cluster: _no_slots(cluster, is_planned=True)),
-    (Weight.NOTE, _snapshots),
-    (Weight.NOTE, _after_bad_entry),
-    (Weight.NOTE, _large_revisions),  # It never ends, so it must not change the exit code.
-    (Weight.NOTE, _two_voters),
-    (Weight.NOTE, _imports),
-    (Weight.NOTE, _overrides),
-    (Weight.NOTE, _long_reads),
-    (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),
-    (Weight.NOTE, _upgrade),
-    (Weight.NOTE, _all_clocks),
-    (Weight.NOTE, _restorable),
+_CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
+    _split_brain,
+    _stuck_nodes,
+    _bad_entry,
+    _no_quorum,
+    _none_ready,
+    _no_slots,
+    _hanging_disks,
+    _cut_off,
+    _full_disks,
+    _long_write,
+    _refusing_nodes,
+    _silent_groups,
+    _data,
+    _failed_snapshots,
+    _cuts,
+    _suspects,
+    _lagging_nodes,
+    _one_side,
+    _snapshots,
+    _after_bad_entry,
+    _large_revisions,
+    _two_voters,
+    _imports,
+    _overrides,
+    _long_reads,
+    _upgrade,
+    lambda cluster: cluster.links,
+    lambda cluster: host_findings(cluster.nodes),
+    lambda cluster: backup_findings(cluster.nodes),
 )
-"""What each function says is shown in this order."""

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from respraft.config import OFF, REQUIRED
+from respraft.monitoring.findings import Finding, Kind
 from respraft.peer.failure import Cause
 from respraft.server.stats.node_view import STOPPED, NodeView
 
@@ -91,7 +92,7 @@ class LinkFindings:
         self.misconfigured: Final = {node for pair in clear for node in pair}
         """Those of `nodes` for which the sentences name one cause."""
 
-    def __iter__(self) -> Iterator[str]:
+    def __iter__(self) -> Iterator[Finding]:
         """Name each cause once, with its remedy."""
         pairs: dict[str, set[Pair]] = defaultdict(set)
         dialers: dict[tuple[str, int], set[int]] = defaultdict(set)
@@ -103,10 +104,11 @@ class LinkFindings:
             else:
                 dialers[cause, peer].add(node)
         for (cause, peer), nodes in dialers.items():
-            yield _OF_THE_PEER[cause].format(peer=peer, nodes=named(nodes))
+            text = _OF_THE_PEER[cause].format(peer=peer, nodes=named(nodes))
+            yield Finding(Kind.LINK_FAILING, text, f"{cause} of node {peer}")
         for cause, between in pairs.items():
             detail = f" One of them says: {details[cause]}." if details[cause] else ""
-            yield _OF_BOTH[cause].format(nodes=_sides(between)) + detail
+            yield Finding(Kind.LINK_FAILING, _OF_BOTH[cause].format(nodes=_sides(between)) + detail, cause)
 
 
 def pair_of(node: int, peer: int) -> Pair:

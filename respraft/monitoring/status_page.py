@@ -27,13 +27,12 @@ from respraft.engine.catalog.definition import Definition
 from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
-from respraft.monitoring.diagnosis import Diagnosis, Weight, end_of_log, judge, level_of
+from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge_on_node, level_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
 from respraft.server.belonging.empty_start import note_name
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.login_check import LoginCheck, host_of
-from respraft.server.cluster.groups import REPLACED
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
@@ -130,6 +129,9 @@ class Figures(msgspec.Struct):
     headline: str
     findings: list[str]
     notes: list[str]
+    details: list[dict[str, str | None]]
+    """The findings and notes with their names."""
+    margin: str
     nodes: list[Row]
     history_s: int
     """How many seconds the next two lists have at most."""
@@ -156,7 +158,6 @@ class StatusPage:
         status: Callable[[], NodeStatus],
         view: Callable[[], NodeView],
         peers: Callable[[], Mapping[NodeId, PeerStatus]],
-        ready: Callable[[], tuple[bool, str]],
         writes: Callable[[], int],
         admits: Callable[[str, str, str], bool],
         monotonic_s: Callable[[], float] = time.monotonic,
@@ -171,7 +172,6 @@ class StatusPage:
             status: Returns the status of this node.
             view: Returns what this node reports about itself.
             peers: Returns how this node sees its links.
-            ready: Returns whether this node serves clients, and the reason.
             writes: Returns how many writes this node has applied.
             admits: Returns whether a visitor may see everything (`Visitors.admits`).
             monotonic_s: The clock for rates.
@@ -183,7 +183,6 @@ class StatusPage:
         self._status = status
         self._view = view
         self._peers = peers
-        self._ready = ready
         self._writes = writes
         self._admits = admits
         self._monotonic_s = monotonic_s
@@ -235,12 +234,8 @@ class StatusPage:
         nodes = self._reports.views(self._view(), status.members, self._peers())
         if not everything:
             nodes = [_hidden(node) for node in nodes]
-        if status.members or status.link_failures:
-            verdict = judge(nodes)
-        else:
-            verdict = Diagnosis(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
+        verdict = judge_on_node(nodes, status)
         last_index, known = end_of_log(nodes), self._shard_map()
-        of_groups = [] if known is None else _group_findings(known, status)
         down = [] if known is None else _groups_down(known, status)
         return Figures(
             cluster=status.cluster_id if everything else "",
@@ -252,8 +247,10 @@ class StatusPage:
             headline=verdict.headline
             if known is None
             else verdict.with_quarantine(_headline(known, verdict, down)),
-            findings=[printable(each) for each in (*verdict.findings, *of_groups)],
+            findings=[printable(each) for each in verdict.findings],
             notes=[printable(each) for each in (*verdict.notes, verdict.margin) if each],
+            details=[replace(each, text=printable(each.text)).document() for each in verdict.found],
+            margin=verdict.margin,
             nodes=[
                 Row(
                     id=node.id,
@@ -308,10 +305,6 @@ def _headline(known: ShardMap, own: Diagnosis, down: list[int]) -> str:
         names = f"group{'s' * (len(down) > 1)} {', '.join(map(str, down))}"
         return f"{sum(map(known.count_slots, down))} of {SLOTS} slots are down: those of {names}."
     return f"All slots are served{', but something is wrong' if own.findings or known.silent else ''}."
-
-
-def _group_findings(known: ShardMap, status: NodeStatus) -> list[str]:
-    return [f"{REPLACED.capitalize()}."] if known.cards[known.group].origin != status.origin else []
 
 
 def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[GroupRow]:
@@ -408,7 +401,6 @@ def page_of(server: Server) -> StatusPage:
         status=server.stats.raft_status,
         view=server.stats.view,
         peers=server.node.network.status,
-        ready=server.replica.readiness.check,
         writes=lambda: server.replica.counters.commands_applied,
         admits=Visitors(server.accounts, server.login_check, server.limited_log.warn).admits,
         shard_map=lambda: server.slots.map if server.slots is not None else None,

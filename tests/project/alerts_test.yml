@@ -3,6 +3,24 @@ rule_files:
   - ../../conf/alerts.yml
 evaluation_interval: 15s
 tests:
+  - name: a lasting problem is reported once, unlike a note, a restart, or the view of a removed node
+    interval: 15s
+    input_series:
+      - {series: 'respraft_finding{job="r", instance="a", name="started_empty", severity="problem"}', values: 1x20}
+      - {series: 'respraft_finding{job="r", instance="b", name="started_empty", severity="problem"}', values: 1x20}
+      - {series: 'respraft_finding{job="r", instance="a", name="two_voters", severity="note"}', values: 1x20}
+      - {series: 'respraft_finding{job="r", instance="a", name="node_stopped", severity="problem"}', values: 0x9 1x4 0x5}
+      - {series: 'respraft_finding{job="r", instance="c", name="no_quorum", severity="problem"}', values: 1x20}
+      - {series: 'respraft_is_removed{job="r", instance="c"}', values: 1x20}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: RespraftFinding
+        exp_alerts:
+          - exp_labels: {job: r, name: started_empty, severity: warning}
+            exp_annotations:
+              summary: r has the problem started_empty
+              description: "`respraft status` and the logs of the nodes say what to do. `docs/findings.md` lists all names."
+
   - name: a long write is reported once for all nodes while it runs, and then its timeout
     interval: 15s
     input_series:

@@ -22,6 +22,7 @@ LABELS_OF_THE_SCRAPE: Final = {"job", "namespace", "group", "instance"}
 
 def exposed_names() -> set[str]:
     """Return all names as Prometheus sees them, with _total, _bucket, _sum and _count."""
+    metrics.FINDING.labels("no_quorum", "problem").set(0)
     metrics.PEER_CONNECTED.labels("2").set(1)
     metrics.PEER_FAILING.labels("2", "secret").set(0)
     metrics.CERTIFICATE_EXPIRY.labels("ca_file").set(0)

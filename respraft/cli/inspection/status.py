@@ -14,7 +14,8 @@ from respraft.cli.survey import at, survey_any
 from respraft.config.values import MIB
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.logs import printable
-from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge, level_of, restorable_age_ms
+from respraft.monitoring.backup_findings import restorable_age_ms
+from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge, level_of
 from respraft.net.client import Server, ServerFailed
 from respraft.server.stats.node_view import NodeView
 
@@ -58,7 +59,7 @@ def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:
     """Return what the operator sees: first what is wrong and what to do, then the details."""
     colour = "red" if not verdict.works else "yellow" if verdict.findings or verdict.quarantined else "green"
     parts: list[RenderableType] = [Text(printable(verdict.headline), style=colour)]
-    if said := [*verdict.findings, *verdict.notes]:
+    if said := [str(each) for each in verdict.found]:
         parts += ["", _list_of(said)]
     parts += ["", table_of(nodes)]
     level = level_of(nodes)
@@ -94,6 +95,7 @@ def document_of(nodes: Sequence[NodeView], verdict: Diagnosis) -> dict[str, obje
         "headline": verdict.headline,
         "findings": verdict.findings,
         "notes": verdict.notes,
+        "details": [each.document() for each in verdict.found],
         "leader_id": max(leaders, key=[node.leader for node in nodes].count, default=None),
         "feature_level": level_of(nodes) or None,
         "survives_failures": verdict.survives,

@@ -37,6 +37,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.lua.arithmetic import fingerprint
 from respraft.migration.first_start import load_if_due
+from respraft.monitoring import node_findings
 from respraft.monitoring.collector import Collector
 from respraft.monitoring.http import HttpServer
 from respraft.monitoring.status_page import page_of
@@ -411,7 +412,9 @@ async def _start(
     if backups is not None:
         _in_background(backups.run(), undo)
         undo.push_async_callback(backups.finish)
-    collector = Collector(server)
+    findings = node_findings.of_server(server)
+    _in_background(findings.run(), undo)
+    collector = Collector(server, findings)
     metrics.before_render.append(collector.update)
     record = undo.enter_context(
         supervision.shared(

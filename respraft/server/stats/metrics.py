@@ -48,6 +48,13 @@ _DISK_BUCKETS: Final = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02,
 _LOOP_BUCKETS: Final = (0.0001, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0)
 _COUNT_BUCKETS: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096)
 
+FINDING: Final = _gauge(
+    "respraft_finding",
+    "1 while this node sees a finding of `respraft status` anywhere in its cluster, and otherwise 0. The "
+    "severity is 'problem' or 'note'.",
+    ["name", "severity"],
+)
+
 # --- Raft -----------------------------------------------------------------------------------------------
 
 HAS_LEADER: Final = _gauge(

@@ -178,6 +178,18 @@ class Reports(BusReceiver):
         self._known = {each: known for each, known in self._known.items() if known.made_s >= oldest_s}
 
 
+def views_by_links(
+    own: NodeView, members: Sequence[MemberStatus], peers: Mapping[NodeId, PeerStatus]
+) -> list[NodeView]:
+    """Like `Reports.views`, for nodes that send no reports, and may have no client port."""
+    nodes = {own.id: replace(own, voter=not members, clock_ms=0)}
+    for member in members:
+        state = CONNECTED if member.connected else _state_without_report(peers.get(member.id))
+        node = nodes.get(member.id) or NodeView(member.id, "", state=state)
+        nodes[member.id] = replace(node, address=member.peer, voter=member.voter)
+    return list(nodes.values())
+
+
 def _state_without_report(peer: PeerStatus | None) -> str:
     if peer is not None and peer.connected and peer.last_connect_age_s < FRESH_S:
         return CONNECTED  # Its first report is not due yet.

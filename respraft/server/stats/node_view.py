@@ -174,6 +174,10 @@ class NodeView:
     """What its watchdog has told `respraft status`."""
 
     @property
+    def name(self) -> str:
+        return f"node {self.id}"
+
+    @property
     def answers(self) -> bool:
         """Whether the status of the node is known."""
         return self.state not in (SILENT, STOPPED, STUCK, REFUSING, CONNECTED)

@@ -7,17 +7,16 @@ from dataclasses import replace
 from typing import Any
 
 from respraft.config import ClientConfig
-from respraft.config.memory import host_bytes, resident_bytes, shortage
+from respraft.config.memory import host_bytes, resident_bytes
 from respraft.engine.command_stats import Meter
 from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.revision_clock import EXACT_MAX
-from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.node_reports import Reports
-from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, BackupStatus, NodeView
+from respraft.server.stats.node_view import BackupStatus, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
 from respraft.server.stats.slowlog import SlowLog
@@ -28,8 +27,8 @@ from respraft.server.stats.status import (
     NodeStatus,
     SnapshotStatus,
     node_status,
+    node_view,
     size_of,
-    view_of,
 )
 from respraft.sharding.standing import Standing
 
@@ -112,42 +111,34 @@ class Stats:
     def raft_status(self) -> NodeStatus:
         """Return the state of this node, and of the cluster as this node sees it."""
         status = node_status(
-            self._node, data_differs=self._data_differs(), unloadable_items=self.unloadable_items()
-        )
-        problems = (
-            (DNS, RESOLVER.problems()),
-            (MEMORY, shortage(self._node.config, self._host_bytes)),
-            (HARD_LINKS, self._node.lacks_hard_links),
+            self._node,
+            self._host_bytes,
+            data_differs=self._data_differs(),
+            unloadable_items=self.unloadable_items(),
         )
         return replace(
             status,
-            host_problems=tuple(name for name, found in problems if found),
             standing=self._standing().name.lower(),
             imports=self._keyspace.imports() if self._keyspace else 0,
         )
 
-    def view(self) -> NodeView:
-        """Return what this node reports about itself."""
+    def view(self, status: NodeStatus | None = None) -> NodeView:
+        """Return what this node reports about itself. A caller that has `raft_status` passes it."""
         keyspace, time_ms = self._keyspace, self._node.replica.next_log_time_ms
         revision = keyspace.revisions.newest(self._node.replica.applied_index) if keyspace else 0
         return replace(
-            view_of(self.raft_status()),
+            node_view(self._node, status or self.raft_status()),
             full_disks=keyspace.full_disks(time_ms) if keyspace else (),
-            bad_entry=self._node.replica.status().suspect,
             quarantined=tuple(keyspace.quarantined(time_ms)[-LONG_COMMANDS_SHOWN:]) if keyspace else (),
             failed_indexes=len(keyspace.failed_indexes()) if keyspace else 0,
             large_revisions=revision > EXACT_MAX,
             silent_groups=self._silent_groups(),
-            held_level=self._node.config.cluster.feature_level_max,
             overridden=self._overridden(),
             rivals=self._rivals(),
-            certificate_refusal=self._node.certificates.refusal if self._node.certificates else "",
             backups=self._backups() if self._backups else None,
-            transfers=self._node.states.transfers(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),
-            expiring=self._node.certificates.expiring() if self._node.certificates else (),
         )
 
     def _silent_groups(self) -> tuple[tuple[int, int], ...]:
@@ -156,11 +147,12 @@ class Stats:
             return ()
         return tuple((group, slots.map.count_slots(group)) for group in slots.map.silent)
 
-    def reports(self) -> Sequence[NodeView]:
+    def reports(self, status: NodeStatus | None = None) -> Sequence[NodeView]:
         """Return the report of this node, and those that it has of the other members."""
+        status = status or self.raft_status()
         if self._reports is None:
-            return [self.view()]
-        return self._reports.views(self.view(), self.raft_status().members, self._node.network.status())
+            return [self.view(status)]
+        return self._reports.views(self.view(status), status.members, self._node.network.status())
 
     def snapshots(self) -> list[SnapshotStatus]:
         """Return the states on this node's disk."""

@@ -8,13 +8,15 @@ import contextlib
 import os
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
+from respraft.config.memory import shortage
 from respraft.engine.long.commands import READ, WRITE, name_of
+from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
@@ -27,7 +29,7 @@ from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
 from respraft.server.belonging.own import founded_alone
 from respraft.server.stats.disk import free_bytes_of
-from respraft.server.stats.node_view import LinkFailure, LongCommand, NodeView
+from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, LinkFailure, LongCommand, NodeView
 from respraft.version import VERSION
 
 LONG_COMMANDS_SHOWN: Final = 8
@@ -217,7 +219,9 @@ class Counters:
         )
 
 
-def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_items: int) -> NodeStatus:
+def node_status(
+    node: ConsensusNode[Any], host_bytes: int, *, data_differs: bool = False, unloadable_items: int = 0
+) -> NodeStatus:
     """Return the status of a node and of the cluster, as this node knows it."""
     replica = node.replica
     state = replica.status()
@@ -227,6 +231,11 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
     members = _members(raft, peers, replica)
     leader = next((member.client for member in members if member.id == raft.leader), None)
     is_ready, reason = replica.readiness.check()
+    problems = (
+        (DNS, RESOLVER.problems()),
+        (MEMORY, shortage(node.config, host_bytes)),
+        (HARD_LINKS, node.lacks_hard_links),
+    )
     return NodeStatus(
         node_id=node.node_id,
         replaces=node.log_store.identity().replaces,
@@ -266,6 +275,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         stall=state.stall,
         long_commands=tuple(long_commands_of(state)[:LONG_COMMANDS_SHOWN]),
         link_failures=tuple(_link_failure(peer) for peer in peers.values() if peer.cause),
+        host_problems=tuple(name for name, found in problems if found),
         peer_tls=node.config.peer.tls,
         origin=raft.configuration.origin if raft.configuration is not None else 0,
         life=replica.identity.nonce,
@@ -274,8 +284,20 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
     )
 
 
+def node_view(node: ConsensusNode[Any], status: NodeStatus) -> NodeView:
+    """Return what a node reports about itself, whatever its state machine is."""
+    return replace(
+        view_of(status),
+        bad_entry=node.replica.status().suspect,
+        held_level=node.config.cluster.feature_level_max,
+        certificate_refusal=node.certificates.refusal if node.certificates else "",
+        transfers=node.states.transfers(),
+        expiring=node.certificates.expiring() if node.certificates else (),
+    )
+
+
 def view_of(status: NodeStatus) -> NodeView:
-    """Return what a node reports about itself."""
+    """Return the part of a node's report that its status has."""
     return NodeView(
         id=status.node_id,
         address="",

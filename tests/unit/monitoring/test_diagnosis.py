@@ -133,7 +133,7 @@ def test_a_known_cause_is_blamed_neither_on_the_network_nor_on_lost_nodes(cause:
     for nodes, works in zip(views, (True, True, False, False), strict=True):
         verdict = judge(nodes)
         assert verdict.works == works
-        assert next(iter(LinkFindings(nodes))) in verdict.findings
+        assert next(iter(LinkFindings(nodes))) in verdict.found
         assert not re.search("firewall|network|recover|Start", " ".join(verdict.findings))
 
 

@@ -42,7 +42,6 @@ class Page:
             status=lambda: self.status,
             view=lambda: replace(view_of(self.status), fsync_ms=self.fsync_ms),
             peers=dict,
-            ready=lambda: (False, "belongs to no cluster"),
             writes=lambda: self.writes,
             admits=lambda _host, _site, _authorization: True,
             monotonic_s=lambda: self.now_s,
@@ -104,7 +103,7 @@ def test_unauthenticated_visitors_see_no_address_and_no_event() -> None:
 
 def test_a_node_without_a_cluster_says_so() -> None:
     page = Page()
-    page.status = replace(STATUS, members=())
+    page.status = replace(STATUS, members=(), unready="belongs to no cluster")
     assert page.figures()["findings"] == ["This node is not ready: belongs to no cluster."]
 
 

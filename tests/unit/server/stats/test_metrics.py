@@ -22,6 +22,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_voters",
     "respraft_unloadable_items",
     "respraft_bad_entry",
+    "respraft_finding",
     "respraft_failed_indexes",
     "respraft_host_problem",
     "respraft_membership_changing",

@@ -1,0 +1,405 @@
+"""The list of all findings: each thing that respraft can say about the health of a cluster.
+
+`diagnosis.judge` finds them. `respraft status`, the status page, the log, the metric `respraft_finding` with
+its alert, and the table in docs/findings.md have no other source.
+
+To add one, give it a `Kind`, yield it from a check in `diagnosis.py` or `*_findings.py`, and run
+`make generate`. Scripts and silences depend on the names, so a released one never changes.
+"""
+
+from dataclasses import dataclass
+from enum import Enum, IntEnum, auto, unique
+
+
+class Weight(IntEnum):
+    """How bad a situation is, the worst one first."""
+
+    DOWN = auto()
+    CUT_OFF = auto()  # Only a minority is known, and the majority seems to run.
+    NO_SLOTS = auto()  # Raft works, but this group of a sharded cluster may not serve.
+    NO_WRITES = auto()  # All nodes refuse writes, or those that add data.
+    SOME_WRITES = auto()  # A node that looks ready refuses writes, or lets them wait.
+    OTHER_GROUP = auto()  # This group works, and another one of its sharded cluster does not.
+    WARNING = auto()
+    WAITING = auto()  # A note with a headline. Scripts await exit code 0 before they run `respraft shard`.
+    NOTE = auto()  # No problem. It changes neither the headline nor the exit code.
+
+
+class Onset(Enum):
+    """When a node logs a finding."""
+
+    LASTING = auto()  # At once.
+    PASSING = auto()  # Only if it lasts, because a start, an election or a load peak causes it, too.
+    TOOL = auto()  # Never: it can be seen only from outside, by `status` or `shard status`.
+
+
+@unique
+class Kind(Enum):
+    """Findings are shown in this order."""
+
+    def __init__(self, weight: Weight, onset: Onset, meaning: str, remedy: str) -> None:
+        self.weight = weight
+        self.onset = onset
+        self.meaning = meaning
+        self.remedy = remedy
+        self.label = self.name.lower()
+        self.is_problem = weight < Weight.WAITING
+        self.severity = "problem" if self.is_problem else "note"
+
+    # These three are the cause of the next ones.
+    SPLIT_BRAIN = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "Another cluster runs with the same name or addresses.",
+        "Stop one of the two: see docs/recovery.md.",
+    )
+    NODE_STUCK = (
+        Weight.WARNING,
+        Onset.TOOL,
+        "The watchdog of a node reports that it hangs in a command. Other nodes report `node_silent`.",
+        "See docs/bad-entries.md.",
+    )
+    BAD_ENTRY = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "Nodes wait in front of a log entry that has hung or crashed one.",
+        "Start all members, and see docs/bad-entries.md.",
+    )
+    NO_CLUSTER = (
+        Weight.DOWN,
+        Onset.PASSING,
+        "The node belongs to no cluster.",
+        "Start all members, or let the node join.",
+    )
+    NO_QUORUM = (Weight.DOWN, Onset.PASSING, "Too few voters are up.", "Start the missing nodes.")
+    NO_LEADER = (
+        Weight.DOWN,
+        Onset.PASSING,
+        "A majority is up, but has no leader.",
+        "Check the links between the nodes.",
+    )
+    NONE_READY = (
+        Weight.DOWN,
+        Onset.PASSING,
+        "There is a leader, but no node is ready.",
+        "Read the findings of each node.",
+    )
+    NO_SLOTS = (
+        Weight.NO_SLOTS,
+        Onset.PASSING,
+        "This group may not serve its slots.",
+        "See docs/lost-groups.md.",
+    )
+    DISK_STOPS_WRITES = (
+        Weight.NO_WRITES,
+        Onset.PASSING,
+        "The disk of the leader hangs, or those of a majority do.",
+        "Check the disks.",
+    )
+    MINORITY = (
+        Weight.CUT_OFF,
+        Onset.PASSING,
+        "The nodes that answer are a minority, and cannot connect to the others.",
+        "Ask another node for the status.",
+    )
+    DISK_FULL = (
+        Weight.NO_WRITES,
+        Onset.LASTING,
+        "Commands that add data are refused, because a disk is nearly full.",
+        "Make room, or delete keys.",
+    )
+    LONG_WRITE_BLOCKS = (
+        Weight.NO_WRITES,
+        Onset.LASTING,
+        "Writes get BUSY behind a long command.",
+        "Wait, or send RAFT.KILL.",
+    )
+    CLIENTS_PAUSED = (
+        Weight.SOME_WRITES,
+        Onset.PASSING,
+        "A node holds the writes of its clients.",
+        "Send it CLIENT UNPAUSE.",
+    )
+    CLIENTS_REFUSED = (
+        Weight.SOME_WRITES,
+        Onset.PASSING,
+        "A node answers BUSY, TIMEOUT or CLUSTERDOWN.",
+        "Lower the load, or look for a slow disk or network.",
+    )
+    CLIENTS_FULL = (
+        Weight.SOME_WRITES,
+        Onset.LASTING,
+        "A node refuses new connections.",
+        "Close idle ones, or raise client.max_clients.",
+    )
+    GROUP_SILENT = (
+        Weight.OTHER_GROUP,
+        Onset.PASSING,
+        "Another group does not answer.",
+        "Run `respraft shard status`.",
+    )
+    DISK_HANGS = (Weight.WARNING, Onset.PASSING, "The disk of a follower hangs.", "Check the disk.")
+    STARTED_EMPTY = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "The cluster has started empty beside backups of an older history.",
+        "Restore that history, or accept the empty start: see docs/monitoring.md.",
+    )
+    DATA_DIFFERS = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "The nodes have different data, and no majority has the same.",
+        "Choose the right node: see docs/recovery.md.",
+    )
+    INDEX_FAILED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "The upkeep of a search index has failed.",
+        "Correct the key that FT.INFO names, and create the index again.",
+    )
+    ITEM_UNLOADABLE = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A stored user, setting or function library cannot be loaded.",
+        "Set it again, or delete it.",
+    )
+    DNS_FAILING = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "DNS lookups fail or are slow.",
+        "Check the names and the name servers.",
+    )
+    MEMORY_SHORT = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A node may use more memory than its host or container has.",
+        "Raise the limit, or lower node.memory_bytes.",
+    )
+    CERTIFICATE_EXPIRES = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A certificate expires soon, or has expired.",
+        "Replace the file.",
+    )
+    CERTIFICATE_REFUSED = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "New links would refuse the certificate of a node.",
+        "Replace it before you restart a node.",
+    )
+    NO_HARD_LINKS = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A file system has no hard links.",
+        "Move the data directory to ext4 or XFS.",
+    )
+    LINK_FAILING = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "Nodes cannot connect, for another cause than the network.",
+        "Correct the setting, name or certificate.",
+    )
+    SNAPSHOT_FAILED = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A snapshot transfer has failed.",
+        "Check the disk and the peer port of its receiver.",
+    )
+    NODE_REPLACED = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A new member is taking the place of a node.",
+        "Wait until it has caught up.",
+    )
+    NODE_STOPPED = (Weight.WARNING, Onset.PASSING, "Nothing listens at the address of a member.", "Start it.")
+    NODE_SILENT = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A member does not answer.",
+        "Check its host and the network, or restart it.",
+    )
+    NODE_CUT_OFF = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A node cannot reach the leader.",
+        "Check its links to the other nodes.",
+    )
+    NODE_DIVERGED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A node has different data than the majority, and copies that of the leader.",
+        "Check the memory and the disk of its host.",
+    )
+    NODE_NOT_READY = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A node runs, but serves no clients.",
+        "Read its log, and stop no other node meanwhile.",
+    )
+    LINK_DOWN = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "Two followers cannot reach each other.",
+        "Check the network between them.",
+    )
+    CLIENT_PORT_UNREACHED = (
+        Weight.WARNING,
+        Onset.TOOL,
+        "The other nodes reach a node, but the command does not.",
+        "Check its client port and its password.",
+    )
+    DISK_LOW = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A disk has less than 1 GiB free.",
+        "Make room, or delete keys.",
+    )
+    DISK_SLOW = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "Writes to the log of a node are slow.",
+        "Look for other users of the disk, or replace it.",
+    )
+    NODE_BEHIND = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A node lags behind the leader.",
+        "If it does not catch up, give it a faster host.",
+    )
+    CLOCK_SKEW = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "The clocks of the nodes differ.",
+        "Start a time service (NTP).",
+    )
+    PARTIAL_VIEW = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "The nodes that do not answer may have a quorum.",
+        "Ask them for the status.",
+    )
+    BACKUPS_FAILING = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A node cannot write its backups or its archive.",
+        "Check backup.directory.",
+    )
+    ARCHIVE_GAP = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "The log archive of a node has a gap.",
+        "Wait for the backup that the node now makes.",
+    )
+    BACKUPS_LATE = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "What a node has saved is too old.",
+        "Check whether backup.directory is slow or hangs.",
+    )
+    # Notes.
+    AWAITS_SLOTS = (
+        Weight.WAITING,
+        Onset.PASSING,
+        "A new, emptied or restored group serves no keys yet.",
+        "Add it with `respraft shard`, or see docs/lost-groups.md.",
+    )
+    SNAPSHOT_RUNNING = (Weight.NOTE, Onset.PASSING, "A node sends a snapshot.", "Wait.")
+    BAD_ENTRY_PASSED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "The cluster has recently got past a bad entry.",
+        "Report the defect.",
+    )
+    QUARANTINE = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Calls like those that crashed nodes are slow or refused.",
+        "See docs/bad-entries.md.",
+    )
+    # It never ends, so it must not change the exit code.
+    LARGE_REVISIONS = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Revisions are above 2^53.",
+        "Read fencing tokens as strings or 64-bit integers.",
+    )
+    TWO_VOTERS = (Weight.NOTE, Onset.PASSING, "The quorum needs both voters.", "Add a third one.")
+    IMPORT_RUNNING = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Only the source of an import expires its keys.",
+        "End the import when the clients have moved.",
+    )
+    SETTING_OVERRIDDEN = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "A setting does not count, because the cluster has stored another value.",
+        "Make the two agree.",
+    )
+    LONG_READ = (Weight.NOTE, Onset.PASSING, "A long read runs in a worker.", "Wait, or send RAFT.KILL.")
+    LONG_WRITE = (Weight.NOTE, Onset.PASSING, "Writes wait for a long command.", "Wait, or send RAFT.KILL.")
+    UPGRADE_UNFINISHED = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "Not all members run the newest release.",
+        "Upgrade or start the other nodes.",
+    )
+    UPGRADE_HELD = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "The feature level is held, so you can go back.",
+        "When you trust the release, run `respraft member confirm-upgrade`.",
+    )
+    CLOCKS_STEPPED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "The clocks of most nodes were recently set.",
+        "Check the time service if you did not expect that.",
+    )
+    OWN_CLOCK_SKEW = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "The clocks of the nodes differ from that of the host that asks.",
+        "Check the time service on both sides.",
+    )
+    NO_BACKUP_YET = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "Backups are scheduled, but none is known yet.",
+        "Wait for the first one.",
+    )
+    RESTORABLE = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "The backups have a point that can be restored.",
+        "None is needed.",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A kind, as it is found in one cluster."""
+
+    kind: Kind
+    text: str
+    """What is wrong here, and what to do. Its numbers may change while the finding lasts."""
+    about: str = ""
+    """Tells findings of one kind apart, such as "node 3"."""
+
+    def __str__(self) -> str:
+        return f"{self.text} [{self.kind.label}]"
+
+    def document(self) -> dict[str, str | None]:
+        """Return it for JSON. docs/findings.md promises the fields."""
+        return {
+            "name": self.kind.label,
+            "severity": self.kind.severity,
+            "about": self.about or None,
+            "text": self.text,
+            "remedy": self.kind.remedy,
+        }
+
+
+def age_text(age_ms: int) -> str:
+    units = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
+    return next((f"{age_ms // ms} {unit}" for unit, ms in units if age_ms >= 2 * ms), f"{age_ms // 1000} s")
