@@ -14,6 +14,7 @@ Scheduled backups (`server/cluster/backup_schedule.py`) and archived log entries
 
     points.py           where a backup stands in the history of its cluster
     retention.py        which backups stay
+    witness.py          whether a node may write and delete, or is a clone or rolled back
     log_archive.py      the files with the entries
     catalog.py          what a backup directory holds
     planner.py          chooses histories, backups and ends, or the nearest point that works

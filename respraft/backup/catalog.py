@@ -25,7 +25,9 @@ SUFFIX: Final = ".backup"
 TIME_FORMAT: Final = "%Y-%m-%dT%H-%M-%SZ"
 TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\dZ"
 
-_NAME: Final = re.compile(rf"(.*)-node-([0-9]{{1,20}})-({TIME_PATTERN})(?:-([0-9a-f]{{16}}))?\.backup")
+_NAME: Final = re.compile(
+    rf"(.*)-node-([0-9]{{1,20}})-({TIME_PATTERN})(?:-([0-9a-f]{{16}})|\.[0-9a-f]{{16}})?\.backup"
+)
 _NOTE: Final = re.compile(r"(.*)-node-[0-9]{1,20}-([0-9a-f]{16})\.json")
 _GROUP: Final = re.compile(r"group-([0-9]{1,3})")
 

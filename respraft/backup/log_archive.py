@@ -120,9 +120,20 @@ class NodeArchive:
     @classmethod
     def all_in(cls, directory: Place) -> Iterator["NodeArchive"]:
         for history in (directory / ARCHIVE).folders() if (directory / ARCHIVE).is_dir() else ():
-            for name in (directory / ARCHIVE / history).folders():
-                if found := re.fullmatch(r"node-([0-9]{1,20})", name):
-                    yield cls(directory, history, int(found[1]))
+            yield from cls.all_of(directory, history)
+
+    @classmethod
+    def all_of(cls, directory: Place, history: str) -> Iterator["NodeArchive"]:
+        for name in (directory / ARCHIVE / history).folders():
+            if found := re.fullmatch(r"node-([0-9]{1,20})", name):
+                yield cls(directory, history, int(found[1]))
+
+    def end(self) -> Stamp:
+        """Return the last entry. The newest folder is empty if its first write was interrupted."""
+        for start in reversed(self.starts()):
+            if segments := self._segments_in(self.folder(start)):
+                return max(segment.last for segment, _ in segments)
+        return BEGINNING
 
     def segments(self, since: Stamp = BEGINNING) -> Iterator[tuple[Segment, Place]]:
         """Yield the segments in order, from the folder on that has the entry `since`."""

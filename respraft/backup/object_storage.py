@@ -27,7 +27,7 @@ from respraft.backup.archive import CHUNK_BYTES
 from respraft.backup.object_errors import ChecksumError, RangeError, error_of
 from respraft.backup.retries import PAUSE_S_MAX, SLOW_S, TransientError, current_retries, on_thread
 from respraft.config import ConfigError
-from respraft.config.buckets import SCHEME
+from respraft.config.buckets import SCHEME, endpoint_in
 
 PART_BYTES: Final = 8 << 20
 """Of one request of an upload. The parts of a large object are larger."""
@@ -68,9 +68,7 @@ def _new_store(
     bucket: str, given: Mapping[str, str], *, offset: int | None = None, retry_s: float = 0, **config: Any
 ) -> S3Store:
     """With `offset`, it is for downloads, and asks for the bytes from there on."""
-    endpoint = next(
-        filter(None, map(given.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), ""
-    )
+    endpoint = endpoint_in(given)
     if endpoint and not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
         raise ConfigError("AWS_ENDPOINT_URL must be like https://host:port, without a user or a password")
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION"):

@@ -1,7 +1,10 @@
 """Where a scheduled backup stands in the history of its cluster.
 
 A *history* is all that one Raft group has logged under one origin (`raft/configuration.py`). `restore` and
-`recover` begin another one. Times are those of the log, which never fall, unless their names say "unix".
+`recover` begin another one. So do cloned or rolled-back disks, although their origin stays: theirs is a
+*branch* of the first history, the *trunk* (`witness.py`).
+
+Times are those of the log, which never fall, unless their names say "unix".
 """
 
 from collections.abc import Callable
@@ -67,6 +70,8 @@ class Point(msgspec.Struct, frozen=True, omit_defaults=True):
     share: Share | None = None
     is_extra: bool = False
     """It was made ahead of the schedule."""
+    trunk: str = ""
+    """Only in a branch."""
 
 
 def history_of(origin: int, cluster_id: str = "") -> str:

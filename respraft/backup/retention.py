@@ -2,6 +2,7 @@
 
     CLUSTER-node-1-2026-05-01T03-00-00Z.backup
     CLUSTER-node-1-2026-05-01T03-00-00Z-HISTORY.backup    with an archive
+    CLUSTER-node-1-2026-05-01T03-00-00Z.HISTORY.backup    without one, if another cluster has the first form
 
 They are ordered by the log's time, so a wrong clock changes only their names. The backups of other nodes and
 of other histories (`points.py`) are never deleted: after a loss of data, they may be all that is left.
@@ -12,7 +13,7 @@ and all of the archive with it.
 """
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cache
@@ -40,14 +41,25 @@ class OwnBackups:
     """Its methods block, and raise OSError."""
 
     def __init__(
-        self, directory: Place, cluster_id: str, node_id: int, history: str, *, names_history: bool = False
+        self,
+        directory: Place,
+        cluster_id: str,
+        node_id: int,
+        history: str,
+        *,
+        names_history: bool = False,
+        trunk: str = "",
     ) -> None:
         """With `names_history`, groups that have the same `cluster_id` can share the directory."""
         self.history: Final = history
+        self.trunk: Final = trunk
+        """Empty unless the history is a branch."""
         self._directory = directory
         self._archive = NodeArchive(directory, history, node_id)
         self._prefix = f"{cluster_id}-node-{node_id}-"
-        self._suffix = f"-{history}{SUFFIX}" if names_history else SUFFIX
+        self._suffix = f"-{history}{SUFFIX}" if names_history else f".{history}{SUFFIX}" if trunk else SUFFIX
+        named = f"([-.]{history}){'' if trunk else '?'}"
+        self._pattern = re.compile(f"{re.escape(self._prefix)}{TIME_PATTERN}{named}{re.escape(SUFFIX)}")
         self._points: dict[str, Point | None] = {}  # By name. None: the file is no backup.
         self._unread: dict[str, str] = {}  # By name: why the point of a backup is unknown.
         self._note = directory / f"{self._prefix}{history}.json" if names_history else None
@@ -62,15 +74,22 @@ class OwnBackups:
                 return file
             second += 1
 
-    def look(self, progress: Callable[[], object]) -> list[Saved]:
-        """Remove unfinished files. Return the backups, the oldest one first.
+    def may_have(self, name: str) -> bool:
+        return self._pattern.fullmatch(name) is not None
+
+    def look(self, progress: Callable[[], object], *, tidies: bool = True) -> list[Saved]:
+        """Return the backups. With `tidies`, remove unfinished files first."""
+        if tidies:
+            self._directory.remove_unfinished(self._pattern.pattern)
+        return self.among(set(self._directory.files()), progress)
+
+    def among(self, names: Collection[str], progress: Callable[[], object]) -> list[Saved]:
+        """Return the backups in a listing of the directory, the oldest one first.
 
         One from before 0.5.0 stands at `BEGINNING`, and its `until_ms` is the Unix time in its name.
         """
-        pattern = re.compile(f"{re.escape(self._prefix)}{TIME_PATTERN}(-{self.history})?{re.escape(SUFFIX)}")
-        self._directory.remove_unfinished(pattern.pattern)
         known, noted, points, unread = self._points, cache(self._noted), {}, {}
-        for name in filter(pattern.fullmatch, self._directory.files()):
+        for name in sorted(filter(self.may_have, names)):
             progress()
             try:
                 points[name] = known.get(name) or self._read(name)
@@ -104,7 +123,7 @@ class OwnBackups:
         for file in [*[each.file for each in old], *[self._directory / name for name in unusable]]:
             if refusal := _delete([file], progress):
                 refused[file.name] = refusal
-        self._write_note(backups)
+        self.write_note(backups)
         staying = [each.point for each in backups if each.file.name in names or each.file.name in refused]
         oldest = oldest_needed([*staying, *[None for _ in self._unread]])
         refusals = [*refused.values(), _delete(self._archive.outdated(oldest), progress)]
@@ -123,7 +142,7 @@ class OwnBackups:
                     return msgspec.json.decode(content, type=dict[str, Point])
         return {}
 
-    def _write_note(self, backups: Sequence[Saved]) -> None:
+    def write_note(self, backups: Sequence[Saved]) -> None:
         if self._note is not None:
             points = {name: point for name, point in self._noted().items() if name in self._unread}
             content = msgspec.json.encode(points | {each.file.name: each.point for each in backups})

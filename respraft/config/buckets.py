@@ -1,6 +1,7 @@
 """The URLs of object storage: s3://bucket/prefix."""
 
 import re
+from collections.abc import Mapping
 from typing import Final
 
 from respraft.config.values import ConfigError
@@ -10,6 +11,13 @@ SCHEME: Final = "s3://"
 
 def is_in_bucket(name: str) -> bool:
     return name.lower().startswith(SCHEME)
+
+
+def endpoint_in(variables: Mapping[str, str]) -> str:
+    """Return the URL of the server. Empty: it is Amazon's."""
+    return next(
+        filter(None, map(variables.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), ""
+    )
 
 
 def bucket_and_key(url: str) -> tuple[str, str]:

@@ -26,6 +26,11 @@ class AppliedLog:
         log = self._core.log
         return log.entries(index, index + 1, 0)[0] if log.first_index <= index <= log.last_index else None
 
+    def time_and_index(self, index: Index) -> tuple[int, Index]:
+        """Return those of an applied entry, or else of the last one that was compacted."""
+        entry, base = self.entry(index), self._core.log.base
+        return (base.time_ms, base.index) if entry is None else (entry.time_ms, index)
+
     def continues(self, time_ms: int, index: Index) -> bool:
         """Tell whether such an entry is a part of this log, and all later ones are still there."""
         base, entry = self._core.log.base, self.entry(index)

@@ -79,7 +79,7 @@ from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.raft import run_for_node
 from respraft.server.commands.sentinel import SwitchMasterEvents
 from respraft.server.commands.standalone import standalone_table
-from respraft.server.commands.views import ClientView
+from respraft.server.commands.views import ClientView, ScheduleView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.overrides import Overrides
@@ -99,7 +99,6 @@ from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.node_reports import Reports
-from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.stats import Stats
 from respraft.sharding.ownership import Ownership
 from respraft.sharding.standing import Standing
@@ -122,7 +121,7 @@ class Server:
         keyspace: KeyspaceMachine | None = None,
         stop: Callable[[], None] | None = None,
         events: EventLog | None = None,
-        backups: Callable[[], BackupStatus] | None = None,
+        backups: ScheduleView | None = None,
         joining: Callable[[], str] = lambda: "",
         workers: ProcessWorkers | None = None,
         place: Place | None = None,
@@ -136,7 +135,7 @@ class Server:
             keyspace: The node's state machine, if it is a keyspace.
             stop: Begins to stop the process. None: the process belongs to another program.
             events: Gets what this process logs. None: no command shows it.
-            backups: Returns how much can be restored. None: this node makes no backups.
+            backups: None: this node schedules no backups.
             joining: Returns what this node has to do before clients use it, or "".
             workers: They write RDB files. None: this node writes none.
             place: Looks for other clusters. None: the node knows only those that dial it.
@@ -149,6 +148,7 @@ class Server:
         self._standalone_table = standalone_table(table, self._allows) if keyspace else self.table
         self.descriptions: dict[tuple[bytes, Compat | None], Encoded] = {}
         self.stop = stop
+        self.backup_schedule = backups
         self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
         self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
@@ -182,7 +182,7 @@ class Server:
             standing=self.standing,
             rivals=self.place.rivals,
             overridden=self.overrides.find if keyspace else tuple,
-            backups=backups,
+            backups=backups.status if backups else None,
             reports=self.reports if keyspace else None,
             events=events or EventLog(),
             call_soon=loop.call_soon,

@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final
 
 from respraft.cli.connect import first_answer, raft_status, servers_of
+from respraft.cli.member.accept_backups import accept_backups
 from respraft.cli.member.can_stop import can_stop
 from respraft.cli.output import Failed, print_json, print_table, say, warn
 from respraft.config.values import ConfigError
@@ -100,6 +101,8 @@ def run(arguments: argparse.Namespace) -> int:
                 _remove(connection, status, arguments.id, force=arguments.force)
             case "can-stop":
                 can_stop(connection.server, arguments.id, is_joint=text_of(status["membership"]) == "joint")
+            case "accept-backups":
+                accept_backups(connection.server, status["node_id"])
             case "confirm-upgrade":
                 say(f"The feature level is {_change(connection, 'confirm the upgrade', 'RAFT.UPGRADE')}.")
             case _:

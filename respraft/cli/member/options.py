@@ -79,6 +79,16 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     )
     add_address(confirm)
 
+    accept = add_tool(
+        actions,
+        "accept-backups",
+        summary="accept what `status` reports about the backups",
+        description="Declare that this cluster has the data that it should have, although its backups have "
+        "branched or are missing, or it has started empty. `respraft status` stops reporting that, and the "
+        "nodes delete their own old backups again. In a sharded cluster, run it for each group.",
+    )
+    add_address(accept)
+
     transfer = add_tool(
         actions,
         "transfer",

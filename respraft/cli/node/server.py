@@ -54,6 +54,7 @@ from respraft.server.belonging.arrival import AutoJoin, regroup
 from respraft.server.belonging.own import own_addresses
 from respraft.server.belonging.place import Place
 from respraft.server.cluster.announce import Announcer
+from respraft.server.cluster.backup_host import Host
 from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
@@ -66,6 +67,7 @@ from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import keep_releasing, limit_allocator, quiet_garbage_collector
+from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin, make_room
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import Rejoin, read_yielded, set_aside_removed
@@ -359,14 +361,18 @@ async def _start(
     config = node.config
     with naming_address("peer.listen", config.peer.listen):
         await node.listen()
-    backups = BackupSchedule(node) if config.backup.directory else None
-    server = Server(
+
+    def fellows() -> list[BackupStatus] | None:
+        return server.reports.backups()
+
+    backups = BackupSchedule(node, Host(config.node.data_dir, fellows)) if config.backup.directory else None
+    server: Server = Server(
         node,
         table=COMMANDS,
         keyspace=node.machine,
         stop=stop,
         events=events,
-        backups=backups.status if backups else None,
+        backups=backups,
         joining=lambda: joining() or configured.unready,
         workers=workers,
         place=place,

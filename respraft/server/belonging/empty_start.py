@@ -96,6 +96,14 @@ class EmptyStart:
             if name not in self._living and (name in found or self._may_be_there(name))
         }
 
+    def accept(self) -> None:
+        """Delete the note. In a protected bucket, empty it. This blocks, and raises OSError."""
+        try:
+            self._note.delete()
+        except PermissionError:
+            self._note.write_bytes(b"{}")
+        self._older, self._may_note = {}, False
+
     def _note_if_due(self, progress: Callable[[], object]) -> None:
         names = self._read(progress)
         self._first = names = names if self._first is None else names & self._first
@@ -158,5 +166,5 @@ class EmptyStart:
 
 def _history_in(name: str) -> str:
     """Return the history in the name of a backup (`retention.py`), or "" if it has none."""
-    found = re.search(rf"Z-([0-9a-f]{{16}}){re.escape(SUFFIX)}$", name)
+    found = re.search(rf"Z[-.]([0-9a-f]{{16}}){re.escape(SUFFIX)}$", name)
     return found[1] if found else ""

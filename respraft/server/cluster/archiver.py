@@ -14,7 +14,7 @@ writes, so a proof may pass them. They wait for the next write, or for a proof t
 import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final
 
 from respraft.backup.catalog import Span, segment_of, spans_of
@@ -48,6 +48,9 @@ CLOCK_ENTRIES_MAX: Final = 32
 BARRIER_S: Final = 0.5
 """How long a segment or a backup waits for its read barrier."""
 
+WAITS_MAX: Final = 6
+"""A comparison with the backups waits so many times as long."""
+
 CHECK_S: Final = 1800.0
 """How often a node looks whether its segments since the newest backup are still there. Before each segment it
 looks for the last one."""
@@ -68,6 +71,7 @@ class Confirmed:
         """What was applied behind it."""
         self._node = node
         self._asked_ms = 0
+        self._asked = self._passed = 0  # The numbers of barriers.
         self._is_idle = asyncio.Event()
         self._is_idle.set()
 
@@ -79,15 +83,24 @@ class Confirmed:
     async def renew(self) -> None:
         """Ask for a barrier, and wait a moment for it."""
         if self._is_idle.is_set() and self._node.replica.leader:
-            self._asked_ms = self.now_ms()
+            self._asked_ms, self._asked = self.now_ms(), self._asked + 1
             if self._node.submit(Bundle(self, 0, [], [], 0)) is None:
                 self._is_idle.clear()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(BARRIER_S):
                 await self._is_idle.wait()
 
+    async def catch_up(self) -> bool:
+        """Wait for a barrier that begins now or later. Tell whether it has passed."""
+        number = self._asked + 1
+        for _ in range(WAITS_MAX):
+            if self._passed < number:
+                await self.renew()
+        return self._passed >= number
+
     def answer(self, answer: Answer) -> None:
         if answer.refusal is None:
+            self._passed = self._asked
             self.time_ms, self.index = self._asked_ms, self._node.replica.applied_index
         self._is_idle.set()
 
@@ -110,6 +123,7 @@ class Archiver:
         self._confirmed = confirmed
         self._outside = outside
         self._files: NodeArchive | None = None
+        self._permits: Callable[[], Awaitable[bool]]
         self._checked_s: float | None = None
         self._begun: Point | None = None  # The last backup that has begun.
         self._has_warned = False
@@ -136,9 +150,14 @@ class Archiver:
         if self.span is None and self._checked_s is not None:
             [self.span] = spans_of([segment_of(point)])
 
-    async def run(self, files: NodeArchive) -> None:
-        """Archive until the task is cancelled. The node has caught up with its cluster."""
-        self._files = files
+    def forget(self) -> None:
+        """Prepare for a `run` in another history."""
+        self.span = self.newest = self._files = self._checked_s = self._begun = None
+        self._ruled = 0
+
+    async def run(self, files: NodeArchive, permits: Callable[[], Awaitable[bool]]) -> None:
+        """Archive until the task is cancelled. The node has caught up. Each write needs a permit."""
+        self._files, self._permits = files, permits
         clock, interval_s = (
             asyncio.get_running_loop().time,
             self._node.config.backup.archive_interval_ms / 1000,
@@ -164,6 +183,8 @@ class Archiver:
             return
         async with self._one_step:
             try:
+                if not await self._permits():
+                    return
                 if self.failure or self._checked_s is None:
                     await self._check(files)
                 await self._confirmed.renew()  # Also if no proof is due: at a stop, the quorum may be gone.
@@ -250,6 +271,8 @@ class Archiver:
             files.add_decisions(decisions)
             files.append(segment, entries, before_ms)
 
+        if not await self._permits():
+            return False
         await self._outside.call(write)
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)

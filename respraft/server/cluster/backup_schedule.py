@@ -2,7 +2,8 @@
 
 A backup is due an interval after the last one in the directory, by the log's time. So neither a restart nor a
 wrong clock changes that. An *extra* one is due when the group has other slots than its newest backup, and
-after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay.
+after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay, and
+`backup_witness.py` whether the node may write and delete at all.
 
 A backup that fails is logged and counted in the metrics, and tried again soon. The directory is often a
 network mount, so only a thread touches it (`config/outside.py`).
@@ -12,12 +13,10 @@ import asyncio
 import logging
 import math
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
-from datetime import UTC, datetime
 from functools import partial
 from itertools import chain
-from pathlib import Path
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -26,30 +25,27 @@ from respraft import version
 from respraft.backup.archive import FORMAT, BadBackup, Manifest, opened, pack
 from respraft.backup.catalog import Saved
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
-from respraft.backup.places import Place, place_of
-from respraft.backup.points import Point, Share, history_of, point_of
+from respraft.backup.places import Place
+from respraft.backup.points import Point, Share, history_of
 from respraft.backup.retention import OwnBackups
 from respraft.backup.throttle import Throttle
-from respraft.config.outside import OutsidePath
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.server.belonging.empty_start import EmptyStart
 from respraft.server.belonging.facts import began_empty
 from respraft.server.cluster.archiver import Archiver, Confirmed
+from respraft.server.cluster.backup_host import Host
+from respraft.server.cluster.backup_witness import BackupWitness
 from respraft.server.stats import metrics
-from respraft.server.stats.memory import release_free_memory
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin
 from respraft.server.stats.status import DETAIL_CHARACTERS_MAX
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.state_files import StateFiles, read_row
+from respraft.storage.state_files import StateFiles
 
 TICK_S: Final = 0.5
 """How often a node checks whether a backup is due."""
-
-DEADLINE_S: Final = 60.0
-"""A call fails if `backup.directory` does not answer for so long."""
 
 LOOK_S: Final = 60.0
 """How often it looks whether its backups are still there."""
@@ -78,36 +74,19 @@ class _Stopped(Exception):
     """The node stops, or has given this backup up."""
 
 
-class Host:
-    """What the schedule and the archiver use besides the node and the event loop. Tests simulate it."""
-
-    def place(self, name: str) -> Place:
-        return place_of(name)
-
-    def outside(self, name: str) -> OutsidePath:
-        return OutsidePath(name, deadline_s=DEADLINE_S)
-
-    def now(self) -> datetime:
-        return datetime.now(UTC)
-
-    async def point_of(self, snapshot: Path, history: str, confirmed_ms: int) -> Point:
-        return await asyncio.to_thread(point_of, partial(read_row, snapshot), history, confirmed_ms)
-
-    def release_memory(self) -> None:
-        """Follow a backup, on its thread. Otherwise the process stays as large as in its busiest backup."""
-        release_free_memory()
-
-
 class BackupSchedule:
-    def __init__(self, node: ConsensusNode[KeyspaceMachine], host: Host | None = None) -> None:
+    def __init__(self, node: ConsensusNode[KeyspaceMachine], host: Host) -> None:
         """Prepare for `run`, before the node starts. Its configuration has a directory."""
         self._node = node
         self._config = config = node.config.backup
-        self._host = host = host or Host()
+        self._host = host
         self._clock = asyncio.get_running_loop().time
         self._directory = host.place(config.directory)
         self._outside = host.outside(f"backup.directory ({config.directory})")
         self._confirmed = Confirmed(node)
+        self._witness = BackupWitness(node, host, self._directory, self._confirmed)
+        self._looked_at = 0, False  # The witness's changes and its permit, at the last look.
+        self._owes_pruning = False
         of_archive = host.outside(f"the archive in {config.directory}")
         self._archiver = Archiver(node, self._confirmed, of_archive) if config.archive else None
         self._backups: list[Saved] = []
@@ -126,34 +105,44 @@ class BackupSchedule:
 
     async def run(self) -> None:
         """Make backups and archive, until the task is cancelled."""
-        node = self._node
+        node, witness = self._node, self._witness
+        await self._until_done(witness.load)
         while not self._confirmed.time_ms:  # Behind a barrier, the state is of the present history.
             await asyncio.sleep(TICK_S)
             if node.replica.readiness.is_ready:
                 await self._confirmed.renew()
-        history = history_of(node.origin(), node.cluster_id)
-        own = OwnBackups(
-            self._directory, node.cluster_id, node.node_id, history, names_history=self._config.archive
-        )
+        witness.begin()
         state = node.replica.status()
         self._empty_start = EmptyStart(
             self._directory,
-            history,
+            history_of(node.origin(), node.cluster_id),
             self._is_own,
             prefix=f"{node.cluster_id}-node-{node.node_id}-",
             may_note=began_empty(state.raft.configuration, state.applied_index),
             has_founded=self._had_no_log and node.origin() == node.log_store.identity().incarnation,
         )
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._back_up(own))
-            if self._archiver is not None:
-                await self._has_looked.wait()
-                await self._archiver.run(NodeArchive(self._directory, history, node.node_id))
+        while True:
+            own = witness.own
+            async with asyncio.TaskGroup() as tasks:
+                saving = tasks.create_task(self._back_up(own)), tasks.create_task(self._archive(own))
+                await witness.watch(own)
+                for task in saving:
+                    task.cancel()
+            self._forget()
 
     async def finish(self) -> None:
         """Archive the last entries, because the node stops."""
         if self._archiver is not None:
             await self._archiver.finish()
+        with suppress(OSError):
+            async with asyncio.timeout(STOP_S):
+                await self._witness.stop()
+
+    async def accept(self) -> None:
+        """Take the operator's answer to each conflict that `status` has. Raises OSError."""
+        await self._witness.accept()
+        if self._empty_start is not None and self._note_of_empty_start():
+            await self._host.outside(f"backup.directory ({self._directory})").call(self._empty_start.accept)
 
     def status(self) -> BackupStatus:
         archiver, now_ms = self._archiver, self._confirmed.now_ms()
@@ -161,7 +150,7 @@ class BackupSchedule:
         if archiver is not None and archiver.span is not None and not archiver.needs_backup:
             self._archived_ms = archiver.span.until_ms
         newest_ms = self._newest_ms(now_ms, with_extra=True)
-        return BackupStatus(
+        status = BackupStatus(
             age_ms=None if newest_ms is None else max(0, now_ms - max(newest_ms, self._archived_ms)),
             age_ms_max=1000 * LATE_S + (IDLE_MS if archiver else 2000 * self._config.interval_s),
             archives=archiver is not None,
@@ -169,6 +158,21 @@ class BackupSchedule:
             failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],
             empty_start=self._note_of_empty_start(),
         )
+        return self._witness.described(status)
+
+    def _forget(self) -> None:
+        """Prepare for another history."""
+        self._backups, self._unread, self._archived_ms = [], [], 0
+        self._looked_s = self._rested_s = -math.inf
+        self._has_looked.clear()
+        if self._archiver is not None:
+            self._archiver.forget()
+
+    async def _archive(self, own: OwnBackups) -> None:
+        if self._archiver is not None:
+            await self._has_looked.wait()
+            files = NodeArchive(self._directory, own.history, self._node.node_id)
+            await self._archiver.run(files, partial(self._witness.permits, own))
 
     def _note_of_empty_start(self) -> str:
         return self._empty_start.finding(self._node.machine.slots) if self._empty_start else ""
@@ -176,17 +180,24 @@ class BackupSchedule:
     def _is_own(self, manifest: Manifest) -> bool:
         """Without `cluster.id`, each empty start draws another name. Then the node's address counts."""
         node = self._node
+        if manifest.point is not None and manifest.point.trunk == history_of(node.origin(), node.cluster_id):
+            return False  # A branch is no older history.
         has_address = not node.config.cluster.id and manifest.peer == node.config.announced[0]
         return has_address or manifest.cluster_id == node.cluster_id
 
     async def _back_up(self, own: OwnBackups) -> None:
+        while True:
+            await self._until_done(partial(self._step, own))
+            await asyncio.sleep(TICK_S)
+
+    async def _until_done(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Report each failure, and try again."""
         retry_s = RETRY_S
         while True:
             try:
-                if self._node.replica.readiness.is_ready:
-                    await self._step(own)
-                    self._failure, retry_s = "", RETRY_S
-                await asyncio.sleep(TICK_S)
+                await work()
+                self._failure = ""
+                return
             except (SnapshotFailed, StartRefused, StorageFailed, OSError) as error:
                 metrics.BACKUPS_FAILED.inc()
                 self._failure = getattr(error, "strerror", None) or str(error)
@@ -200,9 +211,17 @@ class BackupSchedule:
                 retry_s = min(2 * retry_s, RETRY_S_MAX)
 
     async def _step(self, own: OwnBackups) -> None:
-        began_s = self._clock()
-        if self._failure or began_s - self._looked_s >= (NOTE_S if self._note_of_empty_start() else LOOK_S):
-            await self._look(own)
+        while not self._node.replica.readiness.is_ready:  # noqa: ASYNC110  # Readiness has no event.
+            await asyncio.sleep(TICK_S)
+        if self._failure:  # A lower `keep` makes room in a place that is full.
+            with suppress(OSError):
+                await self._prune(own)
+        began_s, may_write = self._clock(), await self._witness.permits(own)
+        is_old = began_s - self._looked_s >= (NOTE_S if self._note_of_empty_start() else LOOK_S)
+        if self._failure or is_old or self._looked_at != (self._witness.changes, may_write):
+            await self._look(own, may_write=may_write)
+        if not may_write:
+            return
         now_ms = self._confirmed.now_ms()
         last_ms = self._newest_ms(now_ms, with_extra=False)
         is_due = last_ms is None or now_ms - last_ms >= 1000 * self._config.interval_s
@@ -210,14 +229,14 @@ class BackupSchedule:
             await self._save(own, began_s, is_extra=not is_due)
         elif self._unread:  # Another upload would not help.
             raise SnapshotFailed(self._why_unread)
+        elif self._owes_pruning and not self._keeps_all():
+            await self._prune(own)
 
     async def _save(self, own: OwnBackups, began_s: float, *, is_extra: bool) -> None:
-        if self._failure and self._backups:  # A lower `keep` makes room in a place that is full.
-            with suppress(OSError):
-                await self._prune(own)
-        made = await self._make(own, is_extra=is_extra)
+        if (made := await self._make(own, is_extra=is_extra)) is None:
+            return
         self._unread = [*[each for each in self._unread if each.point.is_extra != is_extra], made]
-        await self._look(own)
+        await self._look(own, may_write=False)
         if made.file not in [each.file for each in self._backups]:
             raise SnapshotFailed(self._why_unread or f"{made.file} was written, but is gone or damaged")
         self._unread = []
@@ -227,26 +246,41 @@ class BackupSchedule:
         self._rested_s = ended_s + max(SETTLED_S, ended_s - began_s)
         await self._prune(own)
 
-    async def _prune(self, own: OwnBackups) -> None:
-        prune = partial(own.prune, self._backups, self._config.keep, self._outside.note_progress)
-        for warning in await self._outside.call(prune):
-            _log.warning("%s", warning)
+    def _keeps_all(self) -> bool:
+        """A backup from before 0.5.0 names no history, so after an empty start it may be of the lost one."""
+        may_be_older = any(each.point.last == BEGINNING for each in self._backups[:1])
+        return self._witness.is_in_conflict or (may_be_older and bool(self._note_of_empty_start()))
 
-    async def _look(self, own: OwnBackups) -> None:
+    async def _prune(self, own: OwnBackups) -> None:
+        self._owes_pruning = True
+        if not await self._witness.has_right(own):
+            return
+        await self._look(own, may_write=True)
+        if self._keeps_all():
+            await self._outside.call(partial(own.write_note, self._backups))
+            return
+        prune = partial(own.prune, self._backups, self._config.keep, self._outside.note_progress)
+        for warning in await self._outside.call(prune) if self._backups else ():
+            _log.warning("%s", warning)
+        self._owes_pruning = False
+
+    async def _look(self, own: OwnBackups, *, may_write: bool) -> None:
         def look() -> tuple[list[Saved], list[tuple[Saved, str]]]:
-            backups = own.look(self._outside.note_progress)
+            backups = own.look(self._outside.note_progress, tidies=may_write)
             assert self._empty_start is not None, "`run` has made it"
             with suppress(OSError):  # The next look tries again. No backup may fail for a foreign file.
                 self._empty_start.look(self._outside.note_progress)
             missed = [each for each in self._unread if all(each.file != other.file for other in backups)]
             return backups, [(each, why) for each in missed if (why := _why_unread(each.file))]
 
+        self._looked_at = self._witness.changes, may_write
         self._backups, unread = await self._outside.call(look)
         self._unread, self._why_unread = [each for each, _ in unread], unread[-1][1] if unread else ""
         self._looked_s = self._clock()
         if self._archiver is not None:
             self._archiver.newest = self._newest_point()
-        self._has_looked.set()
+        if may_write:
+            self._has_looked.set()
 
     def _points(self) -> Iterator[Point]:
         """Yield those of all backups, the newest one first."""
@@ -279,16 +313,19 @@ class BackupSchedule:
         is_regrouped = self._config.archive and (share and share.origins) != (saved and saved.origins)
         return now_s >= self._rested_s and (has_gap or is_regrouped or (has_moved and is_settled))
 
-    async def _make(self, own: OwnBackups, *, is_extra: bool) -> Saved:
+    async def _make(self, own: OwnBackups, *, is_extra: bool) -> Saved | None:
+        """Return None if the node may not write any more."""
         node, stopped = self._node, threading.Event()
         await self._confirmed.renew()
         confirmed_ms = self._confirmed.time_ms
         offer, files = await node.states.take_snapshot()
         try:
             point = await self._host.point_of(files.path, own.history, confirmed_ms)
+            if not await self._witness.permits_backup(own, point.last):
+                return None
             if self._archiver is not None:
                 self._archiver.note_snapshot(point)
-            point, taken = replace(point, is_extra=is_extra), self._host.now()
+            point, taken = replace(point, is_extra=is_extra, trunk=own.trunk), self._host.now()
             manifest = Manifest(
                 format=FORMAT,
                 version=version.VERSION,

@@ -23,7 +23,7 @@ from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import MemberStatus, SnapshotStatus
 
 _HELP: Final = (
-    "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END",
+    "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END | ACCEPT",
     "    Download a snapshot of the data. Use the program `respraft backup`, which sends these commands.",
     "CLUSTER CLAIM <host:port> <node-id>",
     "    For nodes: the member with this client address has that node at the address of this one.",

@@ -1,14 +1,14 @@
 """RAFT.BACKUP: download a snapshot of a node's state. `respraft backup` uses it
-(`server/cluster/backup_source.py`)."""
+(`server/cluster/backup_source.py`). ACCEPT is for `respraft member accept-backups`."""
 
 from typing import Final
 
 from respraft.engine.catalog.documentation import argument
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.resp.errors import syntax_error, wrong_arity
-from respraft.resp.replies import OK
+from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
+from respraft.resp.replies import OK, Reply
 from respraft.server.commands.raft import raft_command, split_name
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ScheduleView, ServerView
 
 _ARGUMENTS: Final = [
     argument(
@@ -29,6 +29,7 @@ _ARGUMENTS: Final = [
                 parts=[argument("name"), argument("offset", "integer"), argument("size", "integer")],
             ),
             argument("end", "pure-token", token="END"),
+            argument("accept", "pure-token", token="ACCEPT"),
         ],
     )
 ]
@@ -61,4 +62,16 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
         case [b"END"]:
             backups.end(client)
             return OK
+        case [b"ACCEPT"]:
+            return server.groups.later(_accept(server.backup_schedule))
     raise syntax_error()
+
+
+async def _accept(schedule: ScheduleView | None) -> Reply:
+    if schedule is None:
+        raise ReplyError("ERR", "this node has no backup.directory. Use `respraft member accept-backups`")
+    try:
+        await schedule.accept()
+    except OSError as error:
+        raise ReplyError("ERR", f"{error.strerror or error}. See `respraft status`, and try again") from None
+    return OK

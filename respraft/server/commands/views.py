@@ -46,6 +46,7 @@ from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.scheduler import LongWork
 from respraft.server.stats.monitor import Monitors
+from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.stats import Stats
 from respraft.sharding.standing import Standing
 
@@ -204,6 +205,14 @@ class ClientView(Protocol):
         ...
 
 
+class ScheduleView(Protocol):
+    """`server/cluster/backup_schedule.py` implements it."""
+
+    def status(self) -> BackupStatus: ...
+
+    async def accept(self) -> None: ...
+
+
 class ServerView(Protocol):
     """The parts of the server (`server/server.py`)."""
 
@@ -235,6 +244,7 @@ class ServerView(Protocol):
     tracking: TrackingTable
     watches: WatchedKeys
     backups: BackupSource
+    backup_schedule: ScheduleView | None
     cluster: Cluster
     place: Place
     fanout: FanOut

@@ -50,7 +50,7 @@ def shared(
 ) -> Iterator[int]:
     """Keep the activity record in a mapped file, and yield its descriptor.
 
-    The file has the record, the shown index, and `_boot_of` the process. If the process hangs or crashes,
+    The file has the record, the shown index, and `boot_of` the process. If the process hangs or crashes,
     its stack follows. `suspects`, `deaths` and `reads` get what the previous process has left.
 
     Raises:
@@ -59,7 +59,7 @@ def shared(
     descriptor = os.open(data_dir / ACTIVITY, os.O_RDWR | os.O_CREAT, 0o600)
     private = activity.record
     try:
-        left, boot = os.pread(descriptor, _STACK_AT + STACK_BYTES_MAX, 0), _boot_of(descriptor)
+        left, boot = os.pread(descriptor, _STACK_AT + STACK_BYTES_MAX, 0), boot_of(descriptor)
         step, stack = step_in(left), left[_STACK_AT:].decode("utf-8", "replace").strip()
         if step is not None or stack:
             place = "outside of a log entry or read" if step is None else f"in {step.place()}"
@@ -137,13 +137,14 @@ def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]
         faulthandler.unregister(watchdog.EXIT_SIGNAL)
 
 
-def _boot_of(descriptor: int) -> bytes:
+def boot_of(file: int | Path) -> bytes:
     """Return what stays the same as long as a file keeps its unsynced writes. A copy of it has another."""
     try:
         boot = BOOT_ID.read_bytes()
     except OSError:
         boot = os.urandom(_BOOT_BYTES)
-    return blake2b(b"%b %d" % (boot, os.fstat(descriptor).st_ino), digest_size=_BOOT_BYTES).digest()
+    inode = (os.fstat(file) if isinstance(file, int) else file.stat()).st_ino
+    return blake2b(b"%b %d" % (boot, inode), digest_size=_BOOT_BYTES).digest()
 
 
 def _start(record: int, arguments: Sequence[str]) -> "subprocess.Popen[bytes]":

@@ -17,7 +17,7 @@ from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.server.runtime.bus import Send
-from respraft.server.stats.node_view import CONNECTED, FRESH_S, SILENT, STOPPED, NodeView
+from respraft.server.stats.node_view import CONNECTED, FRESH_S, SILENT, STOPPED, BackupStatus, NodeView
 from respraft.server.stats.status import MemberStatus
 
 CLOCK_SAMPLES: Final = 5
@@ -120,6 +120,12 @@ class Reports(BusReceiver):
         if all(node.id != own.id for node in nodes):
             nodes.append(replace(own, voter=not nodes, clock_ms=0))
         return nodes
+
+    def backups(self) -> list[BackupStatus] | None:
+        """Return what the other members have saved. None: a connected one has not reported yet."""
+        if any(peer not in self._known for peer in self._linked):
+            return None
+        return [each.report.node.backups for each in self._known.values() if each.report.node.backups]
 
     # -- BusReceiver ---------------------------------------------------------------------------------
 

@@ -76,6 +76,8 @@ class Cluster(Simulation):
         self.history = ""
         self.hosts: dict[NodeId, SimulatedHost] = {}
         """Of the nodes that are up."""
+        self.data_dirs = Store()
+        """The files that nodes keep beside their logs and states."""
         for node in self.nodes.values():
             node.incarnation += 1000 * seed
 

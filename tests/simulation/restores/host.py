@@ -13,7 +13,9 @@ from msgspec import msgpack
 from respraft.backup.points import Point, point_of
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
-from respraft.server.cluster.backup_schedule import BackupSchedule, Host
+from respraft.server.cluster.backup_host import Host
+from respraft.server.cluster.backup_schedule import BackupSchedule
+from respraft.server.stats.node_view import BackupStatus
 from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.store import MemoryPlace
 from tests.simulation.room import Timer
@@ -143,6 +145,18 @@ class SimulatedHost(Host):
 
     def outside(self, name: str) -> Any:
         return self
+
+    def memory(self) -> MemoryPlace:
+        return MemoryPlace(self._cluster.data_dirs, f"node-{self._node.id}")
+
+    def home(self) -> str:
+        return "home"
+
+    def fellows(self) -> list[BackupStatus]:
+        return [each.backups.status() for each in self._cluster.hosts.values() if each is not self]
+
+    def nonce(self) -> str:
+        return f"{self._cluster.rng.getrandbits(64):016x}"
 
     def now(self) -> datetime:
         return datetime.fromtimestamp(self._node.clock.wall_ms() / 1000, UTC)

@@ -1,0 +1,298 @@
+"""The data directory and the backup directory witness each other. There is no I/O here.
+
+A cloned or rolled-back cluster has the origin of the original, and so the same history (`points.py`). To tell
+them apart, a node leaves a *mark* in the backup directory at each start and before each backup. Its data
+directory remembers the mark first (`Memory`).
+
+Invariants, which `python -m tests.simulation --restores` checks:
+
+1. **One history has the entries of one log.** A node that finds an entry that its log cannot have, or a mark
+   with its id that it never wrote, begins a *branch*: a history with a new name. The other members follow it.
+   The origin stays.
+2. **A node marks, looks again, and only then writes.** So of two that start together, one sees the other.
+3. **A running original keeps its history.** It may have written nothing since its disk was copied. So a node
+   that may be such a copy *asks* and waits, and the original objects with a new mark.
+4. **Nothing is deleted while the operator owes an answer**: for a branch on both sides, since neither can
+   prove that it is the original, or for a newest backup that is out of sight.
+
+No clocks of two hosts are compared. `server/cluster/backup_witness.py` does the I/O.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from respraft.backup.catalog import Saved
+from respraft.backup.points import Stamp
+from respraft.raft.message import Index, NodeId
+
+REMEMBERED_MAX: Final = 64
+"""Of marks, and of entries."""
+
+ACCEPTED_MAX: Final = 10_000
+
+MARK_PREFIX: Final = ".witness"
+
+_NAME: Final = "([0-9a-f]{16})"
+_NUMBER: Final = "([0-9]{1,18})"
+_MARK: Final = re.compile(
+    rf"{re.escape(MARK_PREFIX)}_{_NAME}_{_NAME}_{_NUMBER}_{_NUMBER}_{_NUMBER}-{_NUMBER}_{_NAME}(\.ask)?"
+)
+
+
+class Mark(NamedTuple):
+    """A file whose name says it all, so that it also works in a cold storage class."""
+
+    serial: int
+    """Above that of each earlier mark of the node."""
+    trunk: str
+    """The first history of the origin."""
+    history: str
+    node_id: NodeId
+    stamp: Stamp
+    """An entry that the node had applied."""
+    nonce: str
+    asks: bool = False
+
+    @property
+    def name(self) -> str:
+        stamp = f"{self.stamp.time_ms}-{self.stamp.entry}"
+        parts = MARK_PREFIX, self.trunk, self.history, self.node_id, self.serial, stamp, self.nonce
+        return "_".join(map(str, parts)) + (".ask" if self.asks else "")
+
+    @classmethod
+    def named(cls, name: str) -> "Mark | None":
+        if not (found := _MARK.fullmatch(name)):
+            return None
+        node_id, serial, time_ms, index = map(int, found.group(3, 4, 5, 6))
+        return cls(serial, found[1], found[2], node_id, Stamp(time_ms, index), found[7], bool(found[8]))
+
+
+class Memory(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a data directory knows of its backups. It must be durable before the node acts on it."""
+
+    trunk: str
+    history: str
+    branchings: int = 0
+    """How often the cluster has begun a branch."""
+    directory: str = ""
+    home: str = ""
+    """The boot and the data directory of the process that wrote the last mark. Empty after a clean stop."""
+    marks: tuple[Mark, ...] = ()
+    entries: tuple[Stamp, ...] = ()
+    """From the node's starts, where two logs can part. They outlast log compaction."""
+    backup: str = ""
+    """The name of its newest backup."""
+    missing: str = ""
+    """The name of a newest backup that has gone out of sight."""
+    branches: tuple[str, ...] = ()
+    """Those that have a mark in the directory."""
+    accepted: tuple[str, ...] = ()
+
+
+class Sight(NamedTuple):
+    """What a node has seen in the backup directory."""
+
+    began_s: float
+    names: Collection[str]
+    backups: Sequence[Saved]
+    """Of this node and history, the oldest one first."""
+    ends: Sequence[Stamp]
+    """The last entry in each node's archive of this history."""
+    may_have_expired: bool = False
+    """The remembered backup is so old that a lifecycle rule may have deleted it."""
+
+    @property
+    def marks(self) -> list[Mark]:
+        return sorted(filter(None, map(Mark.named, self.names)))
+
+
+class OwnLog(NamedTuple):
+    base: Stamp
+    applied: Stamp
+    has: Callable[[int, Index], bool]
+    """Tells whether an entry with this time and index is there."""
+    is_current: bool
+    """A read barrier has passed since the sight. So no member had applied more than this node has now."""
+    is_replicated: bool
+
+
+class Act(Enum):
+    WAIT = auto()
+    BRANCH = auto()
+    ASK = auto()
+    MARK = auto()
+    WRITE = auto()
+
+
+class Witness:
+    """Decides for one process."""
+
+    def __init__(self, memory: Memory, node_id: NodeId, directory: str, home: str, patience_s: float) -> None:
+        """`patience_s` is longer than a running node writes without a look at the directory."""
+        if memory.directory != directory:  # The operator has chosen another one, with or without the files.
+            memory = replace(memory, directory=directory, backup="", missing="")
+        self.memory = memory
+        self.mark: Mark | None = None
+        """The last one that this process has written."""
+        self.evidence = ""
+        """Why it has decided on a branch."""
+        self._node_id = node_id
+        self._home = home
+        self._patience_s = patience_s
+        self._inherited: set[Mark] | None = None  # Unknown at the first sight, but harmless.
+        self._answered: set[Mark] = set()
+        self._unwritten: Mark | None = None
+        self._asked_s: float | None = None
+        self._has_right = False
+
+    @property
+    def unanswered(self) -> list[str]:
+        """The branches that the operator has not accepted, its own one included."""
+        memory = self.memory
+        return sorted({memory.history, *memory.branches} - {memory.trunk, *memory.accepted})
+
+    @property
+    def is_in_conflict(self) -> bool:
+        return bool(self.unanswered or self.memory.missing)
+
+    def remember(self, entries: Iterable[Stamp]) -> None:
+        known = sorted({*self.memory.entries, *entries})[-REMEMBERED_MAX:]
+        self.memory = replace(self.memory, entries=tuple(known))
+
+    def accept(self) -> None:
+        """Take the operator's answer."""
+        self.learn_answers(self.unanswered)
+        self.memory = replace(self.memory, missing="")
+
+    def learn_answers(self, branches: Iterable[str]) -> None:
+        accepted = tuple(dict.fromkeys([*self.memory.accepted, *branches]))
+        self.memory = replace(self.memory, accepted=accepted[-ACCEPTED_MAX:])
+
+    def follow(self, branchings: int, history: str) -> bool:
+        """Go on in a branch if it outranks the present history. All members thus end in the same one."""
+        memory = self.memory
+        if (branchings, history) <= (memory.branchings, memory.history) or not branchings:
+            return False
+        self.memory = replace(
+            memory, history=history, branchings=branchings, entries=(), backup="", missing=""
+        )
+        self.mark = self._inherited = self._unwritten = self._asked_s = None
+        self._has_right = False
+        return True
+
+    def stop(self) -> None:
+        """A copy that is made from now on need not ask: the next start leaves a mark that it lacks."""
+        if self.mark is not None:
+            self.memory = replace(self.memory, home="")
+
+    def stamps_in(self, sight: Sight) -> list[Stamp]:
+        """Return the entries that the log must have. Old ones may be of an accident before 0.7.0."""
+        marked = [each.stamp for each in sight.marks if each.history == self.memory.history and not each.asks]
+        stamps = sorted([*marked, *sight.ends, *[each.point.last for each in sight.backups]])
+        since = min([*self.memory.entries[:1], *stamps[-1:]], default=Stamp(0, 0))
+        return [each for each in stamps if each >= since and each.entry]
+
+    def decide(self, sight: Sight, log: OwnLog, *, has_guide: bool) -> Act:
+        """`has_guide`: another member knows under which history the cluster saves."""
+        trunk, stamps, own = self.memory.trunk, self.stamps_in(sight), self._own_marks(sight)
+        branches = {each.history for each in sight.marks if each.trunk == trunk} - {trunk}
+        self.memory = replace(self.memory, branches=tuple(sorted(branches)))
+        if foreign := [each for each in stamps if self._is_foreign(each, log)]:
+            return self._branch(f"has an entry {foreign[-1].entry} that this cluster's log does not have")
+        if self.mark is None and any(each > log.applied and not log.has(*each) for each in stamps):
+            return Act.WAIT
+        if self._strangers(own, log):
+            return self._branch(f"is also used by another node {self._node_id} of this cluster")
+        if branches and not (has_guide or self.memory.marks or self.memory.branchings or sight.backups):
+            return self._branch("has several branches of this cluster, and no member knows which is its own")
+        self._compare_backups(sight)
+        if self.mark in own:
+            return Act.MARK if any(each.asks for each in set(own) - self._answered) else Act.WRITE
+        if self.mark is not None:  # It has expired, or this is another directory.
+            self.mark, self._asked_s, self._has_right = None, None, False
+        if not self._has_right and self._may_be_copy([each for each in own if not each.asks]):
+            if self._asked_s is None:
+                return Act.ASK
+            if sight.began_s < self._asked_s + self._patience_s:
+                return Act.WAIT
+        self._has_right = True
+        return Act.MARK
+
+    def new_mark(self, sight: Sight, stamp: Stamp, nonce: str, *, asks: bool) -> Mark:
+        """Remember the next mark. One that could not be written is tried again."""
+        memory, mark = self.memory, self._unwritten
+        if mark is None or mark.asks != asks or mark.name in sight.names:
+            serial = 1 + max([each.serial for each in (*memory.marks, *self._own_marks(sight))], default=0)
+            mark = Mark(serial, memory.trunk, memory.history, self._node_id, stamp, nonce, asks)
+        marks = sorted({*memory.marks, mark, *(() if asks else self._inherited or ())})[-REMEMBERED_MAX:]
+        self.memory = replace(memory, marks=tuple(marks), home=memory.home if asks else self._home)
+        self._unwritten = mark
+        return mark
+
+    def wrote(self, mark: Mark, sight: Sight, now_s: float) -> None:
+        self._unwritten = None
+        if mark.asks:
+            self._asked_s = now_s
+        else:
+            self.mark, self._answered = mark, set(self._own_marks(sight))
+
+    def outdated(self, sight: Sight) -> list[Mark]:
+        """Return the marks that the present one replaces. One of another history may be the original's."""
+        known = [each for each in self.memory.marks if each != self.mark and each.name in sight.names]
+        return [each for each in known if each.asks or each.history == self.memory.history]
+
+    def _branch(self, evidence: str) -> Act:
+        self.evidence = evidence
+        return Act.BRANCH
+
+    def _own_marks(self, sight: Sight) -> list[Mark]:
+        return [m for m in sight.marks if (m.history, m.node_id) == (self.memory.history, self._node_id)]
+
+    def _is_foreign(self, stamp: Stamp, log: OwnLog) -> bool:
+        """Tell whether an entry is certainly of another log."""
+        if log.has(*stamp):
+            return False
+        if stamp.entry > log.base.entry and (stamp.entry <= log.applied.entry or log.is_current):
+            return True
+        return any(_exclude(stamp, each) for each in (*self.memory.entries, log.base, log.applied))
+
+    def _strangers(self, own: Sequence[Mark], log: OwnLog) -> set[Mark]:
+        """Return the marks of another process with this id.
+
+        The disk of one member may be older than its marks. That is harmless if the others have kept the log.
+        """
+        known = self.memory.marks
+        first = known[0].serial if known else 0
+        unknown = {each for each in own if each.serial >= first and not each.asks} - set(known)
+        if self._inherited is None:
+            self._inherited = {m for m in unknown if log.is_replicated or not known or log.has(*m.stamp)}
+        return unknown - self._inherited
+
+    def _may_be_copy(self, listed: Sequence[Mark]) -> bool:
+        """The lock of the data directory proves that an earlier process in the same home has ended."""
+        last = [each for each in self.memory.marks if not each.asks][-1:]
+        return bool(listed) and (self.memory.home not in ("", self._home) or listed[-1] not in last)
+
+    def _compare_backups(self, sight: Sight) -> None:
+        """Only the newest backup counts, because a lifecycle rule deletes the older ones."""
+        memory, newest = self.memory, sight.backups[-1] if sight.backups else None
+        missing, is_listed = memory.missing, memory.backup in sight.names
+        if missing in sight.names:  # The mount is back.
+            missing = ""
+        elif not missing and not is_listed:
+            # Only an older release, or a process that this disk has forgotten, saves without a mark.
+            is_pruned = newest is not None and all(newest.point.last > each.stamp for each in memory.marks)
+            missing = "" if is_pruned or (sight.may_have_expired and not newest) else memory.backup
+        backup = newest.file.name if newest else memory.backup if is_listed else ""
+        self.memory = replace(memory, backup=backup, missing=missing)
+
+
+def _exclude(one: Stamp, other: Stamp) -> bool:
+    """Tell whether no log can have both entries. The times in a log never fall."""
+    earlier, later = sorted((one, other))
+    return earlier != later and earlier.entry >= later.entry

@@ -1,0 +1,299 @@
+"""Compares the data directory with `backup.directory`, and does what `backup/witness.py` decides.
+
+The schedule and the archiver get a permit before each write. It is a lease: it counts from the beginning of
+the last comparison, and is shorter than a copy of this node waits for an objection.
+"""
+
+import asyncio
+import logging
+import math
+import re
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from respraft.backup.catalog import Label
+from respraft.backup.log_archive import BEGINNING, NodeArchive
+from respraft.backup.places import Place
+from respraft.backup.points import Stamp, history_of
+from respraft.backup.retention import OwnBackups
+from respraft.backup.witness import MARK_PREFIX, Act, Mark, Memory, OwnLog, Sight, Witness
+from respraft.config.buckets import is_in_bucket
+from respraft.node.node import ConsensusNode
+from respraft.server.cluster.archiver import CHECK_S, Confirmed
+from respraft.server.cluster.backup_host import Host
+from respraft.server.stats.node_view import BackupStatus
+
+DIRECTORY_S: Final = 2.0
+BUCKET_S: Final = 20.0
+"""How often a node lists `backup.directory`. A bucket charges for that."""
+
+OBJECTION_S: Final = 2.0
+"""How long a node may take to object after such a listing."""
+
+AGREE_S: Final = 2.5
+"""Members report once a second. So after this time, they know each other's branches."""
+
+TURN_S: Final = 0.5
+"""How often a node looks at these reports."""
+
+EXPIRY_S: Final = 86_400
+"""No lifecycle rule deletes a younger object."""
+
+REPORTED_MAX: Final = 32
+"""Of the branches in a report."""
+
+_MARK_TEXT: Final = b"A node of respraft saves its backups here. See docs/backup.md.\n"
+
+_log: Final = logging.getLogger("respraft.backup")
+
+
+class BackupWitness:
+    """Create it before the node starts. Its coroutines raise OSError."""
+
+    def __init__(self, node: ConsensusNode[Any], host: Host, directory: Place, confirmed: Confirmed) -> None:
+        self.own: OwnBackups
+        """The backups of the present history, from `begin` on."""
+        self.changes = 0
+        """Rises when the directory has other backups of this node."""
+        self._node = node
+        self._host = host
+        self._directory = directory
+        self._confirmed = confirmed
+        self._config = config = node.config.backup
+        self._log = node.replica.applied_log
+        self._first_index = node.log_store.last_index() + 1
+        self._clock = asyncio.get_running_loop().time
+        self._outside = host.outside(f"backup.directory ({config.directory})")
+        self._disk = host.outside(str(host.memory()))
+        self._lease_s = BUCKET_S if is_in_bucket(config.directory) else DIRECTORY_S
+        self._witness: Witness | None = None
+        self._stored: Memory | None = None
+        self._home = ""
+        self._sight: Sight | None = None  # None: the next one looks at everything.
+        self._act = Act.WAIT
+        self._begun_s = self._agreed_s = self._due_s = self._thorough_s = -math.inf
+        self._has_stopped = False
+        self._one_comparison, self._one_store = asyncio.Lock(), asyncio.Lock()
+
+    async def load(self) -> None:
+        """Read the memory. A damaged one is like none: the entries in the backups still tell."""
+
+        def read() -> Memory | None:
+            with suppress(FileNotFoundError, msgspec.DecodeError, UnicodeError):
+                return msgspec.json.decode(self._host.memory().read_bytes(), type=Memory)
+            return None
+
+        self._stored = await self._disk.call(read)
+        self._home = await self._disk.call(self._host.home)
+
+    def begin(self) -> None:
+        """Begin behind a read barrier, when the origin is certain."""
+        self._witness, self._begun_s = self._new_witness(), self._clock()
+        self._enter(self._witness)
+
+    async def watch(self, own: OwnBackups) -> None:
+        """Compare again and again. Return when the node goes on in another history."""
+        while self.own is own:
+            try:
+                await self.permits(own)
+            except OSError:  # The schedule gets the error too, and reports it.
+                await asyncio.sleep(DIRECTORY_S)
+            await asyncio.sleep(TURN_S)
+
+    async def permits(self, own: OwnBackups) -> bool:
+        """Tell whether the node may write in this history now."""
+        async with self._one_comparison:
+            if await self._has_agreed() and self._clock() >= self._due_s:
+                await self._compare()
+            return self._act is Act.WRITE and self.own is own
+
+    async def permits_backup(self, own: OwnBackups, last: Stamp) -> bool:
+        """Leave a mark for a backup that ends with this entry, since its upload may take hours."""
+        async with self._one_comparison:
+            if await self._has_agreed():
+                await self._compare(last)
+            return self._act is Act.WRITE and self.own is own
+
+    async def has_right(self, own: OwnBackups) -> bool:
+        """Compare all that is there, before a deletion. Write no mark, because the directory may be full."""
+        async with self._one_comparison:
+            if not await self._has_agreed():
+                return False
+            self._sight = None
+            await self._decide()
+            return self._act in (Act.MARK, Act.WRITE) and self.own is own
+
+    @property
+    def is_in_conflict(self) -> bool:
+        return self._witness is not None and self._witness.is_in_conflict
+
+    async def accept(self) -> None:
+        if self._witness is None:
+            raise OSError("it has not compared its backups yet, which needs a leader")
+        self._witness.accept()
+        await self._store()
+
+    async def stop(self) -> None:
+        """Note a clean stop. Scripts expect only backups in a directory without an archive or a branch."""
+        async with self._one_comparison:
+            self._has_stopped, self._act = True, Act.WAIT
+            if (witness := self._witness) is not None and (mark := witness.mark) is not None:
+                witness.stop()
+                await self._store()
+                if not self._config.archive and not witness.memory.branchings:
+                    await self._outside.call((self._directory / mark.name).delete)
+
+    def described(self, status: BackupStatus) -> BackupStatus:
+        """Add what the operator and the other members must know."""
+        if self._witness is None and self._stored is None:
+            return status
+        witness = self._witness or self._new_witness()
+        memory = witness.memory
+        return replace(
+            status,
+            history=memory.history if memory.marks or memory.branchings else "",
+            branchings=memory.branchings,
+            unanswered=tuple(witness.unanswered[:REPORTED_MAX]),
+            accepted=memory.accepted[-REPORTED_MAX:],
+            missing=memory.missing,
+        )
+
+    @property
+    def _deciding(self) -> Witness:
+        assert self._witness is not None, "`begin` comes first"
+        return self._witness
+
+    def _new_witness(self) -> Witness:
+        node, stored = self._node, self._stored
+        trunk, address = (
+            history_of(node.origin(), node.cluster_id),
+            self._host.address(self._config.directory),
+        )
+        memory = stored if stored is not None and stored.trunk == trunk else Memory(trunk, trunk)
+        return Witness(memory, node.node_id, address, self._home, self._lease_s + TURN_S + OBJECTION_S)
+
+    def _enter(self, witness: Witness) -> None:
+        """Begin to use the witness's history."""
+        node, memory = self._node, witness.memory
+        first = min(self._first_index, self._log.last_index)
+        witness.remember([self._stamp(first), self._stamp(self._log.last_index)])
+        self.own = OwnBackups(
+            self._directory,
+            node.cluster_id,
+            node.node_id,
+            memory.history,
+            names_history=self._config.archive,
+            trunk=memory.trunk if memory.branchings else "",
+        )
+        self._sight, self._act, self._due_s = None, Act.WAIT, -math.inf
+
+    def _stamp(self, index: int) -> Stamp:
+        return Stamp(*self._log.time_and_index(index))
+
+    def _is_replicated(self) -> bool:
+        configuration = self._node.replica.status().raft.configuration
+        return configuration is None or len(configuration.members) > 1
+
+    async def _has_agreed(self) -> bool:
+        """Follow the other members. Tell whether they have had the time to name their history."""
+        witness, fellows = self._deciding, self._host.fellows()
+        for each in fellows or ():
+            witness.learn_answers(each.accepted)
+            if re.fullmatch("[0-9a-f]{16}", each.history) and witness.follow(each.branchings, each.history):
+                _log.info("the backups go on in history %s, as those of another member do", each.history)
+                self._enter_branch()
+        await self._store()
+        is_informed = fellows is not None or self._clock() >= self._begun_s + AGREE_S
+        return is_informed and self._clock() >= self._agreed_s and not self._has_stopped
+
+    def _enter_branch(self) -> None:
+        self._enter(self._deciding)
+        if self._is_replicated() or self._node.machine.slots is not None:
+            self._agreed_s = self._clock() + AGREE_S
+
+    async def _compare(self, backup_end: Stamp | None = None) -> None:
+        witness, sight = self._deciding, await self._decide()
+        if backup_end is not None and self._act is Act.WRITE:
+            self._act = Act.MARK
+        if self._act is Act.ASK:
+            await self._mark(sight, BEGINNING)
+            _log.info("the backups wait a moment, in case this data directory is a copy of a running node's")
+        elif self._act is Act.MARK:
+            await self._mark(sight, backup_end or BEGINNING)
+            sight = await self._decide()
+            if witness.mark is not None:
+                await self._outside.call(partial(self._tidy, witness.mark, witness.outdated(sight)))
+        if self._act is not Act.MARK:
+            self._due_s = sight.began_s + (self._lease_s if self._act is Act.WRITE else DIRECTORY_S / 2)
+
+    async def _decide(self) -> Sight:
+        witness, before = self._deciding, self._sight
+        self._sight, self._act, self._due_s = None, Act.WAIT, -math.inf
+        sight = await self._outside.call(partial(self._look, before, witness.mark, self._clock()))
+        self.changes += before is None or sight.backups != before.backups
+        is_ahead = any(each.entry > self._log.last_index for each in witness.stamps_in(sight))
+        is_current = is_ahead and await self._confirmed.catch_up()
+        ends = self._stamp(self._log.base_index), self._stamp(self._log.last_index)
+        log = OwnLog(*ends, self._log.continues, is_current, self._is_replicated())
+        act = witness.decide(sight, log, has_guide=any(each.history for each in self._host.fellows() or ()))
+        self._sight = sight
+        if act is Act.BRANCH:
+            witness.follow(witness.memory.branchings + 1, self._host.nonce())
+            _log.warning(
+                "backup.directory = %s %s, as after disks were cloned or rolled back. The backups go on in a "
+                "branch",
+                self._directory,
+                witness.evidence,
+            )
+            self._enter_branch()
+        await self._store()
+        self._act = act
+        return sight
+
+    def _look(self, before: Sight | None, mark: Mark | None, now_s: float) -> Sight:
+        """List the directory. That is all, unless something has changed. This blocks."""
+        own, names = self.own, set(self._directory.files())
+        is_usual = mark is not None and mark.name in names and now_s - self._thorough_s < CHECK_S
+        if before is not None and is_usual and not any(map(own.may_have, names ^ set(before.names))):
+            return before._replace(began_s=now_s, names=names)
+        backups, ends = own.among(names, self._outside.note_progress), []
+        archives: list[NodeArchive] = []
+        with suppress(PermissionError, NotADirectoryError):  # The archiver reports that. Backups go on.
+            archives += NodeArchive.all_of(self._directory, own.history)
+        for archive in archives:
+            self._outside.note_progress()
+            with suppress(PermissionError):  # Another node may run as another user.
+                ends.append(archive.end())
+        self._thorough_s = now_s
+        return Sight(now_s, names, backups, ends, self._may_have_expired())
+
+    def _may_have_expired(self) -> bool:
+        """Tell whether the node has made no backup for a day too long. A bucket has no mount to miss."""
+        if not is_in_bucket(self._config.directory) or not (name := self._deciding.memory.backup):
+            return False
+        age_s = self._host.now().timestamp() - Label.of(self._directory / name).unix_ms / 1000
+        return age_s > self._config.interval_s + EXPIRY_S
+
+    async def _mark(self, sight: Sight, least: Stamp) -> None:
+        witness, stamp = self._deciding, max(least, self._stamp(self._log.last_index))
+        mark = witness.new_mark(sight, stamp, self._host.nonce(), asks=self._act is Act.ASK)
+        await self._store()
+        await self._outside.call(partial((self._directory / mark.name).write_bytes, _MARK_TEXT))
+        witness.wrote(mark, sight, self._clock())
+
+    def _tidy(self, present: Mark, outdated: list[Mark]) -> None:
+        with suppress(OSError):  # A protected bucket keeps them.
+            for mark in reversed(outdated):
+                (self._directory / mark.name).delete()
+            own = f"{MARK_PREFIX}_{present.trunk}_{present.history}_{present.node_id}_"
+            self._directory.remove_unfinished(f"{re.escape(own)}.*")
+
+    async def _store(self) -> None:
+        async with self._one_store:
+            if (memory := self._deciding.memory) != self._stored:
+                await self._disk.call(partial(self._host.memory().write_bytes, msgspec.json.encode(memory)))
+                self._stored = memory
