@@ -172,6 +172,8 @@ class History:
     has_subdirectory: bool = False
     """Its files are in `group-N`, where `node.group` puts them."""
     is_archived: bool = False
+    trunk: str = ""
+    """Only if it is a branch."""
     backups: list[Saved] = field(default_factory=list)
     """The oldest one first."""
     discarded: list[Point] = field(default_factory=list)
@@ -241,6 +243,11 @@ class Catalog:
             history.discarded += [each.point for each in history.backups if each.file == unusable.file]
             history.backups = [each for each in history.backups if each.file != unusable.file]
 
+    def siblings(self, history: History) -> list[History]:
+        """Return the other histories with the same origin."""
+        trunk = history.trunk or history.name
+        return [h for h in self.histories.values() if h is not history and trunk in (h.trunk, h.name)]
+
     def unusable_of(self, history: History) -> list[Unusable]:
         """Return the unusable backups that may be of a history, the oldest one first."""
         names = ((history.cluster_id, history.name), (history.cluster_id, ""))
@@ -264,7 +271,7 @@ class Catalog:
         else:
             history = self._history(point.history, file.parent)
             history.backups.append(Saved(file, point))
-            history.cluster_id = manifest.cluster_id
+            history.cluster_id, history.trunk = manifest.cluster_id, point.trunk
             history.group = point.share.group if point.share else history.group
             history.others |= other_groups(point)
             history.peers |= {manifest.peer} - {""}

@@ -10,7 +10,8 @@ Invariants, which `python -m tests.simulation --restores` checks:
    still count. No older point passes for the newest one.
 4. **No cluster gets the data of another one by accident.** If there are histories of the configured
    `cluster.id`, only they count, even if they do not cover the time. Otherwise there must be only one
-   cluster. `--history` overrides both.
+   cluster. A time that only a clone may have saved does not choose between branches. `--history` overrides
+   all three.
 """
 
 from bisect import bisect_left
@@ -116,6 +117,11 @@ class Planner:
                     f"history {each.name} has an archive, but no backup that names its cluster. If it is the "
                     f"one that you want, put its backup back. This restores history {first.name}"
                 )
+        for each in [] if target.history else self._catalog.siblings(first):
+            self._warnings.append(
+                f"disks of this cluster were cloned or rolled back. This restores history "
+                f"{self._with_its_end(first)}, and not {self._with_its_end(each)}"
+            )
         if target.entry is not None:
             steps = [self._up_to_index(first, target.entry)]
         elif target.unix_ms is not None:
@@ -199,6 +205,15 @@ class Planner:
         covering = [each for each in self._choices if self._may_cover(each)]
         if not covering and target.unix_ms is not None:
             covering = [each for each in self._choices if self._moments(each, target.unix_ms)]
+        if len(covering) == 1:
+            siblings = self._catalog.siblings(covering[0])
+            covering += [h for h in siblings if h in self._choices and self._may_be_meant(h, covering[0])]
+        if len(covering) > 1 and any(each.trunk for each in covering):
+            raise BadBackup(
+                "it has several histories, because disks were cloned or rolled back: "
+                f"{', '.join(map(self._with_its_end, covering))}. Choose one with --history. "
+                f"`respraft status` names that of a running cluster. {_LISTED}"
+            )
         if len(covering) > 1:
             raise BadBackup(
                 "it has several histories, as after a restore or a loss of data: "
@@ -210,6 +225,24 @@ class Planner:
             what = f"entry {target.entry}" if target.unix_ms is None else self._text(target.unix_ms)
             raise self._refusal(f"{what} is not covered", self._choices, self._choices)
         return covering[0]
+
+    def _may_be_meant(self, sibling: History, covering: History) -> bool:
+        """Tell whether a branch that lacks the point may be the original, and the other one its clone.
+
+        After a rollback, the same nodes have saved one after the other.
+        """
+        if not sibling.backups or not covering.backups:
+            return True
+        begin, unix_ms = sibling.backups[0].point, self.target.unix_ms
+        if unix_ms is None:
+            is_earlier = (self.target.entry or 0) <= begin.last.entry
+        else:
+            is_earlier = unix_ms <= begin.until_ms + begin.offset_ms
+        if is_earlier and not covering.trunk:
+            return False
+        older, newer = sorted((sibling, covering), key=lambda each: each.backups[0].point.until_ms)
+        overlap = older.logged[-1].until_ms > newer.backups[0].point.until_ms
+        return overlap or sibling.peers.isdisjoint(covering.peers)
 
     def _may_cover(self, history: History) -> bool:
         """Tell whether a history has the point, or would have it if all its files were sound."""
@@ -428,7 +461,9 @@ class Planner:
 
     def _with_its_end(self, history: History) -> str:
         end = f"until {self._text(history.logged[-1].last_unix_ms)}" if history.logged else "unusable now"
-        return f"{history.name} ({end})"
+        is_twin = history.peers and self._catalog.siblings(history)
+        nodes = f", saved by {' '.join(sorted(history.peers))}" if is_twin else ""
+        return f"{history.name} ({end}{nodes})"
 
     def _text(self, unix_ms: int) -> str:
         return time_text(unix_ms, self.target.zone)

@@ -99,6 +99,8 @@ def list_points(arguments: argparse.Namespace) -> int:
     else:
         for history in histories:
             print_history(history)
+            if catalog.siblings(history):
+                say(f"  saved by the nodes with the peer addresses {', '.join(sorted(history.peers))}")
         for period in periods:
             say("All groups, with history {history}: {from} to {until}".format_map(period))
         for file, manifest in catalog.single:
@@ -128,12 +130,20 @@ def document_of(history: History) -> dict[str, object]:
         for span in history.spans
     ]
     group = history.group or None
-    return {"history": history.name, "cluster_id": history.cluster_id, "group": group, "spans": spans}
+    return {
+        "history": history.name,
+        "cluster_id": history.cluster_id,
+        "group": group,
+        "branch_of": history.trunk or None,
+        "peers": sorted(history.peers),
+        "spans": spans,
+    }
 
 
 def print_history(history: History) -> None:
     group = f", group {history.group}" if history.group else ""
-    say(f"History {history.name} of cluster {history.cluster_id!r}{group}:")
+    branch = f", a branch of {history.trunk}" if history.trunk else ""
+    say(f"History {history.name} of cluster {history.cluster_id!r}{group}{branch}:")
     before = None
     for span in history.spans:
         first = span.backups[0].point.last.entry
