@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from respraft.backup.archive import Manifest
 from respraft.backup.log_archive import QUIET_MS, Segment
 from respraft.backup.places import Place
-from respraft.backup.points import Point, Stamp, history_of
+from respraft.backup.points import Point, Stamp
 from respraft.keyspace.shard_map import FIRST_GROUP
 
 SUFFIX: Final = ".backup"
@@ -151,9 +151,7 @@ def spans_of(segments: Iterable[Segment]) -> list[Span]:
 def other_groups(point: Point) -> dict[str, int]:
     """Return the other groups that a backup knows, by the names of their histories."""
     share = point.share
-    return (
-        {history_of(o): group for group, o in share.origins.items() if group != share.group} if share else {}
-    )
+    return {name: group for group, name in share.histories().items() if group != share.group} if share else {}
 
 
 def group_of(directory: Place) -> int:

@@ -28,7 +28,7 @@ from respraft.commands import first_release
 from respraft.commands.registry import lookup
 from respraft.config import StorageConfig
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.shard_map import Phase, ShardMap
+from respraft.keyspace.shard_map import Card, Phase, ShardMap
 from respraft.replica.feature_level import UnsupportedLevel
 from respraft.replica.payload import UnknownPayload
 from respraft.sharding.owners import lacking_groups, newest_cards
@@ -219,11 +219,12 @@ class PointInTime:
             maps = [state.map for state in states.values() if state.map is not None]
             cards = [card for card in newest_cards(maps).values() if not card.is_removed]
             if card := next((each for each in cards if each.group not in states), None):
-                if (name := history_of(card.origin)) not in steps:
+                if (name := card.branch or history_of(card.origin)) not in steps:
                     planner.needed[name] = card.group
                     raise _PlanAgain
                 states[card.group] = self._state_after(steps[name], load)
             elif not (late := [each for each in states if states[each].map is None] or lacking_groups(maps)):
+                _check_branches(cards, states)
                 return [states[each.group] for each in cards]
             elif late[0] not in states or not _advance(states[late[0]], unix_ms):
                 if not planner.may_presume:
@@ -264,6 +265,17 @@ class PointInTime:
                 if any(command[:2] == [b"SHARD", b"TAKE"] for command in commands_of(entry)[0]):
                     return True
         return False
+
+
+def _check_branches(cards: list[Card], states: dict[int, Replayed]) -> None:
+    """Refuse to join the groups of a clone with those of its original."""
+    for card in cards:
+        history = states[card.group].history
+        if (card.branch or history.trunk) and card.branch != history.name:
+            raise BadBackup(
+                f"the backups of group {card.group} have branched, and the groups did not agree on that at "
+                "this time. Choose another time, or restore each group with --group and --history"
+            )
 
 
 def _advance(state: Replayed, unix_ms: int) -> bool:

@@ -34,7 +34,7 @@ class Stamp(NamedTuple):
         return cls(entry.time_ms, entry.index)
 
 
-class Share(msgspec.Struct, frozen=True):
+class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     """The part of a sharded cluster that a group has."""
 
     name: str
@@ -44,6 +44,8 @@ class Share(msgspec.Struct, frozen=True):
     """The first slot, the last slot and the epoch of each."""
     origins: dict[int, int]
     """Of all groups."""
+    branches: dict[int, str] = {}
+    """Of the groups that save in one."""
 
     @classmethod
     def of(cls, slots: Slots | None) -> "Share | None":
@@ -51,7 +53,13 @@ class Share(msgspec.Struct, frozen=True):
             return None
         known = slots.map
         ranges = tuple((each.first, each.last, each.epoch) for each in own_ranges(known))
-        return cls(known.name, known.group, ranges, {g: known.cards[g].origin for g in known.groups()})
+        cards = [known.cards[group] for group in known.groups()]
+        branches = {card.group: card.branch for card in cards if card.branch}
+        return cls(known.name, known.group, ranges, {card.group: card.origin for card in cards}, branches)
+
+    def histories(self) -> dict[int, str]:
+        """Return that of each group."""
+        return {group: history_of(origin) for group, origin in self.origins.items()} | self.branches
 
     def slot_ranges(self) -> list[SlotRange]:
         return [SlotRange(first, last, self.group, epoch) for first, last, epoch in self.ranges]

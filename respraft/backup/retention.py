@@ -28,7 +28,7 @@ from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.log_reader import Unreadable
 from respraft.backup.places import Place
 from respraft.backup.planner import oldest_needed
-from respraft.backup.points import Point, Share, history_of
+from respraft.backup.points import Point, Share
 from respraft.backup.reader import Reader, manifest_of
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.sharding.owners import owners_of
@@ -152,7 +152,7 @@ class OwnBackups:
     def _of_other_groups(self, share: Share) -> list[Saved]:
         """Return those that this node can see."""
         place = self._directory.parent if group_of(self._directory) else self._directory
-        others = {history_of(origin) for origin in share.origins.values()} - {self.history}
+        others = set(share.histories().values()) - {self.history}
         with suppress(OSError):
             histories = Reader(place, at_once=1).catalog.histories
             backups = [each for name in others & histories.keys() for each in histories[name].backups]

@@ -54,6 +54,8 @@ class Card(msgspec.Struct, frozen=True):
     is_removed: bool = False
     displaces: int | msgspec.UnsetType = msgspec.UNSET
     """Only in the map of a group that has given way to this one: the origin of that group."""
+    branch: str | msgspec.UnsetType = msgspec.UNSET
+    """From level 7: the history of its backups, if that is a branch (`backup/witness.py`)."""
 
     def leader_first(self) -> list[GroupNode]:
         """Return the nodes in the order in which to try them."""

@@ -376,6 +376,7 @@ class Server:
             ownership=self._ownership,
             slots=lambda: self.slots,
             status=self.stats.raft_status,
+            branch=self.stats.branch,
             when_changed=self._slots_changed,
         )
         self._has_stored_map = self.slots is not None

@@ -75,7 +75,7 @@ class EmptyStart:
         """Return the name of the note if it has an older history of this group, and otherwise ""."""
         older = list(self._older.items())
         if older and (share := Share.of(slots)):  # Groups may have the same name and directory.
-            present = set(map(history_of, share.origins.values()))
+            present = {*map(history_of, share.origins.values()), *share.branches.values()}
             older = [(n, each) for n, each in older if n not in present and each.group in (0, share.group)]
         return self._note.name if older else ""
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from respraft.commands.moves import NO_MOVE
 from respraft.commands.registry import KEYSPACE
@@ -124,15 +125,20 @@ class Groups(EffectReceiver):
         ownership: Ownership,
         slots: Callable[[], Slots | None],
         status: Callable[[], NodeStatus],
+        branch: Callable[[], str],
         when_changed: Callable[[], None],
     ) -> None:
-        """Begin without links. `when_changed` is called when the group has other slots, or must stop."""
+        """Begin without links. `when_changed` is called when the group has other slots, or must stop.
+
+        `branch` returns that of the group's backups, if a running member reports one.
+        """
         self.ownership = ownership
         self._node = node
         self._effects = effects
         self._waits = waits
         self._slots = slots
         self._status = status
+        self._branch = branch
         self._when_changed = when_changed
         self._ranges: object = None
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
@@ -236,7 +242,11 @@ class Groups(EffectReceiver):
     def own_card(self) -> Card | None:
         status = self._status()
         is_member = status.node_id in [member.id for member in status.members]
-        return card_of(status, self.shard_map().group) if is_member and self.speaks_for_group() else None
+        if not is_member or not self.speaks_for_group():
+            return None
+        present = self.shard_map()
+        branch = self._branch() if self._node.replica.compat.names_branches else ""
+        return replace(card_of(status, present.group), branch=branch or present.cards[present.group].branch)
 
     def is_leader(self) -> bool:
         return self._node.replica.leading.active

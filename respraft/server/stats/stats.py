@@ -154,6 +154,12 @@ class Stats:
             return [self.view(status)]
         return self._reports.views(self.view(status), status.members, self._node.network.status())
 
+    def branch(self) -> str:
+        """Return the branch in which the members save their backups, or ""."""
+        others = self._reports.backups() if self._reports else None
+        known = [*(others or ()), *([self._backups()] if self._backups else ())]
+        return max([(each.branchings, each.history) for each in known if each.branchings], default=(0, ""))[1]
+
     def snapshots(self) -> list[SnapshotStatus]:
         """Return the states on this node's disk."""
         states, durable = self._node.states, self._node.replica.status().durable
