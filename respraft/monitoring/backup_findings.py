@@ -8,7 +8,7 @@ from respraft.server.stats.node_view import NodeView
 
 
 def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_empty_start, _late_backups, _restorable):
+    for check in (_empty_start, _branches, _missing, _late_backups, _restorable):
         yield from check(nodes)
 
 
@@ -25,9 +25,55 @@ def _empty_start(nodes: Sequence[NodeView]) -> Iterator[Finding]:
             Kind.STARTED_EMPTY,
             f"This cluster has started empty, but backup.directory of {named(noted)} has an older history of "
             "it, so its data may be lost. `respraft backups` lists that history. To get it back, stop all "
-            "nodes and run `respraft restore`: see docs/backup.md. If the empty start was intended, delete "
-            f"{notes[noted[0]]} in that directory.",
+            "nodes and run `respraft restore`: see docs/backup.md. If the empty start was intended, run "
+            f"{_answer(nodes)}, or delete {notes[noted[0]]} in that directory.",
         )
+
+
+def _answer(nodes: Sequence[NodeView]) -> str:
+    address = next((node.address for node in nodes if node.answers and not node.unreached), "")
+    return f"`respraft member accept-backups {address or 'ADDRESS'}`"
+
+
+def _branches(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    saving = [node.backups for node in nodes if node.backups]
+    _, own = max([(each.branchings, each.history) for each in saving], default=(0, ""))
+    branches = sorted({name for each in saving for name in each.unanswered})
+    if own in branches:
+        cause = (
+            "backup.directory has files of this cluster that its disks know nothing of. So these disks were "
+            "rolled back and writes may be lost, or a clone and its original use the same directory. The "
+            f"backups go on in the new history {own}."
+        )
+    elif branches:
+        cause = (
+            "Another cluster with the same past saves in backup.directory, as history "
+            f"{' and '.join(branches)}, so one is a clone of the other."
+            + (f" This one saves history {own}." if own else "")
+        )
+    else:
+        if own and any(each.accepted for each in saving):
+            yield Finding(Kind.OWN_HISTORY, f"To restore the backups of this cluster, use `--history {own}`.")
+        return
+    yield Finding(
+        Kind.BACKUPS_BRANCHED,
+        f"{cause} No backup is deleted until you answer. Give a clone a directory of its own. If this "
+        f"cluster has the right data, run {_answer(nodes)}. If not, restore the other history: see "
+        "docs/backup.md.",
+    )
+
+
+def _missing(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    for node in nodes:
+        if node.backups and node.backups.missing:
+            yield Finding(
+                Kind.BACKUPS_MISSING,
+                f"Node {node.id} has saved {node.backups.missing}, which is no longer in its backup.directory. "
+                "If a mount is missing, new backups go to the disk below the mount point: mount it, and this "
+                f"ends by itself. If the file is gone for good, run {_answer([node])}. Until then, the node "
+                "deletes no backup.",
+                node.name,
+            )
 
 
 def _late_backups(nodes: Sequence[NodeView]) -> Iterator[Finding]:

@@ -143,7 +143,19 @@ class Kind(Enum):
         Weight.WARNING,
         Onset.LASTING,
         "The cluster has started empty beside backups of an older history.",
-        "Restore that history, or accept the empty start: see docs/monitoring.md.",
+        "Restore that history, or run `respraft member accept-backups`: see docs/monitoring.md.",
+    )
+    BACKUPS_BRANCHED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "Disks were cloned or rolled back, so the backups have two histories of this cluster.",
+        "Restore the other history, or run `respraft member accept-backups`: see docs/backup.md.",
+    )
+    BACKUPS_MISSING = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "The newest backup of a node is no longer in its backup directory.",
+        "Mount the disk, or run `respraft member accept-backups`.",
     )
     DATA_DIFFERS = (
         Weight.WARNING,
@@ -367,6 +379,12 @@ class Kind(Enum):
         Onset.PASSING,
         "Backups are scheduled, but none is known yet.",
         "Wait for the first one.",
+    )
+    OWN_HISTORY = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "The backups have branched, and you have accepted that.",
+        "Give the named history to `respraft restore --history`.",
     )
     RESTORABLE = (
         Weight.NOTE,

@@ -330,6 +330,13 @@ def _hidden(node: NodeView) -> NodeView:
         node = replace(node, backups=replace(node.backups, failure="its log says why"))
     if node.backups is not None and node.backups.empty_start:
         node = replace(node, backups=replace(node.backups, empty_start=note_name("HISTORY")))
+    if (backups := node.backups) is not None:
+        history = backups.history and "HISTORY"
+        unanswered = tuple(history if each == backups.history else "OTHER" for each in backups.unanswered)
+        missing = backups.missing and "a backup"
+        node = replace(
+            node, backups=replace(backups, history=history, unanswered=unanswered, missing=missing)
+        )
     transfers = tuple(replace(each, failure=each.failure and "its log says why") for each in node.transfers)
     return replace(node, address=_HIDDEN, link_failures=failures, transfers=transfers)
 
