@@ -54,6 +54,8 @@ class OwnBackups:
         self.history: Final = history
         self.trunk: Final = trunk
         """Empty unless the history is a branch."""
+        self.is_shared = False
+        """Another cluster with the same name has saved here since this node's oldest backup."""
         self._directory = directory
         self._archive = NodeArchive(directory, history, node_id)
         self._prefix = f"{cluster_id}-node-{node_id}-"
@@ -102,6 +104,12 @@ class OwnBackups:
                 points[name] = None
         self._points, self._unread = points, unread
         own = [Saved(self._directory / n, p) for n, p in points.items() if p and p.history == self.history]
+        cut = len(f"{self._prefix}2026-05-01T03-00-00Z")
+        self.is_shared = bool(own) and any(
+            self._is_foreign(each) for each in names if each[:cut] > own[0].file.name[:cut]
+        )
+        if self.is_shared and self._suffix == SUFFIX:
+            self._suffix = f".{self.history}{SUFFIX}"
         return sorted(own, key=lambda each: (each.point.last, each.point.until_ms, each.file.name))
 
     def prune(self, backups: Sequence[Saved], keep: int, progress: Callable[[], object]) -> list[str]:
@@ -128,6 +136,11 @@ class OwnBackups:
         oldest = oldest_needed([*staying, *[None for _ in self._unread]])
         refusals = [*refused.values(), _delete(self._archive.outdated(oldest), progress)]
         return warnings + list(filter(None, refusals[:1]))
+
+    def _is_foreign(self, name: str) -> bool:
+        if self.may_have(name):
+            return (point := self._points.get(name)) is not None and point.history != self.history
+        return name.startswith(self._prefix) and Label.of(self._directory / name).unix_ms > 0
 
     def _read(self, name: str) -> Point | None:
         file = self._directory / name

@@ -54,6 +54,12 @@ def _branches(nodes: Sequence[NodeView]) -> Iterator[Finding]:
     else:
         if own and any(each.accepted for each in saving):
             yield Finding(Kind.OWN_HISTORY, f"To restore the backups of this cluster, use `--history {own}`.")
+        elif own and any(each.is_shared for each in saving):
+            yield Finding(
+                Kind.BACKUPS_SHARED,
+                "Another cluster with the same name has saved in backup.directory lately. Give each its own "
+                f"directory. Until then, a restore of this one needs `--history {own}`.",
+            )
         return
     yield Finding(
         Kind.BACKUPS_BRANCHED,

@@ -386,6 +386,12 @@ class Kind(Enum):
         "The backups have branched, and you have accepted that.",
         "Give the named history to `respraft restore --history`.",
     )
+    BACKUPS_SHARED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Another cluster with the same name saves in the same backup directory.",
+        "Give each cluster its own directory, or restore with `--history`.",
+    )
     RESTORABLE = (
         Weight.NOTE,
         Onset.PASSING,

@@ -160,6 +160,7 @@ class BackupWitness:
             unanswered=tuple(witness.unanswered[:REPORTED_MAX]),
             accepted=memory.accepted[-REPORTED_MAX:],
             missing=memory.missing,
+            is_shared=self._witness is not None and self.own.is_shared and self._node.machine.slots is None,
         )
 
     @property

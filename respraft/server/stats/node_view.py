@@ -86,6 +86,8 @@ class BackupStatus:
     unanswered: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     missing: str = ""
+    is_shared: bool = False
+    """Another cluster with the same name saves in its directory."""
 
 
 @dataclass(frozen=True, slots=True)
