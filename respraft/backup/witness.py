@@ -35,12 +35,11 @@ REMEMBERED_MAX: Final = 64
 
 ACCEPTED_MAX: Final = 10_000
 
-MARK_PREFIX: Final = ".witness"
-
+_PREFIX: Final = ".witness"
 _NAME: Final = "([0-9a-f]{16})"
 _NUMBER: Final = "([0-9]{1,18})"
 _MARK: Final = re.compile(
-    rf"{re.escape(MARK_PREFIX)}_{_NAME}_{_NAME}_{_NUMBER}_{_NUMBER}_{_NUMBER}-{_NUMBER}_{_NAME}(\.ask)?"
+    rf"{re.escape(_PREFIX)}-{_NAME}-{_NAME}-{_NUMBER}-{_NUMBER}-{_NUMBER}-{_NUMBER}-{_NAME}(\.ask)?"
 )
 
 
@@ -59,10 +58,14 @@ class Mark(NamedTuple):
     asks: bool = False
 
     @property
+    def prefix(self) -> str:
+        """Of the names of all marks of this node and history."""
+        return f"{_PREFIX}-{self.trunk}-{self.history}-{self.node_id}-"
+
+    @property
     def name(self) -> str:
-        stamp = f"{self.stamp.time_ms}-{self.stamp.entry}"
-        parts = MARK_PREFIX, self.trunk, self.history, self.node_id, self.serial, stamp, self.nonce
-        return "_".join(map(str, parts)) + (".ask" if self.asks else "")
+        kind = ".ask" if self.asks else ""
+        return f"{self.prefix}{self.serial}-{self.stamp.time_ms}-{self.stamp.entry}-{self.nonce}{kind}"
 
     @classmethod
     def named(cls, name: str) -> "Mark | None":

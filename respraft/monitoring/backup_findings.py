@@ -74,7 +74,7 @@ def _missing(nodes: Sequence[NodeView]) -> Iterator[Finding]:
         if node.backups and node.backups.missing:
             yield Finding(
                 Kind.BACKUPS_MISSING,
-                f"Node {node.id} has saved {node.backups.missing}, which is no longer in its backup.directory. "
+                f"Node {node.id} has saved {node.backups.missing}, which is no longer in backup.directory. "
                 "If a mount is missing, new backups go to the disk below the mount point: mount it, and this "
                 f"ends by itself. If the file is gone for good, run {_answer([node])}. Until then, the node "
                 "deletes no backup.",

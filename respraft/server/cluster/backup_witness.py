@@ -20,7 +20,7 @@ from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.places import Place
 from respraft.backup.points import Stamp, history_of
 from respraft.backup.retention import OwnBackups
-from respraft.backup.witness import MARK_PREFIX, Act, Mark, Memory, OwnLog, Sight, Witness
+from respraft.backup.witness import Act, Mark, Memory, OwnLog, Sight, Witness
 from respraft.config.buckets import is_in_bucket
 from respraft.node.node import ConsensusNode
 from respraft.server.cluster.archiver import CHECK_S, Confirmed
@@ -290,8 +290,7 @@ class BackupWitness:
         with suppress(OSError):  # A protected bucket keeps them.
             for mark in reversed(outdated):
                 (self._directory / mark.name).delete()
-            own = f"{MARK_PREFIX}_{present.trunk}_{present.history}_{present.node_id}_"
-            self._directory.remove_unfinished(f"{re.escape(own)}.*")
+            self._directory.remove_unfinished(f"{re.escape(present.prefix)}.*")
 
     async def _store(self) -> None:
         async with self._one_store:
