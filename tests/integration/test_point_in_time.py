@@ -32,6 +32,7 @@ from tests.integration.groups import Sharded
 from tests.integration.manual import blocks_of, replaced
 from tests.integration.object_store import BUCKET, SECRET_KEY, running_store
 from tests.integration.ports import LOOPBACK
+from tests.integration.releases import COMMITS, code_of
 from tests.integration.test_backup import config
 from tests.simulation import churn
 
@@ -302,9 +303,16 @@ def test_find_tells_that_it_could_not_search_a_gap(saved):
     assert "gap" not in run("find", saved, "--until", found(saved)[0]["time"], code=1)
 
 
+def without_branches(home, place):
+    """Return a node of 0.6.0. Its clones write the same history, and so does it after a rollback."""
+    cluster = Cluster(home, nodes=1, settings=archiving(place))
+    cluster.nodes[1].code = code_of(COMMITS["0.6.0"], home)
+    return cluster
+
+
 def test_both_sides_of_a_disk_that_was_set_back_are_restored(tmp_path):
     place = tmp_path / "saved"
-    with Cluster(tmp_path, nodes=1, settings=archiving(place)).start() as cluster:
+    with without_branches(tmp_path, place).start() as cluster:
         wait_until_archived(cluster, place)
         cluster.kill(1)
         old = shutil.copytree(cluster.nodes[1].data, tmp_path / "old")
@@ -325,13 +333,13 @@ def test_both_sides_of_a_disk_that_was_set_back_are_restored(tmp_path):
 
 def test_the_backup_of_a_copied_disk_does_not_hide_the_newest_point(tmp_path):
     place, copy = tmp_path / "saved", tmp_path / "copy"
-    with Cluster(tmp_path, nodes=1, settings=archiving(place)).start() as cluster:
+    with without_branches(tmp_path, place).start() as cluster:
         wait_until_archived(cluster, place)
         cluster.kill(1)
         old = shutil.copytree(cluster.nodes[1].data, tmp_path / "old")
         with (
             cluster.start().client(1) as client,
-            Cluster(copy, nodes=1, settings=archiving(place)) as staging,
+            without_branches(copy, place) as staging,
         ):
             client.set("a", 1)
             wait_until_archived(cluster, place)
