@@ -38,6 +38,7 @@ from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
 from tests.simulation.procedures import ProcedureSimulation
 from tests.simulation.proxied.run import ProxiedSimulation
+from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
 from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
@@ -66,6 +67,19 @@ ALL_MUTATIONS: Final = (
     *RESTORE_MUTATIONS,
     *FULL_DISK_MUTATIONS,
 )
+KINDS: Final[dict[str, type[Run]]] = {
+    "conformance": RecordedSimulation,
+    "sharded": ShardedSimulation,
+    "moves": MovingSimulation,
+    "procedures": ProcedureSimulation,
+    "belonging": BelongingSimulation,
+    "proxied": ProxiedSimulation,
+    "restores": RestoreSimulation,
+    "accidents": AccidentSimulation,
+    "full_disks": FullDiskSimulation,
+    "bad_entries": BadEntrySimulation,
+}
+"""By their options."""
 SHARDED_EVERY: Final = 10
 """Without an option, one in so many seeds also runs as a sharded cluster, with bad entries, and with
 full disks."""
@@ -89,29 +103,14 @@ def main() -> int:
     kinds.add_argument("--belonging", action="store_true", help="empty, copy and restore nodes under proxies")
     kinds.add_argument("--proxied", action="store_true", help="run applications behind `respraft proxy`")
     kinds.add_argument("--restores", action="store_true", help="run backups, archives and restores")
+    kinds.add_argument("--accidents", action="store_true", help="of --restores, only clones and lost backups")
     kinds.add_argument("--full-disks", action="store_true", help="run transactions on nearly full disks")
     kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
     )
     arguments = parser.parse_args()
-    kind: type[Run] = RecordedSimulation if arguments.conformance else Simulation
-    if arguments.sharded:
-        kind = ShardedSimulation
-    if arguments.moves:
-        kind = MovingSimulation
-    if arguments.procedures:
-        kind = ProcedureSimulation
-    if arguments.belonging:
-        kind = BelongingSimulation
-    if arguments.proxied:
-        kind = ProxiedSimulation
-    if arguments.restores:
-        kind = RestoreSimulation
-    if arguments.full_disks:
-        kind = FullDiskSimulation
-    if arguments.bad_entries:
-        kind = BadEntrySimulation
+    kind = next((each for option, each in KINDS.items() if getattr(arguments, option)), Simulation)
     if arguments.refresh_seeds:
         return _refresh_seeds(arguments.jobs)
     if arguments.mutations:
@@ -128,6 +127,9 @@ def main() -> int:
         ):
             print(title)
             verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, other))
+    if kind is RestoreSimulation:
+        print("with accidents:")
+        verdicts.append(_all(seeds, arguments.ticks, arguments.jobs, AccidentSimulation))
     return max(verdicts)
 
 

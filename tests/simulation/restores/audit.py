@@ -129,20 +129,14 @@ class Audit:
 
     @contextmanager
     def _load(self, backup: Backup, advance: Callable[[int], object]) -> Iterator[Any]:
-        content, cluster = bytearray(), self._clusters[backup.manifest.point.history]
-        backup.unpack(SimpleNamespace(write=lambda _name, _at, data, _last: content.extend(data)), advance)
-        disk = StateDisk.loaded(content)
-        machine = WatchedMachine(disk, lookup=lookup, rng=Random(0), workers=InPlaceWorkers())
-        machine.cut, machine.watch_long = cluster.long_commands.cut, cluster.long_reply
-        yield machine, disk
+        cluster = self._clusters[backup.manifest.point.history]
+        with loaded(backup, advance) as (machine, disk):
+            machine.cut, machine.watch_long = cluster.long_commands.cut, cluster.long_reply
+            yield machine, disk
 
     def _check_state(self, state: Replayed, target: Target) -> None:
-        cluster, (time_ms, index) = self._clusters[state.history.name], state.replay.last
-
-        def read(*command: bytes) -> Any:
-            return as_sent(state.machine.read([(0, list(command))], time_ms, time_ms)[0])
-
-        values, right = {key: read(b"GET", key) for key in read(b"KEYS", b"*")}, cluster.log.states[index]
+        cluster, index = self._clusters[state.history.name], state.replay.last.entry
+        values, right = values_of(state), cluster.log.states[index]
         assert values == right.values, f"wrong state at entry {index}: {values}, not {right.values}"
         if target.entry is not None:
             assert index == target.entry - 1, f"wrong state: entry {index} for --before {target.entry}"
@@ -277,6 +271,22 @@ class Audit:
                 before = {f.node_id for f in backups if f.last < hole and f.last > cluster.sharded_index}
                 after = {f.node_id for f in segments if f.last > f.after >= hole}
                 assert not before & after, f"verify misses that entry {hole} of {name} is lost"
+
+
+@contextmanager
+def loaded(backup: Backup, advance: Callable[[int], object]) -> Iterator[Any]:
+    content = bytearray()
+    backup.unpack(SimpleNamespace(write=lambda _name, _at, data, _last: content.extend(data)), advance)
+    disk = StateDisk.loaded(content)
+    yield WatchedMachine(disk, lookup=lookup, rng=Random(0), workers=InPlaceWorkers()), disk
+
+
+def values_of(state: Replayed) -> dict[bytes, bytes]:
+    def read(*command: bytes) -> Any:
+        time_ms = state.replay.last.time_ms
+        return as_sent(state.machine.read([(0, list(command))], time_ms, time_ms)[0])
+
+    return {key: read(b"GET", key) for key in read(b"KEYS", b"*")}
 
 
 def _appends(cluster: Cluster, index: Index) -> list[tuple[Any, ...]]:

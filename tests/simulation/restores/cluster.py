@@ -3,6 +3,7 @@
 The checkers of Raft are left out. They take most of the time, and expect a log that begins with entry 1.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
@@ -14,19 +15,22 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, RaftConfig
 from respraft.config.schema import BackupConfig
 from respraft.node.driver import REST_TICKS_MAX
-from respraft.raft.message import Index, NodeId
+from respraft.raft.configuration import Configuration
+from respraft.raft.message import KIND_CONFIGURATION, Index, NodeId
 from respraft.raft.ready import HardState, Ready
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.cluster.archiver import Confirmed
+from respraft.server.stats.node_view import BackupStatus
 from tests.simulation.clock import Schedule
 from tests.simulation.faults import RIGHT_CLOCKS, WITHOUT_NEWER
 from tests.simulation.log_disk import open_disk_log
 from tests.simulation.machine import DROPPED, Batch, encoded
 from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.host import SimulatedHost
+from tests.simulation.restores.machine import Machine
 from tests.simulation.restores.model import Log
 from tests.simulation.restores.store import Store
 from tests.simulation.sharded import THINNED
@@ -76,10 +80,31 @@ class Cluster(Simulation):
         self.history = ""
         self.hosts: dict[NodeId, SimulatedHost] = {}
         """Of the nodes that are up."""
-        self.data_dirs = Store()
-        """The files that nodes keep beside their logs and states."""
+        self.machines: defaultdict[NodeId, Machine] = defaultdict(lambda: Machine(str(seed)))
+        self.name = cluster_id
+        self.site = [self]
+        """The groups that learn of its branches."""
+        self.parent: Cluster | None = None
+        self.parted_us = 0
+        """Whose disks it has started from, and when they were copied."""
+        self.allowed: set[str] = set()
+        """The alarms for which there is a reason. See `check_alarms`."""
+        self.answered_history = ""
+        """Its history at the operator's last answer."""
         for node in self.nodes.values():
             node.incarnation += 1000 * seed
+
+    @property
+    def present(self) -> list[SimulatedNode]:
+        """The nodes that are not switched off."""
+        return [node for node in self.nodes.values() if not node.gone]
+
+    def check_alarms(self, status: BackupStatus) -> None:
+        """Without an accident, no node reports a conflict or begins a branch."""
+        has_branched = status.branchings and status.history != self.answered_history
+        alarms = {"history": has_branched, "unanswered": status.unanswered, "missing": status.missing}
+        for name, alarm in alarms.items():
+            assert not alarm or name in self.allowed, f"a false alarm ({name}) of {self.name}: {status}"
 
     def config_of(self, node: SimulatedNode) -> Config:
         config = node._config
@@ -111,7 +136,7 @@ class Cluster(Simulation):
 
     def write(self, *commands: list[bytes]) -> None:
         """Send writes to any node. The log tells what became of them."""
-        node = self.rng.choice(list(self.nodes.values()))
+        node = self.rng.choice(self.present or list(self.nodes.values()))
         node.give(lambda: node.room.submit(Bundle(object(), 0, list(commands), [], 1)))
 
     # -- node.World ----------------------------------------------------------------------------------
@@ -119,10 +144,10 @@ class Cluster(Simulation):
     def _unchecked(self, *_: Any) -> None:
         pass
 
-    appended = committed = durable = flushed = turned = compare = _unchecked
+    appended = committed = durable = flushed = turned = compare = wiped = _unchecked
 
     def say(self, text: str) -> None:
-        super().say(f"{self.cluster_id} {text}")
+        super().say(f"{self.name} {text}")
 
     def send(self, node: SimulatedNode, to: NodeId, message: ReplicaMessage) -> None:
         self.network.send(node, to, message)
@@ -139,10 +164,14 @@ class Cluster(Simulation):
     def answered(self, node: SimulatedNode, answer: Answer) -> None:
         if isinstance(answer.client, Confirmed):
             answer.client.answer(answer)
+        elif hasattr(answer.client, "answered"):
+            answer.client.answered(answer)
 
     def ready(self, node: SimulatedNode, ready: Ready) -> None:
         for entry in ready.committed:
             self.log.entries[entry.index] = entry
+            if entry.kind == KIND_CONFIGURATION and entry.index == max(self.log.entries):
+                self.configuration = Configuration.decode(entry.payload)
 
     def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
         self._note(node, index, time_ms, list(batch.commands)[: len(batch.replies)] if batch else [])

@@ -6,22 +6,28 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from respraft.backup.points import Point, point_of
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
+from respraft.server.cluster import backup_witness
 from respraft.server.cluster.backup_host import Host
 from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.stats.node_view import BackupStatus
 from tests.simulation.node import SimulatedNode
+from tests.simulation.restores.machine import Mount
 from tests.simulation.restores.store import MemoryPlace
 from tests.simulation.room import Timer
 
 if TYPE_CHECKING:
     from tests.simulation.restores.cluster import Cluster
+
+REPORT_SHARE: Final = 0.4
+"""The time between two reports to the other members, as a share of `AGREE_S`. Production has the same."""
 
 
 class Killed(Exception):
@@ -89,7 +95,9 @@ class SimulatedHost(Host):
     """It is also the `OutsidePath` of the schedule, and the `states` of its node."""
 
     def __init__(self, cluster: "Cluster", node: SimulatedNode) -> None:
-        self._cluster, self._node = cluster, node
+        self.cluster, self._node = cluster, node
+        self._machine = cluster.machines[node.id]
+        self._heard: dict[SimulatedHost, BackupStatus] = {}
         self.releases = 0
         self.loop = _Loop(node)
         consensus: Any = SimpleNamespace(
@@ -107,6 +115,19 @@ class SimulatedHost(Host):
         with self.loop.running():
             self.backups = BackupSchedule(consensus, self)
             self._start(self.backups.run())
+            self._start(self._report())
+
+    def __str__(self) -> str:
+        return f"{self.cluster.name} n{self._node.id}"
+
+    def saved_ms(self) -> int:
+        """Return the log's time of the newest point that it reports."""
+        age_ms = self.backups.status().age_ms
+        return 0 if age_ms is None else self._node.replica.next_log_time_ms - age_ms
+
+    def accept(self) -> None:
+        """Do what `respraft member accept-backups` does."""
+        self._start(self.backups.accept())
 
     def release_memory(self) -> None:
         self.releases += 1
@@ -120,6 +141,34 @@ class SimulatedHost(Host):
 
         self._start(finish())
 
+    def _linked(self) -> list["SimulatedHost"]:
+        cluster = self.cluster
+        return [
+            host for to, host in cluster.hosts.items() if host is not self and cluster.reach(self._node, to)
+        ]
+
+    async def _report(self) -> None:
+        while True:
+            await asyncio.sleep(REPORT_SHARE * backup_witness.AGREE_S)
+            self.cluster.check_alarms(status := self.backups.status())
+            for host in self._linked():
+                host._heard[self] = status
+            if self._node.machine.slots and self._node.replica.leader == self._node.id:
+                self._spread_card([status, *(self.fellows() or ())])
+
+    def _spread_card(self, reports: list[BackupStatus]) -> None:
+        """Tell all groups of this one's branch, as `sharding/directory.py` does."""
+        group = self.cluster.group
+        card = self._node.machine.slots.map.cards[group]
+        branchings, history = max((each.branchings, each.history) for each in reports)
+        if branchings and card.branch != history:
+            new = replace(card, branch=history, version=card.version + 1)
+            self.cluster.write([b"SHARD", b"CARD", msgpack.encode(new), msgpack.encode([])])
+        for other in [each for each in self.cluster.site if each is not self.cluster]:
+            maps = [node.machine.slots.map for node in other.present if node.up and node.machine.slots]
+            if maps and all(each.cards[group].version < card.version for each in maps):
+                other.write([b"SHARD", b"LEARN", msgpack.encode([card]), msgpack.encode([])])
+
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         def ended(task: asyncio.Task[None]) -> None:
             if not task.cancelled() and (error := task.exception()):
@@ -132,31 +181,37 @@ class SimulatedHost(Host):
         await self.loop.create_future()
 
     def _submit(self, bundle: Bundle) -> Refusal | None:
-        self._cluster.log.saw(self._node.replica.next_log_time_ms)
+        self.cluster.log.saw(self._node.replica.next_log_time_ms)
         return self._node.room.submit(bundle)
 
     async def _delay(self) -> None:
-        await asyncio.sleep(self._cluster.latency_s * self._cluster.rng.random() ** 3)
+        await asyncio.sleep(self.cluster.latency_s * self.cluster.rng.random() ** 3)
 
     # -- Host ----------------------------------------------------------------------------------------
 
     def place(self, name: str) -> MemoryPlace:
-        return MemoryPlace(self._cluster.store, name)
+        store = self.cluster.store
+        return MemoryPlace(Mount(self._machine, store, lambda: setattr(store, "user", self)), name)
 
     def outside(self, name: str) -> Any:
         return self
 
+    def address(self, name: str) -> str:
+        return f"{name} {self.cluster.store.moves}"
+
     def memory(self) -> MemoryPlace:
-        return MemoryPlace(self._cluster.data_dirs, f"node-{self._node.id}")
+        return MemoryPlace(self._machine.memory, "memory")
 
     def home(self) -> str:
-        return "home"
+        return f"{self._machine.name} {self._machine.boots}"
 
-    def fellows(self) -> list[BackupStatus]:
-        return [each.backups.status() for each in self._cluster.hosts.values() if each is not self]
+    def fellows(self) -> list[BackupStatus] | None:
+        linked = self._linked()
+        self._heard = {host: self._heard[host] for host in linked if host in self._heard}
+        return list(self._heard.values()) if len(self._heard) == len(linked) else None
 
     def nonce(self) -> str:
-        return f"{self._cluster.rng.getrandbits(64):016x}"
+        return f"{self.cluster.rng.getrandbits(64):016x}"
 
     def now(self) -> datetime:
         return datetime.fromtimestamp(self._node.clock.wall_ms() / 1000, UTC)

@@ -33,6 +33,11 @@ class Log:
         self.values = values or {}
         self._seen_ms = 0
 
+    def copy(self) -> "Log":
+        other = Log(self.values)
+        other.entries, other.states = dict(self.entries), dict(self.states)
+        return other
+
     def saw(self, time_ms: int) -> None:
         self._seen_ms = max(self._seen_ms, time_ms)
 

@@ -6,112 +6,46 @@ Each deletion is checked when it happens (`model.check_deletion`).
 """
 
 import errno
-import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
-from itertools import count
-from typing import Any, Final
-
-from msgspec import msgpack
 
 from respraft.backup import log_archive
 from respraft.backup.planner import Target
 from respraft.config import TICK_MS, RaftConfig
 from respraft.config.schema import BackupConfig
-from respraft.keyspace.shard_map import SLOTS, Card, GroupNode, ShardMap, SlotRange
-from tests.simulation import sizes
 from tests.simulation.chaos import SECOND_US
-from tests.simulation.clock import Schedule
 from tests.simulation.restores.audit import Audit
 from tests.simulation.restores.cluster import Cluster
+from tests.simulation.restores.course import HEAL_MS, SMALL_LOG, TAGS, Course, is_ready
 from tests.simulation.restores.host import Killed
 from tests.simulation.restores.model import File, check_deletion, file_of, reachable
 from tests.simulation.restores.store import ROOT, Store
-from tests.simulation.simulation import TICKS, Result, failure_of
-from tests.simulation.trace import LINES_KEPT, Trace
-
-SIZES: Final[sizes.Table] = {
-    "backup.log_archive.FOLDER_FILES": (1, 3, 1000),
-    "backup.log_archive.QUIET_MS IDLE_MS": ((400, 1200),),
-    "backup.planner.PRESUMED_MS": (1700,),
-    "backup.log_reader.FOLDERS_CACHED": (1, 1024),
-    "backup.archive.CHUNK_BYTES": (4096, 16384),
-    "replica.wall_offset.STAMP_MS": (200,),
-    "server.cluster.archiver.WATCH_S BARRIER_S STOP_S": ((0.15, 0.1, 0.4),),
-    "server.cluster.archiver.CHECK_S": (1.0, 3.0),
-    "server.cluster.archiver.SEGMENT_BYTES": (1, 400, 8 << 20),
-    "server.cluster.archiver.TURN_ENTRIES": (1, 500),
-    "server.cluster.archiver.CLOCK_ENTRIES_MAX": (3, 32),
-    "server.cluster.backup_schedule.TICK_S RETRY_S RETRY_S_MAX SETTLED_S": ((0.15, 0.2, 0.4, 0.3),),
-    "server.cluster.backup_schedule.LOOK_S": (0.7, 3.0),
-    "server.cluster.backup_witness.DIRECTORY_S OBJECTION_S AGREE_S TURN_S": ((0.3, 0.5, 0.4, 0.15),),
-}
-"""The times are short, so that a few seconds have several backups and quiet times."""
-
-HEAL_MS: Final = 20_000
-
-TAGS: Final = (b"{b}", b"{b}", b"{a}")
-"""Of the keys, by group."""
 
 
-class RestoreSimulation:
+class RestoreSimulation(Course):
+    option = "restores"
     layouts: tuple[str, ...] = ("one", "one", "two", "sharded")
 
-    def __init__(
-        self,
-        seed: int,
-        *,
-        ticks: int = TICKS,
-        keep_trace: int | None = LINES_KEPT,
-        overrides: Mapping[str, Any] | None = None,
-    ) -> None:
-        self.seed, self._ticks = seed, ticks
-        self.rng = rng = random.Random(f"restores {seed}")
-        self.schedule, self.trace, self.store = Schedule(), Trace(keep=keep_trace), Store()
-        self.store.before, self.store.after = self._before, self._after
-        self.result = Result(seed, " --restores")
-        self.counts = self.result.restores
-        self.clusters: list[Cluster] = []
+    def _prepare(self) -> None:
+        rng = self.rng
         self.files: dict[str, File] = {}
         """What was written last under each path."""
         self._live: list[Cluster] = []
-        self._sizes = sizes.Sizes(SIZES, rng)
         self._layout = rng.choice(self.layouts)
         self._keep = rng.choice((1, 2, 2, 3))
         self._failures, self._kills = self._some(0.01, 0.05), self._some(0.03)  # Shares of the requests.
         self._refused_until_us: dict[str, int] = {}  # By kind of request. "": all.
-        self._tokens = count()
         self._has_faults = False
-
-    def run(self) -> Result:
-        result = self.result
-        result.failure = failure_of(self._run, self._sizes)
-        result.trace_digest, result.last_events = self.trace.digest(), list(self.trace.lines)
-        for cluster in self.clusters:
-            cluster.end()
-            cluster.count_into(result)
-            result.entries += len(cluster.log.states)
-        result.commands = next(self._tokens)
-        return result
-
-    def settings(self) -> str:
-        return "\n".join([*[f"{each.backup} {each.faults}" for each in self.clusters], f"{self._sizes}"])
-
-    def say(self, text: str) -> None:
-        self.trace.say(self.schedule.now_us, text)
 
     def _some(self, *values: float) -> float:
         return self.rng.choice(values) if self.rng.random() < 0.4 else 0.0
-
-    def _pass_ms(self, ms: float) -> None:
-        self.schedule.run_until(self.schedule.now_us + int(ms * 1000))
 
     # -- The course of a run -------------------------------------------------------------------------
 
     def _run(self) -> None:
         rng, time_ms = self.rng, self._ticks * TICK_MS
         if self._layout == "sharded":
-            self._create_groups()
+            self._create_groups(rng.choice(((1, 1), (1, 3), (3, 1))))
         else:
             self._add("a", rng.choice((1, 3, 3))).boot()
         if self._layout == "two":
@@ -138,11 +72,10 @@ class RestoreSimulation:
             archive=True,
             archive_interval_ms=rng.choice((150, 250, 600)),
         )
-        small = {"compact_entries": 2, "keep_entries": 0, "keep_bytes": 0, "keep_bytes_max": 1024}
         cluster = Cluster(
             *(10 * self.seed + len(self.clusters), self.schedule, self.store, cluster_id, backup),
             nodes=nodes,
-            raft=RaftConfig(heartbeat_ms=60, election_timeout_ms=300, **rng.choice(({}, small))),
+            raft=RaftConfig(heartbeat_ms=60, election_timeout_ms=300, **rng.choice(({}, SMALL_LOG))),
             crashes=some(0.3, 0.8),
             partitions=some(0.3),
             pauses=some(0.3),
@@ -154,25 +87,6 @@ class RestoreSimulation:
         self.clusters.append(cluster)
         self._live.append(cluster)
         return cluster
-
-    def _create_groups(self) -> None:
-        """Do what `respraft shard create` does. The groups do not talk to each other, so no slot moves."""
-        is_shared, cards = self.rng.random() < 0.5, {}
-        for number, nodes in enumerate(self.rng.choice(((1, 1), (1, 3), (3, 1))), 1):
-            group = self._add(f"g{number}", nodes, ROOT if is_shared else f"{ROOT}/group-{number}")
-            group.group = number
-            group.boot()
-        for group in self._live:
-            group.wait(HEAL_MS, partial(_is_ready, group))
-            node = GroupNode(1, *[f"127.0.0.{group.group}:7001"] * 2, True)
-            cards[group.group] = Card(group.group, group.nodes[1].replica.membership.origin, 1, 1, (node,))
-        ranges = (SlotRange(0, SLOTS // 2 - 1, 1), SlotRange(SLOTS // 2, SLOTS - 1, 2))
-        for group in self._live:
-            group.write(
-                [b"SHARD", b"CREATE", msgpack.encode(ShardMap("simulation", ranges, cards, group.group))]
-            )
-        self._pass_ms(500)
-        assert all(each.sharded_index for each in self._live), "the groups have no map"
 
     def _begin(self, cluster: Cluster) -> None:
         """Start its faults, and a client that pauses now and then."""
@@ -190,9 +104,6 @@ class RestoreSimulation:
 
         cluster.start_faults()
         write()
-
-    def _append(self, cluster: Cluster) -> list[bytes]:
-        return [b"APPEND", TAGS[cluster.group] + b"%d" % self.rng.randrange(2), b"<%d>" % next(self._tokens)]
 
     def _lose(self, old: Cluster) -> None:
         """Replace a cluster with one that is restored to any entry, or else starts empty."""
@@ -217,7 +128,7 @@ class RestoreSimulation:
         for cluster in self._live:
             cluster.stop_faults()
         for cluster in self._live:
-            cluster.wait(HEAL_MS, partial(_is_ready, cluster))
+            cluster.wait(HEAL_MS, partial(is_ready, cluster))
         busy = self.rng.choice(self._live)
         busy.write(self._append(busy))
         self._pass_ms(100)
@@ -320,9 +231,3 @@ class RestoreSimulation:
             raise Killed
         if self._has_faults and self.rng.random() < self._failures:
             raise OSError(errno.EIO, "the answer is lost")
-
-
-def _is_ready(cluster: Cluster) -> None:
-    for node in cluster.nodes.values():
-        assert node.up and node.replica.leader and node.replica.readiness.is_ready, f"n{node.id} is not ready"
-        assert node.replica.status().level == node.level, f"n{node.id} has an old level"

@@ -5,7 +5,7 @@ import io
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import BinaryIO, Final
+from typing import Any, BinaryIO, Final
 
 import zstandard
 
@@ -24,6 +24,10 @@ class Store:
         self.before: Callable[[str, str], None] = lambda _kind, _path: None
         self.after: Callable[[str, str], None] = lambda _kind, _path: None
         """These get each request, and each change that has taken effect. They may raise OSError."""
+        self.user: Any = None
+        """The `SimulatedHost` that makes the present request."""
+        self.moves = 0
+        """How often the operator has copied the files to another address."""
 
     @property
     def root(self) -> "MemoryPlace":

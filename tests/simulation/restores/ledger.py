@@ -1,0 +1,58 @@
+"""Which cluster has written each file, and what it may do to those of its relatives.
+
+A clone, and a cluster after a rollback, are other `Cluster`s than the original. Their nodes do not know that.
+The ledger reads no marks, and shares no code with `backup/witness.py`.
+"""
+
+from typing import NamedTuple
+
+from tests.simulation.restores.cluster import Cluster
+from tests.simulation.restores.model import File, file_of
+from tests.simulation.restores.store import Store
+
+
+class Written(NamedTuple):
+    cluster: Cluster
+    time_us: int
+    file: File | None
+    """None: it has no data, as a mark or a list of backups."""
+
+    def is_of(self, cluster: Cluster) -> bool:
+        """Tell whether a cluster has written it, or an ancestor before they parted."""
+        if cluster is self.cluster:
+            return True
+        return cluster.parent is not None and self.time_us <= cluster.parted_us and self.is_of(cluster.parent)
+
+    def fits(self, cluster: Cluster) -> bool:
+        """Tell whether it ends with an entry of a cluster's log."""
+        last = self.file.last if self.file else 0
+        return cluster.log.entries.get(last) == self.cluster.log.entries.get(last)
+
+
+class Ledger:
+    def __init__(self, store: Store) -> None:
+        self.written: dict[str, Written] = {}
+        """By path."""
+        self._store = store
+
+    def present(self, history: str) -> list[Written]:
+        """Return the backups and segments of a history that are in the store."""
+        found = [self.written[path] for path in self._store.files]
+        return [each for each in found if each.file and each.file.history == history]
+
+    def check_change(self, kind: str, path: str) -> None:
+        """A node is about to overwrite or delete a file."""
+        host, old = self._store.user, self.written[path]
+        assert old.is_of(host.cluster), f"a foreign file: {host} does {kind} {path} of {old.cluster.name}"
+        if old.file and (old.file.is_backup or old.file.after < old.file.last) and kind == "DELETE":
+            status = host.backups.status()
+            assert not (status.unanswered or status.missing), f"in a conflict, {host} deletes {path}"
+
+    def add(self, path: str) -> None:
+        """A node has written a file."""
+        cluster, file = self._store.user.cluster, file_of(path, self._store.files[path])
+        self.written[path] = new = Written(cluster, cluster.schedule.now_us, file)
+        for old in self.present(file.history) if file else ():
+            assert old.fits(cluster) or new.fits(old.cluster), (
+                f"a mixed history: {path} of {cluster.name} is beside {old.file.path} of {old.cluster.name}"
+            )
