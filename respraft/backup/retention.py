@@ -66,9 +66,9 @@ class OwnBackups:
         self._unread: dict[str, str] = {}  # By name: why the point of a backup is unknown.
         self._note = directory / f"{self._prefix}{history}.json" if names_history else None
 
-    def new_file(self, now: datetime) -> Place:
+    def new_file(self, now: datetime, *used: str) -> Place:
         """Return a free name. That of a deleted backup is not free while its point is remembered."""
-        second, known = int(now.timestamp()), {*self._points, *self._noted()}
+        second, known = int(now.timestamp()), {*self._points, *self._noted(), *used}
         while True:
             taken = datetime.fromtimestamp(second, UTC)
             file = self._directory / f"{self._prefix}{taken:{TIME_FORMAT}}{self._suffix}"

@@ -337,8 +337,10 @@ class BackupSchedule:
                 peer=node.config.announced[0],
             )
 
+            missing = self.status().missing  # A new file with that name would look like its return.
+
             def write() -> Place:
-                with (place := own.new_file(taken)).create(manifest.size) as file:
+                with (place := own.new_file(taken, missing)).create(manifest.size) as file:
                     pack(file, manifest, self._reader(files, stopped))
                 self._host.release_memory()
                 return place
