@@ -16,7 +16,7 @@ from respraft.config.schema import BackupConfig
 from tests.simulation.chaos import SECOND_US
 from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.cluster import Cluster
-from tests.simulation.restores.course import HEAL_MS, SMALL_LOG, Course, is_ready
+from tests.simulation.restores.course import Course, is_ready
 from tests.simulation.restores.host import Killed
 from tests.simulation.restores.images import Image
 from tests.simulation.restores.ledger import Ledger
@@ -26,7 +26,11 @@ from tests.simulation.restores.tools import Site, Tools, findings, history_in_st
 NOTICE_MS: Final = 1000
 """A node learns of an accident at its next listing. So `status` may stay green for so long."""
 
+HEAL_MS: Final = 8000
 SITES_MAX: Final = 3
+
+SHORT_LOG: Final = {"compact_entries": 2, "keep_entries": 0, "keep_bytes": 0}
+"""Such a log no longer has the entries with which the backups are compared."""
 
 
 class AccidentSimulation(Course):
@@ -44,7 +48,7 @@ class AccidentSimulation(Course):
             archive=rng.random() < 0.6,
             archive_interval_ms=rng.choice((150, 250, 600)),
         )
-        self._raft = RaftConfig(heartbeat_ms=80, election_timeout_ms=400, **rng.choice(({}, SMALL_LOG)))
+        self._raft = RaftConfig(heartbeat_ms=80, election_timeout_ms=400, **rng.choice(({}, SHORT_LOG)))
         self._is_rough = rng.random() < 0.3  # Nodes and requests fail by chance, too.
         self._has_faults = self._has_lost_files = False
         self._busy: list[Cluster] = []
@@ -107,12 +111,15 @@ class AccidentSimulation(Course):
         self._busy = [each for each in self._live() if self.rng.random() < 0.6]
         self._pass_ms(self.rng.random() * self.rng.choice((100, 1500, 3000)))
 
-    def _wait(self, condition: Callable[[], None], most_ms: int = HEAL_MS) -> None:
-        for _ in range(most_ms // 200):
+    def _wait(self, condition: Callable[[], None], most_ms: float = HEAL_MS) -> None:
+        """The pauses grow, because a restore takes more real time than a second of a cluster does."""
+        pause_ms = 200.0
+        while most_ms > 0:
             try:
                 return condition()
             except AssertionError:
-                self._pass_ms(200)
+                self._pass_ms(min(pause_ms, most_ms))
+                most_ms, pause_ms = most_ms - pause_ms, 1.4 * pause_ms
         return condition()
 
     def _did(self, act: str, site: Site) -> None:
@@ -345,6 +352,7 @@ class AccidentSimulation(Course):
         self._idle()
         self._stop(nodes, cleanly=self.rng.random() < 0.5)
         self._sites.remove(site)
+        self._ledger.ended += site
         self._did("rollbacks", site)
         self._start_from(images, in_place=self.rng.random() < 0.5)
 

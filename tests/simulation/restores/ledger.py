@@ -33,6 +33,8 @@ class Ledger:
     def __init__(self, store: Store) -> None:
         self.written: dict[str, Written] = {}
         """By path."""
+        self.ended: list[Cluster] = []
+        """Those that were rolled back. If that has lost no saved entry, the successor takes their files."""
         self._store = store
 
     def present(self, history: str) -> list[Written]:
@@ -43,7 +45,8 @@ class Ledger:
     def check_change(self, kind: str, path: str) -> None:
         """A node is about to overwrite or delete a file."""
         host, old = self._store.user, self.written[path]
-        assert old.is_of(host.cluster), f"a foreign file: {host} does {kind} {path} of {old.cluster.name}"
+        is_heir = old.cluster in self.ended and old.fits(host.cluster)
+        assert old.is_of(host.cluster) or is_heir, f"a foreign file: {host} does {kind} {path} of {old.cluster.name}"
         if old.file and (old.file.is_backup or old.file.after < old.file.last) and kind == "DELETE":
             status = host.backups.status()
             assert not (status.unanswered or status.missing), f"in a conflict, {host} deletes {path}"
