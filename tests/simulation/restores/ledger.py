@@ -46,7 +46,9 @@ class Ledger:
         """A node is about to overwrite or delete a file."""
         host, old = self._store.user, self.written[path]
         is_heir = old.cluster in self.ended and old.fits(host.cluster)
-        assert old.is_of(host.cluster) or is_heir, f"a foreign file: {host} does {kind} {path} of {old.cluster.name}"
+        assert old.is_of(host.cluster) or is_heir, (
+            f"a foreign file: {host} does {kind} {path} of {old.cluster.name}"
+        )
         if old.file and (old.file.is_backup or old.file.after < old.file.last) and kind == "DELETE":
             status = host.backups.status()
             assert not (status.unanswered or status.missing), f"in a conflict, {host} deletes {path}"

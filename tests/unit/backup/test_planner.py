@@ -122,3 +122,12 @@ def test_the_history_of_a_restored_group_does_not_choose_the_old_cluster(tmp_pat
     assert chosen(tmp_path, group=2, history=history_of(11)) == [12]
     with pytest.raises(BadBackup, match="not covered"):
         plan(tmp_path, group=2, history=history_of(11), unix_ms=5000)
+
+
+def test_a_time_that_only_a_clone_has_saved_needs_a_choice(tmp_path):
+    history(tmp_path, 1, "orders", 1, 6), history(tmp_path, 2, "orders", 4, 9, trunk=history_of(1))
+    for target in ({}, {"unix_ms": 5000}, {"unix_ms": 8000}, {"entry": 9}):
+        with pytest.raises(BadBackup, match="cloned or rolled back"):
+            plan(tmp_path, **target)
+        assert chosen(tmp_path, history=history_of(2), **target) == [2]
+    assert chosen(tmp_path, unix_ms=3000) == [1]

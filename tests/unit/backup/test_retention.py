@@ -165,3 +165,13 @@ def test_a_time_is_found_across_steps_of_the_clocks(node, tmp_path, offsets, uni
     node.log(20, 30, offsets[1])
     [span] = Reader(place_of(tmp_path)).whole_catalog().histories[node.own.history].spans
     assert min(span.log_times(unix_ms), default=None) == log_ms
+
+
+def test_names_have_the_history_once_another_cluster_with_the_same_name_goes_on(tmp_path):
+    one, other = Node(tmp_path, 1), Node(tmp_path, 2)
+    other.save(1), one.save(1)
+    assert one.left(2) == [1] and not one.own.is_shared
+    other.save(2)
+    assert one.left(2) == [1] and one.own.is_shared
+    assert one.save(2).name.endswith(f"Z.{one.own.history}.backup")
+    assert (Node(tmp_path, 1).left(1), other.left(2)) == ([2], [1, 2])

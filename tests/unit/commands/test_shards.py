@@ -250,3 +250,10 @@ def test_all_groups_of_a_host_have_their_own_ports_and_paths(tmp_path):
     assert (third.node.data_dir, third.backup.directory) == (tmp_path / "group-3", "/b/group-3")
     (tmp_path / "raft").mkdir()
     assert config(1).node.data_dir == tmp_path
+
+
+@pytest.mark.parametrize(("level", "is_kept"), [(6, False), (7, True)])
+def test_the_branch_of_another_group_is_stored_only_if_all_members_know_that_field(level, is_kept):
+    group = Group(level=level)
+    assert group("SHARD LEARN", [replace(CARDS[2], version=1, branch="b")], []) == 1
+    assert (b"branch" in msgpack.encode(group.machine.slots.map)) == is_kept
