@@ -15,12 +15,14 @@ Scheduled backups (`server/cluster/backup_schedule.py`) and archived log entries
     points.py           where a backup stands in the history of its cluster
     retention.py        which backups stay
     witness.py          whether a node may write and delete, or is a clone or rolled back
+    promises.py         which ones must be there
     log_archive.py      the files with the entries
     catalog.py          what a backup directory holds
     planner.py          chooses histories, backups and ends, or the nearest point that works
     reader.py           reads the directory, and its archive (`log_reader.py`), in parallel (`parallel.py`)
     replay.py           applies entries to the state of a backup
     point_in_time.py    follows a plan, also for the groups of a sharded cluster
+    coverage.py         plans the restores that must work
     inspection.py       finds all that is damaged or missing
     logged_commands.py  finds commands in the entries
 

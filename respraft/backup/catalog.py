@@ -154,6 +154,11 @@ def other_groups(point: Point) -> dict[str, int]:
     return {name: group for group, name in share.histories().items() if group != share.group} if share else {}
 
 
+def is_list(file: Place) -> bool:
+    """Tell whether a file is a node's list of its backups (`retention.py`)."""
+    return bool(_NOTE.fullmatch(file.name))
+
+
 def group_of(directory: Place) -> int:
     """Return the number in the name of a group's subdirectory, or 0."""
     found = _GROUP.fullmatch(directory.name)

@@ -1,27 +1,36 @@
 """`respraft verify DIRECTORY`: reads each backup and each node's archive, and finds what is bad or missing.
 
+It passes only if `restore` would: `coverage.py` plans the restores that must work, and the newest are run.
 Nodes may write and prune meanwhile, so a file that is gone when its turn comes is no problem.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from itertools import chain, pairwise
+from collections.abc import Callable, Iterator
+from copy import copy as copy_of
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from respraft.backup.archive import BadBackup
-from respraft.backup.catalog import History, Label, Span, Unusable, group_of, other_groups
-from respraft.backup.log_archive import BEGINNING, END, Segment
+from respraft.backup.catalog import History, Label, Unusable, group_of
+from respraft.backup.coverage import Coverage, alone
+from respraft.backup.log_archive import Segment
 from respraft.backup.log_reader import Deleted
 from respraft.backup.places import Place
-from respraft.backup.planner import PRESUMED_MS, Target, missing_group, part_to_list
-from respraft.backup.point_in_time import Reporter
+from respraft.backup.planner import Target
+from respraft.backup.point_in_time import PointInTime, Replayed, Reporter
 from respraft.backup.points import Stamp, time_text
 from respraft.backup.reader import Reader, open_backup, unusable
 from respraft.backup.replay import drops_in
-from respraft.backup.retention import last_copies
+from respraft.keyspace.shard_map import ShardMap
+from respraft.sharding.owners import lacking_groups
 
 PROBLEMS_MAX: Final = 1000
 """Of each kind. More are only counted."""
+
+LISTINGS_MAX: Final = 3
+"""If something is missing while nodes make backups and prune, the directory is listed up to so often."""
+
+Restore: TypeAlias = Callable[[PointInTime], list[Replayed]]
+"""Replays into a scratch place. Raises BadBackup."""
 
 Kind: TypeAlias = Literal["damaged", "unreadable", "missing", "unrestorable"]
 
@@ -42,18 +51,33 @@ class Inspection:
         self.counts: Final = Counter[Kind]()
         self.backups = self.segments = 0
         """How many files are sound."""
+        self.skipped: list[History] = []
+        """The histories that end before `since_ms`."""
+        self._clusters: list[tuple[dict[str, int], bool]] = []  # The groups, and whether all have archives.
         self._reader = reader
         self._reporter = reporter
         self._since_ms = since_ms
 
+    def verify(self, restore: Restore, name: str = "") -> list[History]:
+        """Do what `check` does, and restore the newest points. All is well if there are no `problems`."""
+        histories = list(map(copy_of, self.check(name)))  # A plan lists only a part of the spans.
+        maps: dict[str, ShardMap | None] = {}
+        for history in [each for each in histories if each.backups or each.discarded]:
+            for known in self._restore(restore, alone(history), f"history {history.name}"):
+                maps[history.name] = known
+        for groups, archives in self._clusters:
+            if groups.keys() <= maps.keys():
+                self._check_slots(restore, groups, [maps[each] for each in groups], archives=archives)
+        if not (histories or self.backups or self.problems):
+            what = "no backup" if self._since_ms is None else "no point from that time on"
+            whose = f" of the history {name}" if name else ""
+            self.add(Problem("missing", f"it has {what}{whose}. `respraft backups` lists what it has"))
+        return histories
+
     def check(self, name: str = "") -> list[History]:
         """Check the histories whose names begin so. Return them, with the spans of their sound files."""
+        checked = self._check_coverage(name)
         catalog, since_ms = self._reader.catalog, self._since_ms or 0
-        named = [each for each in catalog.histories.values() if each.name.startswith(name)]
-        for history in named:  # All ends first, so that they are of one moment.
-            self._reader.survey(history, END)
-        if not name and not group_of(self._reader.place):
-            self._check_groups()
         for each in catalog.unusable:
             label = Label.of(each.file)
             if label.history.startswith(name) and (not label.unix_ms or label.unix_ms >= since_ms):
@@ -61,7 +85,9 @@ class Inspection:
         for file, manifest in catalog.single:
             if not name and (not since_ms or manifest.taken >= time_text(since_ms)):
                 self._check_backup(file, "")
-        return [each for each in named if self._check_history(each)]
+        for history, since in checked.items():
+            self._check_history(history, since)
+        return list(checked)
 
     def add(self, problem: Problem) -> None:
         if problem.file is not None and any(each.file == problem.file for each in self.problems):
@@ -79,23 +105,45 @@ class Inspection:
         if not isinstance(error, Deleted):
             self.add_unusable(unusable(file, error), history)
 
-    def _check_history(self, history: History) -> bool:
-        """Tell whether it has a part in the time that is checked."""
-        reader, since = self._reader, BEGINNING
-        if self._since_ms is not None:
-            starts = reader.logs[history.name].starts
-            since, _ = part_to_list(history, Target(self._since_ms), starts, reader.offsets_ms(history))
-        reader.survey(history, since)
-        if all(each.last_unix_ms < (self._since_ms or 0) for each in history.logged):
-            return False
+    # -- Names ---------------------------------------------------------------------------------------
+
+    def _check_coverage(self, name: str) -> dict[History, Stamp]:
+        for left in reversed(range(LISTINGS_MAX)):
+            coverage = Coverage(self._reader, self._since_ms, name)
+            found = self._uncovered(coverage, with_groups=not name and not group_of(self._reader.place))
+            if not found or not left or (reader := self._reader.again()).files == self._reader.files:
+                break
+            self._reader = reader
+        for problem in found:
+            self.add(problem)
+        self.skipped = coverage.skipped
+        return coverage.checked
+
+    def _uncovered(self, coverage: Coverage, *, with_groups: bool) -> list[Problem]:
+        catalog, clusters = self._reader.catalog, list(coverage.clusters()) if with_groups else []
+        lacks = [each for groups in clusters for each in coverage.of_cluster(groups)]
+        lacks += [(each.name, reason) for each in coverage.checked for reason in coverage.of_history(each)]
+        found = [Problem("missing", reason, name) for name, reason in [*lacks, *coverage.lost_ends()]]
+        self._clusters = []
+        for groups in clusters:
+            if any(each.history in groups for each in found):
+                continue
+            histories = [catalog.histories[name] for name in groups]
+            if refusal := coverage.together(groups):
+                found.append(Problem("unrestorable", f"the groups cannot be restored together: {refusal}"))
+            elif not any(map(coverage.is_superseded, histories)):
+                self._clusters.append((groups, all(map(coverage.archives, histories))))
+        return found
+
+    # -- Contents ------------------------------------------------------------------------------------
+
+    def _check_history(self, history: History, since: Stamp) -> None:
         self._check_base(history, since)
-        self._check_gaps(history, since)
         for file, point in list(history.backups):
             if point.last >= since:
                 self._check_backup(file, history.name)
         history.join(self._sound_segments(history, since))
         history.logged = [each for each in history.logged if each.last >= since]
-        return True
 
     def _check_base(self, history: History, since: Stamp) -> None:
         """Report the last unusable backup before the first time, unless a later one replaces it."""
@@ -140,78 +188,46 @@ class Inspection:
                         decisions[stamp] = []
                         self._missing(history, f"the decision on entry {about} in its folders `decisions`")
 
-    def _check_gaps(self, history: History, since: Stamp) -> None:
-        """Find the times that a node was to archive, and of which no node has a file."""
-        log, has_unusable = self._reader.logs[history.name], bool(self._reader.catalog.unusable_of(history))
-        if not history.backups and not has_unusable:
-            self._missing(history, "a backup, so its archive cannot be restored")
-        if any(Label.of(each.file).history for each in history.backups) and not any(log.copies(since)):
-            self._missing(history, "its archive")
-            return
-        spans = _without_overtaking_backups([each for each in history.logged if each.last >= since])
-        for before, after in self._gaps(history, spans, since) if len(spans) > 1 else ():
-            end_ms = after.after.time_ms + after.offset_ms
-            if end_ms >= (self._since_ms or 0) or not after.backups:
-                period = f"from {time_text(before.last_unix_ms)} to {time_text(end_ms)}"
-                self._missing(history, f"the entries after {before.last.entry}: a gap {period}")
-
-    def _gaps(self, history: History, spans: Sequence[Span], since: Stamp) -> Iterator[tuple[Span, Span]]:
-        """Yield the neighbours between which a node was to archive.
-
-        It has files on both sides. Those of a removed node stay while the others prune, which is no gap.
-        """
-        log = self._reader.logs[history.name]
-        backups = [(Label.of(file), point.last) for file, point in history.backups if file.is_file()]
-        files = [(label.node_id, stamp) for label, stamp in backups if label.history]
-        segments = ((log.archives[c.folder.archive].node_id, c.segment.last) for c in log.copies(since))
-        ends: dict[int, tuple[Stamp, Stamp]] = {}
-        for node, stamp in chain(files, segments):
-            first, last = ends.get(node, (stamp, stamp))
-            ends[node] = min(first, stamp), max(last, stamp)
-        for before, after in pairwise(spans):
-            saved = {label.node_id for label, stamp in backups if stamp <= before.last}
-            archiving = {node for node, (first, last) in ends.items() if first <= before.last < last}
-            if saved & archiving and not _is_last_copy(before, after):
-                yield before, after
-
-    def _check_groups(self) -> None:
-        """Find the groups that the newest backup of a sharded cluster knows, and that are absent or late."""
-        known = self._reader.catalog.histories
-        points = [point for each in known.values() for _, point in each.backups[-1:]]
-        points.sort(key=lambda point: known[point.history].logged[-1].last_unix_ms)
-        newest = {p.share.name: p for p in points if p.share and p.share.group in p.share.origins}
-        for point in newest.values():
-            end_ms = known[point.history].logged[-1].last_unix_ms
-            for name, group in other_groups(point).items() if end_ms >= (self._since_ms or 0) else ():
-                if name not in known:
-                    self.add(Problem("missing", missing_group(name, group), name))
-                elif known[name].logged and self._ends_too_early(known[name].logged[-1]):
-                    own, other = time_text(known[name].logged[-1].last_unix_ms), time_text(end_ms)
-                    self._missing(
-                        known[name], f"group {group} from {own} on. Another one is saved until {other}"
-                    )
-
-    def _ends_too_early(self, span: Span) -> bool:
-        """Groups are not compared with each other: only one may have archived a step of the clocks."""
-        return span.last_unix_ms + (PRESUMED_MS if span.is_quiet else 0) < (self._since_ms or 0)
-
     def _missing(self, history: History, what: str) -> None:
         self.add(Problem("missing", f"history {history.name} lacks {what}", history.name))
 
+    # -- Restores ------------------------------------------------------------------------------------
 
-def _without_overtaking_backups(spans: list[Span]) -> list[Span]:
-    """Leave out the newest backups if the archive is just about to reach them."""
-    count = len(spans)
-    while count > 1 and spans[count - 1].backups and spans[count - 1].after == spans[count - 1].last:
-        count -= 1
-    return spans[:count] if spans and spans[-1].until_ms - spans[count - 1].until_ms <= PRESUMED_MS else spans
+    def _restore(self, restore: Restore, target: Target, whose: str) -> list[ShardMap | None]:
+        """Restore a newest point. Return the map of each state."""
+        reader, left = self._reader, LISTINGS_MAX
+        while True:
+            known, history = len(reader.catalog.unusable), reader.catalog.histories.get(target.history)
+            newest = [each.file for each in history.backups[-1:]] if history else []
+            try:
+                return [each.map for each in restore(PointInTime(reader, target, self._reporter))]
+            except BadBackup as error:
+                left -= 1
+                if not left or any(file.is_file() for file in newest):
+                    reason = f"the newest point of {whose} cannot be restored: {error}"
+                    self.add(Problem("unrestorable", reason, target.history))
+                    return []
+            finally:
+                for each in reader.catalog.unusable[known:]:
+                    if each.file.is_file():
+                        self.add_unusable(each, target.history)
+            reader = reader.again()  # Its node may have pruned meanwhile.
 
-
-def _is_last_copy(before: Span, after: Span) -> bool:
-    """Tell whether a backup may stand alone because it has slots that have moved away."""
-    shares = [each.point.share for each in after.backups]
-    is_alone = before.after == before.last
-    return is_alone and any(last_copies(before.backups, share.slot_ranges()) for share in shares[:1] if share)
+    def _check_slots(
+        self, restore: Restore, groups: dict[str, int], maps: list[ShardMap | None], *, archives: bool
+    ) -> None:
+        """Compare the newest states. A replay of all takes much space, so it only settles a doubt."""
+        known = list(filter(None, maps))
+        lacking = lacking_groups(known)
+        if archives:
+            if lacking or any(each is None or {*each.groups()} != {*groups.values()} for each in maps):
+                self._restore(restore, Target(history=min(groups, key=groups.__getitem__)), "all groups")
+            return
+        moved = {each.group for own in known for each in own.ranges if each.epoch}
+        for name, group in groups.items():
+            if group in lacking and group in moved:
+                reason = f"slots have moved to group {group}, and its newest backup does not have them"
+                self.add(Problem("missing", reason, name))
 
 
 class _Nowhere:

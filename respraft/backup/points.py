@@ -65,6 +65,21 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
         return [SlotRange(first, last, self.group, epoch) for first, last, epoch in self.ranges]
 
 
+class Promise(msgspec.Struct, frozen=True):
+    """Which backups its node keeps beside a scheduled one (`promises.py`)."""
+
+    keep: int
+    interval_ms: int
+    count: int
+    """Of the regular backups before it. They are numbered from 0."""
+    oldest: int
+    """The number of the oldest one that stays."""
+    previous_ms: int
+    """The `until_ms` of the last one."""
+    archived_ms: int | None
+    """That of the first backup since the archive was turned on. None: it is off."""
+
+
 class Point(msgspec.Struct, frozen=True, omit_defaults=True):
     """The state in a scheduled backup."""
 
@@ -80,6 +95,8 @@ class Point(msgspec.Struct, frozen=True, omit_defaults=True):
     """It was made ahead of the schedule."""
     trunk: str = ""
     """Only in a branch."""
+    promise: Promise | None = None
+    """None up to 0.6.0."""
 
 
 def history_of(origin: int, cluster_id: str = "") -> str:

@@ -28,9 +28,12 @@ class Reader:
     def __init__(self, place: Place, at_once: int = REQUESTS_AT_ONCE) -> None:
         """Read the manifests in a directory, and in its subdirectories for groups."""
         self.place: Final = place
+        self._at_once = at_once
         requests, listings = Requests(at_once), Requests(min(at_once, LISTINGS_AT_ONCE))
         directories = [place, *filter(group_of, [place / name for name in sorted(place.folders())])]
         listed = [each / name for each in directories for name in sorted(each.files())]
+        self.files: Final = listed
+        """All but those of the archive."""
         files = [file for file in listed if file.name.endswith(SUFFIX)]
         backups: list[tuple[Place, Manifest | Unusable]] = []
         for file, manifest in requests.ahead(manifest_of, files, lambda _: OPENING_BYTES):
@@ -47,6 +50,10 @@ class Reader:
             name: LogReader(name, [each for _, each in archives if each.history == name], requests, listings)
             for name in self.catalog.histories
         }
+
+    def again(self) -> "Reader":
+        """Return a reader of what the place has now."""
+        return Reader(self.place, self._at_once)
 
     def survey(self, history: History, since: Stamp = BEGINNING, until: Stamp = END) -> None:
         """Give a history its spans: those between two entries, and the last one."""

@@ -29,6 +29,7 @@ from respraft.backup.log_reader import Unreadable
 from respraft.backup.places import Place
 from respraft.backup.planner import oldest_needed
 from respraft.backup.points import Point, Share
+from respraft.backup.promises import order_of
 from respraft.backup.reader import Reader, manifest_of
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.sharding.owners import owners_of
@@ -56,6 +57,8 @@ class OwnBackups:
         """Empty unless the history is a branch."""
         self.is_shared = False
         """Another cluster with the same name has saved here since this node's oldest backup."""
+        self.latest: Point | None = None
+        """The newest backup that a look has seen or found noted, even if it is gone."""
         self._directory = directory
         self._archive = NodeArchive(directory, history, node_id)
         self._prefix = f"{cluster_id}-node-{node_id}-"
@@ -110,6 +113,8 @@ class OwnBackups:
         )
         if self.is_shared and self._suffix == SUFFIX:
             self._suffix = f".{self.history}{SUFFIX}"
+        earlier = [self.latest] if self.latest else noted().values()
+        self.latest = max([*earlier, *[each.point for each in own]], key=order_of, default=None)
         return sorted(own, key=lambda each: (each.point.last, each.point.until_ms, each.file.name))
 
     def prune(self, backups: Sequence[Saved], keep: int, progress: Callable[[], object]) -> list[str]:
@@ -148,12 +153,7 @@ class OwnBackups:
         return manifest_of(file).point or (Point(self.history, BEGINNING, unix_ms, 0) if unix_ms else None)
 
     def _noted(self) -> dict[str, Point]:
-        with suppress(OSError, msgspec.DecodeError, UnicodeError):
-            if self._note is not None:
-                content, checksum = msgspec.json.decode(self._note.read_bytes(), type=tuple[msgspec.Raw, int])
-                if crc32(content) == checksum:
-                    return msgspec.json.decode(content, type=dict[str, Point])
-        return {}
+        return {} if self._note is None else noted_in(self._note)
 
     def write_note(self, backups: Sequence[Saved]) -> None:
         if self._note is not None:
@@ -171,6 +171,15 @@ class OwnBackups:
             backups = [each for name in others & histories.keys() for each in histories[name].backups]
             return [each for each in backups if each.point.share]
         return []
+
+
+def noted_in(note: Place) -> dict[str, Point]:
+    """Return the backups in a node's list, by name. It also has those that were pruned last."""
+    with suppress(OSError, msgspec.DecodeError, UnicodeError):
+        content, checksum = msgspec.json.decode(note.read_bytes(), type=tuple[msgspec.Raw, int])
+        if crc32(content) == checksum:
+            return msgspec.json.decode(content, type=dict[str, Point])
+    return {}
 
 
 def _delete(files: Iterable[Place], progress: Callable[[], object]) -> str:

@@ -125,8 +125,8 @@ RESTORE_MUTATIONS: Final = (
     _mutation(
         "verify looks for no gaps",
         "verify misses",
-        Inspection._check_history,
-        "self._check_gaps(history, since)",
-        "pass",
+        Inspection._uncovered,
+        "coverage.of_history(each)",
+        "[]",
     ),
 )

@@ -102,7 +102,8 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         help="check a backup, or a backup directory with its archived log",
         description="Restore a backup into a scratch directory, compare the checksum of each file, and read "
         "every row. For a backup directory or bucket, read every backup and the whole archived log, and test "
-        "a restore of the newest data of each cluster in it. The exit code is 2 if something is damaged or "
+        "a restore of the newest data of each cluster in it. The oldest point that backup.keep promises, or "
+        "that of --since, must have its files too. The exit code is 2 if something is damaged or "
         "missing, and 3 if the only problem is that files cannot be read at the moment. The scratch "
         "directory is removed at the end.",
     )

@@ -27,6 +27,7 @@ from respraft.backup.catalog import Saved
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
 from respraft.backup.places import Place
 from respraft.backup.points import Point, Share, history_of
+from respraft.backup.promises import promise_after
 from respraft.backup.retention import OwnBackups
 from respraft.backup.throttle import Throttle
 from respraft.engine.state_machine import KeyspaceMachine
@@ -326,6 +327,7 @@ class BackupSchedule:
             if self._archiver is not None:
                 self._archiver.note_snapshot(point)
             point, taken = replace(point, is_extra=is_extra, trunk=own.trunk), self._host.now()
+            point = replace(point, promise=promise_after(own.latest, point, self._config))
             manifest = Manifest(
                 format=FORMAT,
                 version=version.VERSION,

@@ -2,11 +2,15 @@
 
 from datetime import UTC, datetime
 
+from msgspec.structs import replace
+
 from respraft.backup.archive import FORMAT, Manifest, pack
 from respraft.backup.log_archive import NodeArchive, Segment
 from respraft.backup.places import LocalPlace, place_of
 from respraft.backup.points import Point, Share, Stamp, history_of
+from respraft.backup.promises import promise_after
 from respraft.backup.retention import OwnBackups
+from respraft.config.schema import BackupConfig
 from respraft.raft.message import Entry
 
 
@@ -27,9 +31,12 @@ class Node:
         self.own = OwnBackups(place, cluster_id, node_id, history_of(origin), **options)
         self.archive = NodeArchive(place, self.own.history, node_id)
 
-    def save(self, index, year=2026, **more):
-        """Index 0: as 0.4.0 does."""
+    def save(self, index, year=2026, config=None, **more):
+        """Index 0: as 0.4.0 does. Without `config`: as 0.6.0 does."""
         point = Point(self.own.history, stamp(index), 1000 * index + 1, 0, **more) if index else None
+        if config:
+            self.own.look(int)
+            point = replace(point, promise=promise_after(self.own.latest, point, config))
         about = {
             "version": "",
             "cluster_id": self.cluster_id,
@@ -44,6 +51,18 @@ class Node:
     def log(self, after, last, offset_ms=0, quiet_ms=0):
         entries = [Entry(index, 1, 1000 * index, 0, b"") for index in range(after + 1, last + 1)]
         self.archive.append(Segment(stamp(after), stamp(last), 1000 * last + quiet_ms, offset_ms), entries, 0)
+
+    def run(self, *indexes, keep=3, archive=True, **more):
+        """Save and prune with an interval of 100 s, and archive until 10 s later. Return the backups."""
+        config, files = BackupConfig(directory="saved", interval_s=100, keep=keep, archive=archive), []
+        for index in indexes:
+            if archive:
+                for segment, _ in list(self.archive.segments())[-1:]:
+                    self.log(segment.last.entry, index)
+                self.log(index, index + 10)
+            files.append(self.save(index, config=config, **more))
+            self.left(keep)
+        return files
 
     def left(self, keep):
         self.own.prune(self.own.look(int), keep, int)
