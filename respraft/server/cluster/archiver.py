@@ -124,6 +124,7 @@ class Archiver:
         self._outside = outside
         self._files: NodeArchive | None = None
         self._permits: Callable[[], Awaitable[bool]]
+        self._is_same_place: Callable[[], bool]
         self._checked_s: float | None = None
         self._begun: Point | None = None  # The last backup that has begun.
         self._has_warned = False
@@ -155,9 +156,11 @@ class Archiver:
         self.span = self.newest = self._files = self._checked_s = self._begun = None
         self._ruled = 0
 
-    async def run(self, files: NodeArchive, permits: Callable[[], Awaitable[bool]]) -> None:
+    async def run(
+        self, files: NodeArchive, permits: Callable[[], Awaitable[bool]], is_same_place: Callable[[], bool]
+    ) -> None:
         """Archive until the task is cancelled. The node has caught up. Each write needs a permit."""
-        self._files, self._permits = files, permits
+        self._files, self._permits, self._is_same_place = files, permits, is_same_place
         clock, interval_s = (
             asyncio.get_running_loop().time,
             self._node.config.backup.archive_interval_ms / 1000,
@@ -267,13 +270,15 @@ class Archiver:
         ahead = [each for each in self._node.replica.suspects.rulings.committed() if each.index > self._ruled]
         decisions = [*self._emptied, *ahead, *[each for each in entries if kind_of(each) == KIND_RULING]]
 
-        def write() -> None:
+        def write() -> bool:
+            if not self._is_same_place():
+                return False
             files.add_decisions(decisions)
             files.append(segment, entries, before_ms)
+            return True
 
-        if not await self._permits():
+        if not await self._permits() or not await self._outside.call(write):
             return False
-        await self._outside.call(write)
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)
         span.until_ms = until_ms  # It falls if all nodes have restarted with clocks that were set back.

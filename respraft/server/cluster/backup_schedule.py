@@ -173,7 +173,7 @@ class BackupSchedule:
         if self._archiver is not None:
             await self._has_looked.wait()
             files = NodeArchive(self._directory, own.history, self._node.node_id)
-            await self._archiver.run(files, partial(self._witness.permits, own))
+            await self._archiver.run(files, partial(self._witness.permits, own), self._witness.is_same_place)
 
     def _note_of_empty_start(self) -> str:
         return self._empty_start.finding(self._node.machine.slots) if self._empty_start else ""
@@ -253,17 +253,27 @@ class BackupSchedule:
         return self._witness.is_in_conflict or (may_be_older and bool(self._note_of_empty_start()))
 
     async def _prune(self, own: OwnBackups) -> None:
+        def prune() -> list[str] | None:
+            if not self._witness.is_same_place():
+                return None
+            if keeps_all or self._witness.is_in_conflict:  # The thread may begin late.
+                own.write_note(self._backups)
+                return None
+            return (
+                own.prune(self._backups, self._config.keep, self._outside.note_progress)
+                if self._backups
+                else []
+            )
+
         self._owes_pruning = True
         if not await self._witness.has_right(own):
             return
         await self._look(own, may_write=True)
-        if self._keeps_all():
-            await self._outside.call(partial(own.write_note, self._backups))
-            return
-        prune = partial(own.prune, self._backups, self._config.keep, self._outside.note_progress)
-        for warning in await self._outside.call(prune) if self._backups else ():
+        keeps_all = self._keeps_all()
+        warnings = await self._outside.call(prune)
+        for warning in warnings or ():
             _log.warning("%s", warning)
-        self._owes_pruning = False
+        self._owes_pruning = warnings is None
 
     async def _look(self, own: OwnBackups, *, may_write: bool) -> None:
         def look() -> tuple[list[Saved], list[tuple[Saved, str]]]:
@@ -341,13 +351,16 @@ class BackupSchedule:
 
             missing = self.status().missing  # A new file with that name would look like its return.
 
-            def write() -> Place:
+            def write() -> Place | None:
+                if not self._witness.is_same_place():
+                    return None
                 with (place := own.new_file(taken, missing)).create(manifest.size) as file:
                     pack(file, manifest, self._reader(files, stopped))
                 self._host.release_memory()
                 return place
 
-            return Saved(await self._unless_aborted(files, write), point)
+            written = await self._unless_aborted(files, write)
+            return None if written is None else Saved(written, point)
         except asyncio.CancelledError:
             stopped.set()
             self._outside.join(STOP_S)
@@ -356,7 +369,7 @@ class BackupSchedule:
             stopped.set()
             node.states.remove_snapshot(files)
 
-    async def _unless_aborted(self, files: StateFiles, write: Callable[[], Place]) -> Place:
+    async def _unless_aborted(self, files: StateFiles, write: Callable[[], Place | None]) -> Place | None:
         """Write a backup. An abort does not wait for the thread, whose mount may hang."""
         aborted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         writing = asyncio.create_task(self._outside.call(write))

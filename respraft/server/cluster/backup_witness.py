@@ -78,6 +78,8 @@ class BackupWitness:
         self._begun_s = self._agreed_s = self._due_s = self._thorough_s = -math.inf
         self._has_stopped = False
         self._one_comparison, self._one_store = asyncio.Lock(), asyncio.Lock()
+        if not config.archive:  # An archiver keeps these entries, too.
+            node.replica.snapshots.attach_archive(self._needed)
 
     async def load(self) -> None:
         """Read the memory. A damaged one is like none: the entries in the backups still tell."""
@@ -126,6 +128,17 @@ class BackupWitness:
             self._sight = None
             await self._decide()
             return self._act in (Act.MARK, Act.WRITE) and self.own is own
+
+    def is_same_place(self) -> bool:
+        """Tell whether no mount has come or gone since the permit, which ends otherwise. This blocks."""
+        mark = self._deciding.mark
+        if mark is None or is_in_bucket(self._config.directory):
+            return True
+        with suppress(PermissionError):
+            if not (self._directory / mark.name).is_file():
+                self._due_s = -math.inf
+                return False
+        return True
 
     @property
     def is_in_conflict(self) -> bool:
@@ -191,6 +204,10 @@ class BackupWitness:
             trunk=memory.trunk if memory.branchings else "",
         )
         self._sight, self._act, self._due_s = None, Act.WAIT, -math.inf
+
+    def _needed(self) -> list[int]:
+        """Hold log compaction back until `begin` has remembered the first entry of this start."""
+        return [] if self._witness else [max(self._log.base_index, self._first_index - 1)]
 
     def _stamp(self, index: int) -> Stamp:
         return Stamp(*self._log.time_and_index(index))
