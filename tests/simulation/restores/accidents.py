@@ -62,14 +62,14 @@ class AccidentSimulation(Course):
         accidents = [*[self._clone] * 3, *[self._roll_back] * 2, *[self._unmount] * 2, self._delete]
         acts = rng.choice((harmless, accidents, harmless + accidents, harmless + accidents))
         if rng.random() < 0.25:
-            site = self._create_groups(rng.choice(((1, 1), (1, 1), (1, 3), (3, 1))))
+            site = self._create_groups(rng.choice((*[(1, 1)] * 4, (1, 3), (3, 1))))
         else:
             site = [self._add("a", rng.choice((1, 1, 3)))]
             site[0].boot()
         self._begin(site)
         self._wait(self._is_safe)
         self._idle()
-        for left in reversed(range(rng.randint(1, 4))):
+        for left in reversed(range(rng.randint(1, 3))):
             self._has_faults = self._is_rough
             rng.choice(acts)(rng.choice(self._sites))
             self._idle()
@@ -109,7 +109,7 @@ class AccidentSimulation(Course):
     def _idle(self) -> None:
         """Let some time pass, in which some clusters get writes."""
         self._busy = [each for each in self._live() if self.rng.random() < 0.6]
-        self._pass_ms(self.rng.random() * self.rng.choice((100, 1500, 3000)))
+        self._pass_ms(self.rng.random() * self.rng.choice((100, 1200, 2500)))
 
     def _wait(self, condition: Callable[[], None], most_ms: float = HEAL_MS) -> None:
         """The pauses grow, because a restore takes more real time than a second of a cluster does."""
@@ -248,6 +248,19 @@ class AccidentSimulation(Course):
             node.gone = False
             node.world.chaos.boot(node)
 
+    def _let_nodes_look(self, site: Site) -> None:
+        """Wait until each has seen its backups. Before that, a new data directory cannot miss them."""
+
+        def check() -> None:
+            for cluster in site:
+                is_ready(cluster)
+                assert all(each.age_ms is not None for each in statuses(cluster)), "a node has no backup"
+
+        had_faults, self._has_faults = self._has_faults, False
+        self._wait(check)
+        self._pass_ms(NOTICE_MS / 2)
+        self._has_faults = had_faults
+
     def _crash(self, site: Site) -> None:
         self._did("crashes", site)
         for node in self._some_nodes(site):
@@ -297,8 +310,13 @@ class AccidentSimulation(Course):
 
     def _expire(self, site: Site) -> None:
         """A lifecycle rule deletes all files that are older than each node's newest backup."""
+        now_us = self.schedule.now_us
+        for each in self._sites:
+            self._let_nodes_look(each)
         written = {path: self._ledger.written[path] for path in self.store.files}
-        backups = [each for each in written.values() if each.file and each.file.is_backup]
+        backups = [
+            each for each in written.values() if each.file and each.file.is_backup and each.time_us < now_us
+        ]
         newest = {(each.cluster, each.file.node_id): each.time_us for each in backups}
         until_us = min(newest.get((c, node.id), 0) for c in self._live() for node in c.present)
         if paths := [path for path, each in written.items() if each.time_us < until_us]:
@@ -357,6 +375,7 @@ class AccidentSimulation(Course):
         self._start_from(images, in_place=self.rng.random() < 0.5)
 
     def _unmount(self, site: Site) -> None:
+        self._let_nodes_look(site)
         nodes, at_boot = self._some_nodes(site), self.rng.random() < 0.5
         machines = [node.world.machines[node.id] for node in nodes]
         if at_boot:

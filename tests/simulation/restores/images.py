@@ -46,6 +46,7 @@ class Image:
             node.states = {disk.state_number: node.new_state(disk.state)}
             if in_place:
                 new.machines[old.id] = source.machines[old.id]
+                new.machines[old.id].root_disk = Store()
             new.machines[old.id].memory = memory.copy()
 
 
