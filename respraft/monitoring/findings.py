@@ -138,6 +138,24 @@ class Kind(Enum):
         "Another group does not answer.",
         "Run `respraft shard status`.",
     )
+    GROUP_UNREACHED = (
+        Weight.WARNING,
+        Onset.TOOL,
+        "`respraft shard status` cannot reach a group.",
+        "Start its nodes, or see docs/lost-groups.md.",
+    )
+    MAPS_CONTRADICT = (
+        Weight.WARNING,
+        Onset.TOOL,
+        "`respraft shard status` finds that the slot maps of the groups contradict each other.",
+        "See docs/lost-groups.md.",
+    )
+    MOVES_WAIT = (
+        Weight.WARNING,
+        Onset.TOOL,
+        "`respraft shard status` finds that something holds up the slot moves of a group.",
+        "Remove the cause, or run `respraft shard cancel`.",
+    )
     DISK_HANGS = (Weight.WARNING, Onset.PASSING, "The disk of a follower hangs.", "Check the disk.")
     STARTED_EMPTY = (
         Weight.WARNING,

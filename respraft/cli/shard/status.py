@@ -1,7 +1,7 @@
 """`respraft shard status`: all groups in a table, with their moves, and what is wrong."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -12,6 +12,7 @@ from respraft.cli.survey import SILENCE_S, at, survey_any
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import SLOTS, ShardMap
 from respraft.monitoring.diagnosis import judge
+from respraft.monitoring.findings import Finding, Kind
 from respraft.net.client import Connection, Server, ServerFailed, text_of
 from respraft.sharding.plans import parse_slots
 from respraft.sharding.repair import contradiction
@@ -21,7 +22,7 @@ from respraft.sharding.tool import Group, all_groups, ask_group, wrong
 
 @dataclass(frozen=True, slots=True)
 class GroupState:
-    """A group. These are also the fields of `shard status --json`."""
+    """A group."""
 
     group: int
     slots: str
@@ -31,9 +32,21 @@ class GroupState:
     ready_nodes: int | None
     keys: int | None
     works: bool
-    findings: list[str]
+    findings: list[Finding]
     activity: str = ""
     """Its move, its plan, or the slots that its last plan has left out."""
+    headline: str = ""
+    """Only if it does not work."""
+
+    @property
+    def problems(self) -> list[Finding]:
+        return [each for each in self.findings if each.kind.is_problem]
+
+    def document(self) -> dict[str, object]:
+        """Return it for `--json`. docs/tools.md promises the fields."""
+        fields = asdict(self)
+        sentences = filter(None, (fields.pop("headline"), *(each.text for each in self.problems)))
+        return fields | {"findings": [*sentences], "details": [each.document() for each in self.findings]}
 
 
 def show(tool: BlockingTool, *, as_json: bool) -> int:
@@ -47,17 +60,18 @@ def show(tool: BlockingTool, *, as_json: bool) -> int:
     if all(each.works and each.leader for each in groups):
         with suppress(ServerFailed):
             if text := finish(contradiction(tool, list(finish(all_groups(tool, seed)).values()))):
-                groups[0].findings.append(f"{text}.")
+                groups[0].findings.append(Finding(Kind.MAPS_CONTRADICT, f"{text}."))
     broken = [each for each in groups if not each.works]
-    is_healthy = not any(each.findings for each in groups) and not broken
+    is_healthy = not any(each.problems for each in groups) and not broken
     if as_json:
-        print_json({"healthy": is_healthy, "works": not broken, "groups": [*map(asdict, groups)]})
+        print_json(
+            {"healthy": is_healthy, "works": not broken, "groups": [each.document() for each in groups]}
+        )
         return EXIT_OK if is_healthy else EXIT_FAILED
     lost = count_unusable(groups)
     say(f"{plural(lost, 'slot')} of {SLOTS} cannot be used." if lost else "All slots are served.")
-    for each in groups:
-        for finding in filter(None, (*each.findings, each.activity)):
-            say(f"- Group {each.group}: {finding}")
+    for line in _lines(groups):
+        say(f"- {line}")
     rows = [
         [
             str(each.group),
@@ -71,6 +85,19 @@ def show(tool: BlockingTool, *, as_json: bool) -> int:
     print()
     print_table(["group", "slots", "leader", "ready", "keys"], rows)
     return EXIT_OK if is_healthy else EXIT_FAILED
+
+
+def _lines(groups: Sequence[GroupState]) -> Iterator[str]:
+    """Yield the problems and moves of each group. Then yield each note once, with its groups."""
+    notes: dict[Finding, list[str]] = {}
+    for each in groups:
+        for said in filter(None, (each.headline, *each.problems, each.activity)):
+            yield f"Group {each.group}: {said}"
+        for note in each.findings:
+            if not note.kind.is_problem:
+                notes.setdefault(note, []).append(str(each.group))
+    for note, numbers in notes.items():
+        yield f"Group{'s' * (len(numbers) > 1)} {', '.join(numbers)}: {note}"
 
 
 def warn_of_unguarded(servers: Sequence[Server]) -> None:
@@ -160,23 +187,28 @@ def _state_of(tool: BlockingTool, seed: Group, group: int) -> tuple[GroupState, 
         text = f"It {others} group {known.group}, and this tool cannot reach it: {error}."
         if not works:
             text += " Start the nodes that are down. If their data is lost, see docs/lost-groups.md."
-        return GroupState(*slots, None, len(card.nodes), None, None, works, [text]), None
+        said = [Finding(Kind.GROUP_UNREACHED, text)]
+        return GroupState(*slots, None, len(card.nodes), None, None, works, said), None
     verdict = judge([replace(node, silent_groups=()) for node in nodes])  # Each group has its own row.
-    findings = [*([] if verdict.works else [verdict.headline]), *verdict.findings]
+    said = list(verdict.found)
     if found.is_replaced:
-        if not any(each.sentence in findings for each in Standing):  # 0.4.0 tells no standing.
-            findings.append(Standing.RESTORED.sentence)
+        said = [each for each in said if each.kind is not Kind.AWAITS_SLOTS]  # Its slots are down.
+        if all(each.kind is not Kind.NO_SLOTS for each in said):
+            said.append(Finding(Kind.NO_SLOTS, Standing.RESTORED.sentence))
     elif own.silent and verdict.works:
-        findings.append(f"It gets no answer from group {', '.join(map(str, own.silent))}.")
+        silent = f"group {', '.join(map(str, own.silent))}"
+        said.append(Finding(Kind.GROUP_SILENT, f"It gets no answer from {silent}.", silent))
     if own.plan.obstacle and (own.plan.ranges or own.move):
-        findings.append(f"Its moves wait: {own.plan.obstacle}.")
+        said.append(Finding(Kind.MOVES_WAIT, f"Its moves wait: {own.plan.obstacle}."))
+    headline = "" if verdict.works else verdict.headline
     leader = next((node.address for node in nodes if node.role == "leader" and node.takes_part), None)
     ready = sum(node.is_ready for node in nodes)
     slots, works = (
         (group, own.slots_text(group), own.count_slots(group)),
         verdict.works and not found.is_replaced,
     )
-    return GroupState(*slots, leader, len(nodes), ready, found.keys, works, findings, _activity(own)), server
+    state = GroupState(*slots, leader, len(nodes), ready, found.keys, works, said, _activity(own), headline)
+    return state, server
 
 
 def _activity(own: ShardMap) -> str:

@@ -9,7 +9,7 @@ from respraft.backup.places import place_of
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
-from tests.integration.monitoring.verdicts import status, wait_for_findings
+from tests.integration.monitoring.verdicts import status, wait_for_findings, wait_for_name
 from tests.integration.object_store import BUCKET, running_store
 from tests.integration.test_backup import config
 
@@ -47,8 +47,10 @@ def test_the_finding_outlasts_a_backup_and_a_restart_until_its_note_is_deleted(t
         assert is_reported(cluster.start())
         [note] = [name for name in place.files() if name.startswith("started-empty-")]
         wait_for_findings(cluster, note, 1)
+        wait_for_name(cluster, "started_empty")
         (place / note).delete()
         wait_for_findings(cluster, EMPTY, 0)
+        wait_for_name(cluster, "started_empty", present=False)
         cluster.kill(*cluster.living())
         assert not is_reported(cluster.start())
 

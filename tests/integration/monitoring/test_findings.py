@@ -1,0 +1,38 @@
+"""Real nodes show each finding in the status, on the page, in the metrics and in the log."""
+
+import json
+
+from tests.integration.cluster import PATIENT, Cluster, merged
+from tests.integration.commands import address, in_process
+from tests.integration.groups import Sharded
+from tests.integration.monitoring.verdicts import names, wait_for_name
+
+
+def saving(home, **others):
+    return merged(PATIENT, {"backup": {"directory": str(home / "saved"), **others}})
+
+
+def test_a_start_a_rolling_restart_and_a_stop_log_no_problem(tmp_path):
+    with Cluster(tmp_path, settings=saving(tmp_path, archive=True)).start() as cluster:
+        for node_id in (cluster.leader(), *cluster.followers()):
+            cluster.stop(node_id)
+            cluster.start(node_id)
+        for node_id in cluster.nodes:
+            cluster.stop(node_id)
+            lines = cluster.log_text(node_id).splitlines()
+            assert not [
+                each for each in lines if "WARNING respraft.findings" in each and "[disk_" not in each
+            ]
+
+
+def test_shard_status_fails_while_a_group_cannot_write_its_backups(tmp_path):
+    with Sharded(tmp_path, nodes=1) as sharded:
+        (tmp_path / "saved").touch()
+        sharded[2].configure(1, **saving(tmp_path))
+        sharded.start().create()
+        wait_for_name(sharded[2], "backups_failing")
+        ended = in_process("shard", "status", address(sharded[1], 1), "--json")
+        first, second = json.loads(ended.stdout)["groups"]
+        assert ended.returncode == 1
+        assert "backups_failing" in names(second) - names(first)
+        assert "[backups_failing]" in in_process("shard", "status", address(sharded[1], 1)).stdout
