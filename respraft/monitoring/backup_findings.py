@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from respraft.monitoring.findings import Finding, Kind, age_text
 from respraft.monitoring.link_findings import named
 from respraft.server.stats.node_view import NodeView
+from respraft.sharding.standing import Standing
 
 
 def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
@@ -12,8 +13,16 @@ def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
         yield from check(nodes)
 
 
+def lacks_its_data(nodes: Sequence[NodeView]) -> bool:
+    """Tell whether this is a group without a slot map. If it has had data, its new backups lack them."""
+    told = {node.standing.upper() for node in nodes if node.answers}
+    return told == {Standing.WITHOUT_MAP.name} or Standing.EMPTIED.name in told
+
+
 def restorable_age_ms(nodes: Sequence[NodeView]) -> int | None:
     """Return the age of the newest point that can be restored. None: no node knows of one."""
+    if lacks_its_data(nodes):
+        return None
     ages = [node.backups.age_ms for node in nodes if node.backups]
     return min([age_ms for age_ms in ages if age_ms is not None], default=None)
 
@@ -110,12 +119,20 @@ def _late_backups(nodes: Sequence[NodeView]) -> Iterator[Finding]:
 
 
 def _restorable(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    saving = [node.backups for node in nodes if node.backups]
+    if not saving:
+        return
     if (age_ms := restorable_age_ms(nodes)) is not None:
+        text = f"The newest point that can be restored from the backups is {age_text(age_ms)} old."
+        if any(each.empty_start for each in saving):
+            text += " It has only what was written since the empty start."
+        yield Finding(Kind.RESTORABLE, text)
+    elif lacks_its_data(nodes):
         yield Finding(
-            Kind.RESTORABLE,
-            f"The newest point that can be restored from the backups is {age_text(age_ms)} old.",
+            Kind.NO_BACKUP_YET,
+            "This group has no slots, so its new backups restore none. `respraft backups` lists older ones.",
         )
-    elif any(node.backups for node in nodes):
+    else:
         yield Finding(
             Kind.NO_BACKUP_YET, "No backup of this cluster is known yet, so nothing can be restored."
         )

@@ -13,6 +13,7 @@ from respraft.engine.catalog.documentation import group
 from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.keyspace.shard_map import Phase, ShardMap
+from respraft.monitoring.backup_findings import lacks_its_data
 from respraft.monitoring.finding_log import FindingLog
 from respraft.monitoring.findings import Kind, Onset
 from respraft.monitoring.large_keys import LargeKeyMonitor
@@ -191,7 +192,8 @@ class Collector:
         metrics.FAILED_INDEXES.set(view.failed_indexes)
         if (backups := view.backups) is not None:
             kind = "archive" if backups.archives else "backups"
-            age_ms = float("inf") if backups.age_ms is None else backups.age_ms
+            is_void = lacks_its_data(self._server.stats.reports())
+            age_ms = inf if backups.age_ms is None or is_void else backups.age_ms
             metrics.BACKUP_AGE_SECONDS.labels(kind).set(age_ms / 1000)
             metrics.BACKUP_AGE_LIMIT_SECONDS.labels(kind).set(backups.age_ms_max / 1000)
         metrics.BAD_ENTRY.clear()

@@ -294,7 +294,8 @@ BACKUPS_FAILED: Final = BACKUPS.labels("failed")
 BACKUP_AGE_SECONDS: Final = _gauge(
     "respraft_backup_age_seconds",
     "Age of the newest point in time that can be restored from what this node has saved, with its 'archive' "
-    "or from 'backups' alone. +Inf: there is none. A node without backup.directory has no series.",
+    "or from 'backups' alone. +Inf: there is none, or its group has no slot map. A node without "
+    "backup.directory has no series.",
     ["kind"],  # archive | backups
 )
 BACKUP_AGE_LIMIT_SECONDS: Final = _gauge(

@@ -2,10 +2,13 @@
 
 import json
 
+import pytest
+
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address, in_process
+from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
-from tests.integration.monitoring.verdicts import names, wait_for_name
+from tests.integration.monitoring.verdicts import names, status, wait_for_name
 
 
 def saving(home, **others):
@@ -36,3 +39,19 @@ def test_shard_status_fails_while_a_group_cannot_write_its_backups(tmp_path):
         assert ended.returncode == 1
         assert "backups_failing" in names(second) - names(first)
         assert "[backups_failing]" in in_process("shard", "status", address(sharded[1], 1)).stdout
+
+
+@pytest.mark.parametrize("is_guarded", [False, True])
+def test_an_emptied_group_reports_no_restorable_point(tmp_path, is_guarded):
+    with Sharded(tmp_path, nodes=1) as sharded:
+        lost = sharded[2]
+        lost.configure(1, **saving(tmp_path), node={"sharded": is_guarded})
+        sharded.start().create()
+        eventually(lambda: status(lost, 1)["restorable_age_ms"] is not None)
+        lost.kill(1)
+        lost.wipe(1)
+        lost.start()
+        eventually(lambda: 'backups_total{outcome="completed"} 1' in lost.http(1, "/metrics")[1])
+        eventually(lambda: names(status(lost, 1)) & {"no_slots", "awaits_slots"})
+        assert status(lost, 1)["restorable_age_ms"] is None
+        assert 'backup_age_seconds{kind="backups"} +Inf' in lost.http(1, "/metrics")[1]
