@@ -1,11 +1,15 @@
 """Findings about scheduled backups and the log archive."""
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from respraft.monitoring.findings import Finding, Kind, age_text
 from respraft.monitoring.link_findings import named
 from respraft.server.stats.node_view import NodeView
 from respraft.sharding.standing import Standing
+
+FIRST_BACKUP_MS: Final = 600_000
+"""A cluster may be without a backup for so long. The alert RespraftBackupTooOld waits as long."""
 
 
 def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
@@ -131,6 +135,12 @@ def _restorable(nodes: Sequence[NodeView]) -> Iterator[Finding]:
         yield Finding(
             Kind.NO_BACKUP_YET,
             "This group has no slots, so its new backups restore none. `respraft backups` lists older ones.",
+        )
+    elif (unsaved_ms := max(node.unsaved_ms for node in nodes)) > FIRST_BACKUP_MS:
+        yield Finding(
+            Kind.NOTHING_RESTORABLE,
+            f"No node has completed a backup in {age_text(unsaved_ms)}, so nothing can be restored. With "
+            "much data, wait for the first one. Otherwise check whether backup.directory is slow.",
         )
     else:
         yield Finding(

@@ -657,6 +657,18 @@ def _data(cluster: Cluster) -> Iterator[Finding]:
             "The nodes have different data, and no majority has the same. Choose the node with the right "
             'data: see "When nodes have different data" in docs/recovery.md.',
         )
+    elif any(node.data_differed for node in cluster.nodes):
+        yield Finding(
+            Kind.DATA_DIFFERED,
+            "Within the last two hours, a node had different data than the others. The logs name it. Check "
+            "the memory and the disk of its host. If they are sound, report a defect of respraft.",
+        )
+    if failed := [node.id for node in cluster.nodes if node.had_internal_error]:
+        yield Finding(
+            Kind.INTERNAL_ERROR,
+            f"Within the last two hours, a command has failed on {named(failed)} because of a defect of "
+            "respraft. Report the traceback in the log.",
+        )
     if any(node.failed_indexes for node in cluster.nodes):
         yield Finding(
             Kind.INDEX_FAILED,

@@ -326,6 +326,12 @@ class Kind(Enum):
         "What a node has saved is too old.",
         "Check whether backup.directory is slow or hangs.",
     )
+    NOTHING_RESTORABLE = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "Backups are scheduled, but after ten minutes no node has one.",
+        "Wait if there is much data. Otherwise check backup.directory.",
+    )
     # Notes.
     AWAITS_SLOTS = (
         Weight.WAITING,
@@ -339,6 +345,18 @@ class Kind(Enum):
         Onset.LASTING,
         "The cluster has recently got past a bad entry.",
         "Report the defect.",
+    )
+    DATA_DIFFERED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Nodes had different data within the last two hours.",
+        "Check the memory and the disk of the node that the logs name.",
+    )
+    INTERNAL_ERROR = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "A command has failed because of a defect within the last two hours.",
+        "Report the traceback in the log.",
     )
     QUARANTINE = (
         Weight.NOTE,

@@ -507,6 +507,12 @@ def render() -> bytes:
     return prometheus_client.generate_latest(REGISTRY)
 
 
+def count_differences() -> float:
+    """Return how often this node has noticed that nodes have different data."""
+    counters = (STATES_DIFFERENT, FINGERPRINT_MISMATCHES)
+    return sum(family.samples[0].value for each in counters for family in each.collect())
+
+
 def watch_garbage_collector() -> Callable[[], None]:
     """Measure the time of every garbage collection. Return a function that ends this."""
     began = 0.0

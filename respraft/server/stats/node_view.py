@@ -172,6 +172,12 @@ class NodeView:
     """None: it makes none."""
     transfers: tuple[TransferStatus, ...] = ()
     """The snapshots that it sends."""
+    unsaved_ms: int = 0
+    """How long it has been ready without a backup, although they are scheduled."""
+    data_differed: bool = False
+    """It has recently noticed that nodes have different data."""
+    had_internal_error: bool = False
+    """A command has recently failed because of a defect."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

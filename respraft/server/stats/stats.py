@@ -13,6 +13,8 @@ from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.revision_clock import EXACT_MAX
 from respraft.node.node import ConsensusNode
+from respraft.server.stats import metrics
+from respraft.server.stats.durations import Duration, RecentRise
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.node_reports import Reports
@@ -89,6 +91,9 @@ class Stats:
         self.local_commands = 0
         self.meter = keyspace.meter if keyspace else Meter(time.perf_counter)
         self.slow_log = SlowLog(self.meter, config, time.time, call_soon)
+        self._unsaved = Duration(time.monotonic)
+        self._differences = RecentRise(metrics.count_differences, time.monotonic)
+        self._defects = RecentRise(lambda: self.meter.internal_errors, time.monotonic)
         self.errors = ErrorCounts()
         self.events = events
         self.rates = Rates(self.totals, time.monotonic)
@@ -126,8 +131,10 @@ class Stats:
         """Return what this node reports about itself. A caller that has `raft_status` passes it."""
         keyspace, time_ms = self._keyspace, self._node.replica.next_log_time_ms
         revision = keyspace.revisions.newest(self._node.replica.applied_index) if keyspace else 0
+        status, backups = status or self.raft_status(), self._backups() if self._backups else None
+        is_unsaved = backups is not None and backups.age_ms is None and not status.unready
         return replace(
-            node_view(self._node, status or self.raft_status()),
+            node_view(self._node, status),
             full_disks=keyspace.full_disks(time_ms) if keyspace else (),
             quarantined=tuple(keyspace.quarantined(time_ms)[-LONG_COMMANDS_SHOWN:]) if keyspace else (),
             failed_indexes=len(keyspace.failed_indexes()) if keyspace else 0,
@@ -135,7 +142,10 @@ class Stats:
             silent_groups=self._silent_groups(),
             overridden=self._overridden(),
             rivals=self._rivals(),
-            backups=self._backups() if self._backups else None,
+            backups=backups,
+            unsaved_ms=self._unsaved.look(holds=is_unsaved),
+            data_differed=self._differences.look(),
+            had_internal_error=self._defects.look(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),

@@ -1,0 +1,39 @@
+"""The names and severities of the findings about prepared reports."""
+
+from dataclasses import replace
+
+import pytest
+
+from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
+from respraft.monitoring.diagnosis import judge
+from respraft.monitoring.findings import Kind
+from respraft.server.stats.node_view import BackupStatus
+from tests.unit.monitoring.test_diagnosis import NODES
+
+SAVED = BackupStatus(0, 60_000)
+UNSAVED = BackupStatus(None, 60_000)
+
+
+def found(*changes):
+    """Judge three nodes, of which the first ones differ from a healthy one."""
+    nodes = [replace(node, **each) for node, each in zip(NODES, (*changes, {}, {}), strict=False)]
+    kinds = {each.kind for each in judge(nodes).found} - {Kind.RESTORABLE}
+    return {kind.label: kind.severity for kind in kinds}
+
+
+@pytest.mark.parametrize(
+    ("field", "name"), [("data_differed", "data_differed"), ("had_internal_error", "internal_error")]
+)
+def test_a_fault_that_is_over_is_a_note(field, name):
+    assert found({field: True}) == {name: "note"}
+
+
+def test_a_first_backup_that_never_comes_is_a_problem():
+    late = {"backups": UNSAVED, "unsaved_ms": FIRST_BACKUP_MS + 1}
+    assert found({"backups": UNSAVED}) == {"no_backup_yet": "note"}
+    assert found(late) == {"nothing_restorable": "problem"}
+    assert found(late, {"backups": SAVED}) == {}
+
+
+def test_a_new_member_without_a_map_does_not_void_the_backups_of_its_group():
+    assert found({"backups": SAVED}, {"standing": "without_map"}) == {}
