@@ -17,12 +17,12 @@ from respraft.monitoring.backup_findings import backup_findings
 from respraft.monitoring.findings import Finding, Kind, Weight, age_text
 from respraft.monitoring.host_findings import host_findings
 from respraft.monitoring.link_findings import LinkFindings, Pair, named, pair_of
+from respraft.monitoring.setting_findings import setting_findings
 from respraft.peer.failure import Cause
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
 from respraft.server.stats.node_view import (
     CONNECTED,
-    OVERRIDES,
     REFUSING,
     SILENT,
     STOPPED,
@@ -683,14 +683,6 @@ def _data(cluster: Cluster) -> Iterator[Finding]:
         )
 
 
-def _overrides(cluster: Cluster) -> Iterator[Finding]:
-    for key, why in OVERRIDES.items():
-        if nodes := [node.id for node in cluster.nodes if key in node.overridden]:
-            yield Finding(
-                Kind.SETTING_OVERRIDDEN, f"The setting {key} of {named(nodes)} does not count: {why}.", key
-            )
-
-
 def _imports(cluster: Cluster) -> Iterator[Finding]:
     if count := max((node.imports for node in cluster.nodes if node.takes_part), default=0):
         what = "An import is" if count == 1 else f"{count} imports are"
@@ -759,10 +751,10 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _large_revisions,
     _two_voters,
     _imports,
-    _overrides,
     _long_reads,
     _upgrade,
     lambda cluster: cluster.links,
     lambda cluster: host_findings(cluster.nodes),
+    lambda cluster: setting_findings(cluster.nodes),
     lambda cluster: backup_findings(cluster.nodes),
 )

@@ -378,6 +378,12 @@ class Kind(Enum):
         "Only the source of an import expires its keys.",
         "End the import when the clients have moved.",
     )
+    CLIENTS_AS_PEERS = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "The certificate of a client is enough to act as a node.",
+        "Require a cluster secret: see docs/security.md.",
+    )
     SETTING_OVERRIDDEN = (
         Weight.NOTE,
         Onset.PASSING,
@@ -409,6 +415,18 @@ class Kind(Enum):
         Onset.PASSING,
         "The clocks of the nodes differ from that of the host that asks.",
         "Check the time service on both sides.",
+    )
+    NO_BACKUPS = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "No node has scheduled backups.",
+        "Set backup.directory, unless you make backups in another way.",
+    )
+    ARCHIVE_NOT_KEPT = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Each backup deletes all earlier points in time.",
+        "Set backup.keep to 2 or more.",
     )
     NO_BACKUP_YET = (
         Weight.NOTE,

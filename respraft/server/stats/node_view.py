@@ -178,6 +178,8 @@ class NodeView:
     """It has recently noticed that nodes have different data."""
     had_internal_error: bool = False
     """A command has recently failed because of a defect."""
+    risks: tuple[str, ...] = ()
+    """See `risks.py`."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

@@ -21,6 +21,7 @@ from respraft.server.stats.node_reports import Reports
 from respraft.server.stats.node_view import BackupStatus, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
+from respraft.server.stats.risks import risks_of
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import (
     LONG_COMMANDS_SHOWN,
@@ -146,6 +147,7 @@ class Stats:
             unsaved_ms=self._unsaved.look(holds=is_unsaved),
             data_differed=self._differences.look(),
             had_internal_error=self._defects.look(),
+            risks=risks_of(self._node.config, has_keyspace=keyspace is not None),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),

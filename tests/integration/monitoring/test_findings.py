@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.integration.certificates import Files
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
@@ -55,3 +56,18 @@ def test_an_emptied_group_reports_no_restorable_point(tmp_path, is_guarded):
         eventually(lambda: names(status(lost, 1)) & {"no_slots", "awaits_slots"})
         assert status(lost, 1)["restorable_age_ms"] is None
         assert 'backup_age_seconds{kind="backups"} +Inf' in lost.http(1, "/metrics")[1]
+
+
+def test_risky_settings_are_noted_until_they_are_changed(tmp_path):
+    mutual = merged(Files(tmp_path).settings("optional"), {"tls": {"verify_clients": True}})
+    steps = {
+        "no_backups": {},
+        "archive_not_kept": saving(tmp_path, archive=True, keep=1),
+        "clients_as_peers": saving(tmp_path, archive=True) | {"cluster": {"secret": ""}},
+    }
+    with Cluster(tmp_path, nodes=1, settings=mutual) as cluster:
+        for name, settings in steps.items():
+            cluster.configure(1, **settings)
+            wait_for_name(cluster.start(), name)
+            assert names(status(cluster, 1)) & steps.keys() == {name}
+            cluster.stop(1)

@@ -7,7 +7,8 @@ import pytest
 from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
 from respraft.monitoring.diagnosis import judge
 from respraft.monitoring.findings import Kind
-from respraft.server.stats.node_view import BackupStatus
+from respraft.server.stats.node_view import STOPPED, BackupStatus
+from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS
 from tests.unit.monitoring.test_diagnosis import NODES
 
 SAVED = BackupStatus(0, 60_000)
@@ -37,3 +38,17 @@ def test_a_first_backup_that_never_comes_is_a_problem():
 
 def test_a_new_member_without_a_map_does_not_void_the_backups_of_its_group():
     assert found({"backups": SAVED}, {"standing": "without_map"}) == {}
+
+
+def test_the_backups_of_one_node_are_enough():
+    none = {"risks": (NO_BACKUPS,)}
+    assert found(none) == {"no_backups": "note"}
+    assert found(none, {"backups": SAVED}) == {}
+    assert found(none, {"state": STOPPED}) == {"node_stopped": "problem"}
+
+
+def test_the_archive_of_one_node_is_enough():
+    archive = {"backups": replace(SAVED, archives=True)}
+    short = archive | {"risks": (KEEPS_ONE,)}
+    assert found(short, {"backups": SAVED}) == {"archive_not_kept": "note"}
+    assert found(short, archive) == {}

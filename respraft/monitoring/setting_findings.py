@@ -1,0 +1,48 @@
+"""Findings about the settings of the nodes."""
+
+from collections.abc import Iterator, Sequence
+
+from respraft.monitoring.findings import Finding, Kind
+from respraft.monitoring.link_findings import named
+from respraft.server.stats.node_view import OVERRIDES, NodeView
+from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS, SHARED_CA
+
+
+def setting_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    for check in (_overrides, _backups, _shared_ca):
+        yield from check(nodes)
+
+
+def _overrides(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    for key, why in OVERRIDES.items():
+        if ids := [node.id for node in nodes if key in node.overridden]:
+            yield Finding(
+                Kind.SETTING_OVERRIDDEN, f"The setting {key} of {named(ids)} does not count: {why}.", key
+            )
+
+
+def _backups(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    """One node with good settings is enough, and it may be one that does not answer."""
+    if not all(node.answers for node in nodes):
+        return
+    if any(NO_BACKUPS in node.risks for node in nodes) and not any(node.backups for node in nodes):
+        yield Finding(
+            Kind.NO_BACKUPS,
+            "No backups are scheduled. To survive a FLUSHALL or the loss of all disks, set backup.directory.",
+        )
+    archiving = [node for node in nodes if node.backups and node.backups.archives]
+    if archiving and all(KEEPS_ONE in node.risks for node in archiving):
+        yield Finding(
+            Kind.ARCHIVE_NOT_KEPT,
+            "With backup.keep = 1, each backup deletes the archive before it, so an accident just before a "
+            "backup cannot be undone. Set backup.keep to 2 or more.",
+        )
+
+
+def _shared_ca(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if ids := [node.id for node in nodes if SHARED_CA in node.risks]:
+        yield Finding(
+            Kind.CLIENTS_AS_PEERS,
+            f"The peer port of {named(ids)} accepts the certificates of clients, so a client can act as a "
+            "node and bypass all ACLs. Require a cluster.secret: see docs/security.md.",
+        )

@@ -1,0 +1,21 @@
+"""Settings that are valid, but may protect less than their author expects."""
+
+from typing import Final
+
+from respraft.config import OFF, Config
+
+NO_BACKUPS: Final = "no_backups"
+KEEPS_ONE: Final = "keeps_one"
+SHARED_CA: Final = "shared_ca"
+
+
+def risks_of(config: Config, *, has_keyspace: bool) -> tuple[str, ...]:
+    """Return `NodeView.risks`. Only a node with a keyspace can schedule backups."""
+    needs_secret = config.cluster.secret and not config.cluster.secret_optional
+    has_one_ca = config.tls.verify_clients and OFF not in (config.client.tls, config.peer.tls)
+    risks = {
+        NO_BACKUPS: has_keyspace and not config.backup.directory,
+        KEEPS_ONE: config.backup.archive and config.backup.keep == 1,
+        SHARED_CA: has_one_ca and not needs_secret,
+    }
+    return tuple(name for name, found in risks.items() if found)
