@@ -13,7 +13,7 @@ FIRST_BACKUP_MS: Final = 600_000
 
 
 def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_empty_start, _branches, _missing, _late_backups, _restorable):
+    for check in (_empty_start, _branches, _missing, _late_backups, _unsaved_slots, _restorable):
         yield from check(nodes)
 
 
@@ -120,6 +120,16 @@ def _late_backups(nodes: Sequence[NodeView]) -> Iterator[Finding]:
                 "Check whether the directory or bucket is slow or hangs.",
                 node.name,
             )
+
+
+def _unsaved_slots(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    saved = [node.backups for node in nodes if node.backups and node.backups.age_ms is not None]
+    if count := min((0 if each.archives else each.unsaved_slots for each in saved), default=0):
+        yield Finding(
+            Kind.SLOTS_UNSAVED,
+            f"The newest backup of this group lacks {count} of its slots, so a restore may lose their keys. "
+            "A backup follows when the slot moves rest. To cover the time until then, set backup.archive.",
+        )
 
 
 def _restorable(nodes: Sequence[NodeView]) -> Iterator[Finding]:

@@ -428,6 +428,12 @@ class Kind(Enum):
         "Each backup deletes all earlier points in time.",
         "Set backup.keep to 2 or more.",
     )
+    SLOTS_UNSAVED = (
+        Weight.NOTE,
+        Onset.PASSING,
+        "Slots have moved to a group since its last backup, and it has no log archive.",
+        "Wait for the backup that follows the moves, or set backup.archive.",
+    )
     NO_BACKUP_YET = (
         Weight.NOTE,
         Onset.PASSING,

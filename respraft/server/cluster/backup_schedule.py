@@ -42,6 +42,7 @@ from respraft.server.stats import metrics
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin
 from respraft.server.stats.status import DETAIL_CHARACTERS_MAX
+from respraft.server.stats.unsaved_slots import unsaved_slots
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_files import StateFiles
 
@@ -156,6 +157,7 @@ class BackupSchedule:
             age_ms_max=1000 * LATE_S + (IDLE_MS if archiver else 2000 * self._config.interval_s),
             archives=archiver is not None,
             has_gap=has_gap,
+            unsaved_slots=unsaved_slots(Share.of(self._node.machine.slots), self._newest_point()),
             failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],
             empty_start=self._note_of_empty_start(),
         )

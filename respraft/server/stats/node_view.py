@@ -76,6 +76,8 @@ class BackupStatus:
     """Above this, that point is too old."""
     archives: bool = False
     has_gap: bool = False
+    unsaved_slots: int = 0
+    """The slots that have moved to its group since its newest backup."""
     failure: str = ""
     """Why its last backup or segment has failed."""
     empty_start: str = ""

@@ -4,11 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from respraft.backup.points import Point, Share, Stamp
 from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
 from respraft.monitoring.diagnosis import judge
 from respraft.monitoring.findings import Kind
 from respraft.server.stats.node_view import STOPPED, BackupStatus
 from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS
+from respraft.server.stats.unsaved_slots import unsaved_slots
 from tests.unit.monitoring.test_diagnosis import NODES
 
 SAVED = BackupStatus(0, 60_000)
@@ -52,3 +54,16 @@ def test_the_archive_of_one_node_is_enough():
     short = archive | {"risks": (KEEPS_ONE,)}
     assert found(short, {"backups": SAVED}) == {"archive_not_kept": "note"}
     assert found(short, archive) == {}
+
+
+def test_only_slots_that_have_arrived_since_the_backup_are_unsaved():
+    backup = Point("", Stamp(1, 1), 1, 0, Share("name", 1, ((0, 99, 1),), {}))
+    assert unsaved_slots(Share("name", 1, ((0, 49, 1),), {}), backup) == 0
+    assert unsaved_slots(Share("name", 1, ((50, 109, 2), (16383, 16383, 3)), {}), backup) == 11
+
+
+def test_moved_slots_are_unsaved_until_a_backup_or_an_archive_has_them():
+    lacking = replace(SAVED, unsaved_slots=5)
+    assert found({"backups": lacking}, {"backups": UNSAVED}) == {"slots_unsaved": "note"}
+    assert found({"backups": lacking}, {"backups": SAVED}) == {}
+    assert found({"backups": replace(lacking, archives=True)}) == {}
