@@ -642,6 +642,18 @@ def _upgrade(cluster: Cluster) -> Iterator[Finding]:
         )
 
 
+def _way_back(cluster: Cluster) -> Iterator[Finding]:
+    """Warn while an older node still keeps the level down. A node that does not answer may hold it."""
+    level, supported = level_of(cluster.nodes), [node.level_max for node in cluster.nodes]
+    may_hold = any(not node.answers or 0 < node.held_level <= level for node in cluster.nodes)
+    if level in supported and 0 < level < max(supported) and not may_hold:
+        yield Finding(
+            Kind.UPGRADE_NOT_HELD,
+            "When the last node is upgraded, the feature level rises, and you cannot downgrade any more. To "
+            f"keep the way back, first restart an upgraded node with cluster.feature_level_max = {level}.",
+        )
+
+
 def level_of(nodes: Sequence[NodeView]) -> int:
     """Return the feature level of the cluster; 0 if no node reports it."""
     return max((node.level for node in nodes), default=0)
@@ -753,6 +765,7 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _imports,
     _long_reads,
     _upgrade,
+    _way_back,
     lambda cluster: cluster.links,
     lambda cluster: host_findings(cluster.nodes),
     lambda cluster: setting_findings(cluster.nodes),

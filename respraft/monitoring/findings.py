@@ -398,6 +398,12 @@ class Kind(Enum):
         "Not all members run the newest release.",
         "Upgrade or start the other nodes.",
     )
+    UPGRADE_NOT_HELD = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "The feature level will rise with the last upgraded node, and then you cannot go back.",
+        "To keep the way back, set cluster.feature_level_max first.",
+    )
     UPGRADE_HELD = (
         Weight.NOTE,
         Onset.PASSING,

@@ -67,3 +67,10 @@ def test_moved_slots_are_unsaved_until_a_backup_or_an_archive_has_them():
     assert found({"backups": lacking}, {"backups": UNSAVED}) == {"slots_unsaved": "note"}
     assert found({"backups": lacking}, {"backups": SAVED}) == {}
     assert found({"backups": replace(lacking, archives=True)}) == {}
+
+
+def test_the_first_upgraded_node_says_that_the_way_back_will_close():
+    old, new = {"level": 6, "level_max": 6}, {"level": 6, "level_max": 7}
+    assert found(new, old, old) == {"upgrade_not_held": "note"}
+    for others in ((old, old | {"held_level": 6}), (old, {"state": STOPPED}), (new, new)):
+        assert "upgrade_not_held" not in found(new, *others)
