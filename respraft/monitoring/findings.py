@@ -217,6 +217,12 @@ class Kind(Enum):
         "New links would refuse the certificate of a node.",
         "Replace it before you restart a node.",
     )
+    PASSWORD_OUTDATED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "An hour after a change of its password file, a node still accepts only the old password.",
+        "Send it SIGHUP, or undo the change.",
+    )
     NO_HARD_LINKS = (
         Weight.WARNING,
         Onset.LASTING,
@@ -377,6 +383,12 @@ class Kind(Enum):
         Onset.LASTING,
         "Only the source of an import expires its keys.",
         "End the import when the clients have moved.",
+    )
+    PASSWORD_CHANGED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "The password file of a node has changed, and is not loaded yet.",
+        "Send the node SIGHUP.",
     )
     CLIENTS_AS_PEERS = (
         Weight.NOTE,

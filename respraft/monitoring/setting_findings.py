@@ -1,15 +1,19 @@
 """Findings about the settings of the nodes."""
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from respraft.monitoring.findings import Finding, Kind
 from respraft.monitoring.link_findings import named
 from respraft.server.stats.node_view import OVERRIDES, NodeView
 from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS, SHARED_CA
 
+ROTATION_MS: Final = 3_600_000
+"""A change of the password that takes longer counts as forgotten."""
+
 
 def setting_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_overrides, _backups, _shared_ca):
+    for check in (_overrides, _backups, _shared_ca, _old_password):
         yield from check(nodes)
 
 
@@ -45,4 +49,13 @@ def _shared_ca(nodes: Sequence[NodeView]) -> Iterator[Finding]:
             Kind.CLIENTS_AS_PEERS,
             f"The peer port of {named(ids)} accepts the certificates of clients, so a client can act as a "
             "node and bypass all ACLs. Require a cluster.secret: see docs/security.md.",
+        )
+
+
+def _old_password(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if ages_ms := {node.id: node.old_password_ms for node in nodes if node.old_password_ms}:
+        yield Finding(
+            Kind.PASSWORD_OUTDATED if max(ages_ms.values()) > ROTATION_MS else Kind.PASSWORD_CHANGED,
+            f"The password in client.requirepass_file has changed on {named(ages_ms)}, but the old one stays "
+            "in use until a SIGHUP or a restart. Send SIGHUP when the clients have the new one.",
         )

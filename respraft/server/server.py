@@ -83,6 +83,7 @@ from respraft.server.commands.views import ClientView, ScheduleView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.overrides import Overrides
+from respraft.server.password_file import PasswordFile
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
 from respraft.server.pubsub.event_lease import EventLease
 from respraft.server.pubsub.history_fetch import HistoryFetch
@@ -170,6 +171,7 @@ class Server:
         self.clients = ConnectionRegistry(self, node.replica, lambda: node.node_id, loop.call_soon)
         self.pause = Pause(loop, self.clients.renew_checks, keyspace.only_reads if keyspace else _never)
         self.overrides = Overrides(node, self)
+        self.password_file = PasswordFile(node, self)
         self.reports = Reports(self.bus.sender(Topic.REPORTS), applied_index=self._applied_index)
         self.stats = Stats(
             node,
@@ -182,6 +184,7 @@ class Server:
             standing=self.standing,
             rivals=self.place.rivals,
             overridden=self.overrides.find if keyspace else tuple,
+            old_password_ms=self.password_file.outdated_ms,
             backups=backups.status if backups else None,
             reports=self.reports if keyspace else None,
             events=events or EventLog(),

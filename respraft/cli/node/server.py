@@ -15,9 +15,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Coroutine
-from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 import uvloop
@@ -30,8 +28,6 @@ from respraft.commands.registry import lookup
 from respraft.config import MIB, Config, ConfigError
 from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
-from respraft.config.outside import OutsidePath
-from respraft.config.secrets import read_password
 from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
@@ -235,6 +231,7 @@ async def _run(
         )
         sighup = asyncio.Event()
         _in_background(_reload(node, server, sighup), undo)
+        _in_background(server.password_file.run(), undo)
         loop.add_signal_handler(signal.SIGHUP, sighup.set)
         undo.callback(signal.signal, signal.SIGHUP, signal.SIG_IGN)
         undo.callback(loop.remove_signal_handler, signal.SIGHUP)
@@ -299,24 +296,11 @@ async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> Non
 
 async def _reload(node: ConsensusNode[KeyspaceMachine], server: Server, sighup: asyncio.Event) -> None:
     """Read the files with certificates and secrets at each SIGHUP. Connections that have logged in stay."""
-    key, name = "client.requirepass_file", node.config.client.requirepass_file
-    outside = OutsidePath(f"{key} ({name})")
     while await sighup.wait():
         sighup.clear()
         _log.info("SIGHUP: reading certificates and secrets again. Other settings need a restart")
         node.read_credentials(forced=True)
-        if not name:
-            continue
-        try:
-            password, raw = await outside.call(partial(read_password, key, Path(name)))
-        except ConfigError as error:
-            _log.error("%s. The old password stays in use", error)
-        except OSError as error:
-            _log.error("%s: %s cannot be read: %s. The old password stays in use", key, name, error.strerror)
-        else:
-            client = replace(node.config.client, requirepass=password)
-            node.config = replace(node.config, client=client, raw_password=raw)
-            server.accounts.use_password(password, raw)
+        await server.password_file.reload()
 
 
 async def _watch_place(place: Place, end: Callable[[int], None]) -> None:

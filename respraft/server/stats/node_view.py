@@ -182,6 +182,8 @@ class NodeView:
     """A command has recently failed because of a defect."""
     risks: tuple[str, ...] = ()
     """See `risks.py`."""
+    old_password_ms: int = 0
+    """How long it has accepted a password that `client.requirepass_file` no longer has."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

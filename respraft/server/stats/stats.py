@@ -50,6 +50,7 @@ class Stats:
         standing: Callable[[], Standing],
         rivals: Callable[[], tuple[int, ...]],
         overridden: Callable[[], tuple[str, ...]],
+        old_password_ms: Callable[[], int],
         backups: Callable[[], BackupStatus] | None,
         reports: Reports | None,
         events: EventLog,
@@ -68,6 +69,7 @@ class Stats:
             standing: Returns whether the node may serve keys.
             rivals: Returns the nodes of other clusters that take this one's addresses for their own.
             overridden: Returns the settings that do not count, because the cluster has stored others.
+            old_password_ms: Returns how long the password file has had another password than the node.
             backups: Returns how much can be restored. None: this node makes no backups.
             reports: Has the reports of the other members. None: they send none.
             events: Gets what this process logs.
@@ -82,6 +84,7 @@ class Stats:
         self._standing = standing
         self._rivals = rivals
         self._overridden = overridden
+        self._old_password_ms = old_password_ms
         self._backups = backups
         self._reports = reports
         self._started_s = time.monotonic()
@@ -148,6 +151,7 @@ class Stats:
             data_differed=self._differences.look(),
             had_internal_error=self._defects.look(),
             risks=risks_of(self._node.config, has_keyspace=keyspace is not None),
+            old_password_ms=self._old_password_ms(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self._clients_full(),

@@ -1,6 +1,8 @@
 """Real nodes show each finding in the status, on the page, in the metrics and in the log."""
 
 import json
+import os
+import signal
 
 import pytest
 
@@ -71,3 +73,16 @@ def test_risky_settings_are_noted_until_they_are_changed(tmp_path):
             wait_for_name(cluster.start(), name)
             assert names(status(cluster, 1)) & steps.keys() == {name}
             cluster.stop(1)
+
+
+def test_a_changed_password_file_is_reported_until_it_is_loaded(tmp_path, monkeypatch):
+    file = tmp_path / "password"
+    file.write_text("old")
+    with Cluster(tmp_path, nodes=1, settings={"client": {"requirepass_file": str(file)}}).start() as cluster:
+        monkeypatch.setenv("REDISCLI_AUTH", "old")
+        file.write_text("new")
+        wait_for_name(cluster, "password_changed")
+        os.kill(cluster.pid(1), signal.SIGHUP)
+        eventually(lambda: "no longer reported: [password_changed]" in cluster.log_text(1))
+        monkeypatch.setenv("REDISCLI_AUTH", "new")
+        wait_for_name(cluster, "password_changed", present=False)

@@ -8,6 +8,7 @@ from respraft.backup.points import Point, Share, Stamp
 from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
 from respraft.monitoring.diagnosis import judge
 from respraft.monitoring.findings import Kind
+from respraft.monitoring.setting_findings import ROTATION_MS
 from respraft.server.stats.node_view import STOPPED, BackupStatus
 from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS
 from respraft.server.stats.unsaved_slots import unsaved_slots
@@ -74,3 +75,8 @@ def test_the_first_upgraded_node_says_that_the_way_back_will_close():
     assert found(new, old, old) == {"upgrade_not_held": "note"}
     for others in ((old, old | {"held_level": 6}), (old, {"state": STOPPED}), (new, new)):
         assert "upgrade_not_held" not in found(new, *others)
+
+
+def test_a_change_of_the_password_is_a_problem_only_if_it_is_left_unfinished():
+    assert found({"old_password_ms": ROTATION_MS}) == {"password_changed": "note"}
+    assert found({"old_password_ms": ROTATION_MS + 1}) == {"password_outdated": "problem"}

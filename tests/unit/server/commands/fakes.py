@@ -311,6 +311,7 @@ class FakeStats(Stats):
             standing=lambda: Standing.SERVING,
             rivals=tuple,
             overridden=tuple,
+            old_password_ms=lambda: 0,
             backups=None,
             reports=None,
             events=events,
