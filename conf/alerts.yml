@@ -255,6 +255,18 @@ groups:
             A member is down or runs an older release, or the level is held. So new commands and fixes are not in
             effect. `respraft status` says which.
 
+      # This needs kube-state-metrics. A StatefulSet is known by its name, or by the label `pod` of its nodes.
+      - alert: RespraftPodsOutdated
+        expr: >-
+          max by (namespace, statefulset) (kube_statefulset_status_replicas - kube_statefulset_status_replicas_updated) > 0
+          and on (namespace, statefulset) (kube_statefulset_status_replicas{statefulset=~".*respraft.*"}
+          or label_replace(respraft_has_leader, "statefulset", "$1", "pod", "(.+)-[0-9]+"))
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.statefulset }}: {{ $value }} pods have an old image or old settings"
+          description: Applying a change restarts no pod. Replace the pods with `conf/helm/roll.sh`.
+
       - alert: RespraftSnapshotFails
         # With much data, one attempt takes an hour.
         expr: >-

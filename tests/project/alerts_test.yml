@@ -3,6 +3,25 @@ rule_files:
   - ../../conf/alerts.yml
 evaluation_interval: 15s
 tests:
+  - name: outdated pods are reported, unless they are being replaced or belong to another program
+    interval: 1m
+    input_series:
+      - {series: 'respraft_has_leader{job="r", namespace="a", pod="orders-g1-0"}', values: 1x40}
+      - {series: 'kube_statefulset_status_replicas{namespace="a", statefulset="orders-g1"}', values: 3x40}
+      - {series: 'kube_statefulset_status_replicas_updated{namespace="a", statefulset="orders-g1"}', values: 1x40}
+      - {series: 'kube_statefulset_status_replicas{namespace="a", statefulset="respraft"}', values: 3x40}
+      - {series: 'kube_statefulset_status_replicas_updated{namespace="a", statefulset="respraft"}', values: 0x20 3x20}
+      - {series: 'kube_statefulset_status_replicas{namespace="a", statefulset="other"}', values: 3x40}
+      - {series: 'kube_statefulset_status_replicas_updated{namespace="a", statefulset="other"}', values: 0x40}
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: RespraftPodsOutdated
+        exp_alerts:
+          - exp_labels: {namespace: a, statefulset: orders-g1, severity: warning}
+            exp_annotations:
+              summary: "a/orders-g1: 2 pods have an old image or old settings"
+              description: Applying a change restarts no pod. Replace the pods with `conf/helm/roll.sh`.
+
   - name: a lasting problem is reported once, unlike a note, a restart, or the view of a removed node
     interval: 15s
     input_series:

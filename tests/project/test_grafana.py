@@ -18,6 +18,7 @@ ALERTS: Final = PROJECT / "conf/alerts.yml"
 
 OF_THE_SCRAPE: Final = {"up"}  # Prometheus adds these.
 LABELS_OF_THE_SCRAPE: Final = {"job", "namespace", "group", "instance"}
+LABELS_OF_KUBERNETES: Final = {"statefulset"}  # Of kube-state-metrics.
 
 
 def exposed_names() -> set[str]:
@@ -97,7 +98,7 @@ def test_metrics_and_labels_in_expressions_exist(expression: str) -> None:
 
     assert names, "asks for no metric"
     assert not names - exposed_names() - OF_THE_SCRAPE - RECORDED
-    assert not labels_in(expression) - exposed_labels() - LABELS_OF_THE_SCRAPE
+    assert not labels_in(expression) - exposed_labels() - LABELS_OF_THE_SCRAPE - LABELS_OF_KUBERNETES
 
 
 def test_every_metric_is_in_the_dashboard_or_in_an_alert() -> None:
