@@ -20,7 +20,16 @@ from tests.chaos import check
 from tests.chaos.clients import Client, Command, Connection, Record
 from tests.chaos.proxy import FREE, Rule
 from tests.chaos.results import Round
-from tests.chaos.round import SAME_S, hurt, judge_logs, judge_replies, recover, same_place, summarise
+from tests.chaos.round import (
+    SAME_S,
+    hurt,
+    judge_logs,
+    judge_replies,
+    judge_status,
+    recover,
+    same_place,
+    summarise,
+)
 from tests.chaos.world import END_S, Plan, World
 from tests.integration.cluster import NodeProcess
 from tests.integration.ports import LOOPBACK
@@ -222,6 +231,9 @@ def _judge(groups: Groups, users: list[bytes], result: Round) -> None:
         result.checked("Each key is in one group", len(own), twice[:3])
         data |= own
     keys = judge_replies(record, data, result)
+    for world in worlds:
+        judge_status(world, result)
+    judge_status(worlds[0], result, "shard status")
     for world in worlds:
         judge_logs(world, result)
     codes = ", ".join(f"{code} {count}" for code, count in record.codes.most_common())

@@ -14,6 +14,8 @@ from tests.chaos.crowd import Crowd
 from tests.chaos.readiness import Watchers
 from tests.chaos.results import Check, Latencies, Round
 from tests.chaos.world import BALLAST_BYTES, BALLAST_KEY, Plan, World
+from tests.integration.clocks import set_clock
+from tests.integration.commands import address, respraft
 from tests.simulation.all_types import DATABASES
 from tests.simulation.linearizability import Operation
 
@@ -24,6 +26,8 @@ WELL_S: Final = 5.0
 START_S: Final = 10.0
 """As above, for a node that had to be started."""
 SAME_S: Final = 20.0
+GREEN_S: Final = 30.0
+"""For `respraft status`, which remembers refusals and slow writes for a while."""
 FADED_S: Final = 5.0
 """After this time, every key with a TTL has expired, so that states can be read one after another. The
 longest TTL is 2 s, and below feature level 3 the log's time may run at half speed after a jump."""
@@ -158,6 +162,7 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
     most = max(world.cluster.rss_bytes(number) for number in members)
     if most > RSS_BYTES_MAX:
         world.anomaly(f"a node holds {most >> 20} MiB")
+    judge_status(world, result)
     judge_logs(world, result)
     codes = ", ".join(f"{code} {count}" for code, count in record.codes.most_common())
     print(f"  {codes}; {keys}; {most >> 20} MiB")
@@ -184,6 +189,21 @@ def judge_replies(record: Record, state: dict[bytes, object], result: Round) -> 
     checked("Each acknowledged INCR counts once", int(total), check.counted_once(record, int(total)))
     checked("MSET is seen as a whole or not at all", len(record.pairs), check.pairs_agree(record))
     return f"{len(judged)} keys, {undecided} undecided"
+
+
+def judge_status(world: World, result: Round, command: str = "status") -> None:
+    """Set the clocks right, which ends the last fault, and check that a command finds no problem."""
+    for file in world.clocks.values():
+        set_clock(file, 0)
+    said: list[str] = []
+
+    def is_green() -> bool:
+        ended = respraft(*command.split(), address(world.cluster, min(world.members)))
+        said[:] = [ended.stdout + ended.stderr] if ended.returncode else []
+        return not said
+
+    world.eventually(is_green, GREEN_S, f"respraft {command} exits with 0")
+    result.checked(f"respraft {command} finds no problem after the faults", 1, said)
 
 
 def judge_logs(world: World, result: Round) -> None:
