@@ -1,6 +1,7 @@
 """Lets a node judge its own cluster, for its log and its metrics."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from respraft.config.memory import host_bytes
@@ -29,7 +30,8 @@ def of_library(node: ConsensusNode[Any], server: Server | None) -> FindingLog:
 
     def find() -> Sequence[Finding]:
         status = node_status(node, memory)
-        own = node_view(node, status) if server is None else server.stats.view(status)
+        # Without a server, a node does not test its readiness.
+        own = replace(node_view(node, status), unready="") if server is None else server.stats.view(status)
         return judge_on_node(views_by_links(own, status.members, node.network.status()), status).found
 
     return _logged(node, find)

@@ -123,6 +123,16 @@ def test_a_node_shows_itself_and_its_log(nodes: Nodes) -> None:
     assert (none.value.index, none.value.first) == (1000, 1)
 
 
+def test_a_node_without_a_client_port_logs_a_member_that_stays_away(
+    nodes: Nodes, caplog: pytest.LogCaptureFixture
+) -> None:
+    nodes.leader()
+    nodes.all[2].stop()
+    eventually(lambda: caplog.text.count("[node_stopped]") == 2, PATIENT_S)
+    said = [each.message for each in caplog.records if each.name == "respraft.findings"]
+    assert all("Node 3 does not run" in each or "[disk_" in each for each in said)
+
+
 def status_while_led(nodes: Nodes, node: respraft.Node) -> respraft.Status | None:
     """Its status, if all agree on who leads."""
     status = node.status()
