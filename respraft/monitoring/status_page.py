@@ -156,7 +156,7 @@ class StatusPage:
         events: ClusterEvents,
         *,
         status: Callable[[], NodeStatus],
-        view: Callable[[], NodeView],
+        view: Callable[[NodeStatus], NodeView],
         peers: Callable[[], Mapping[NodeId, PeerStatus]],
         writes: Callable[[], int],
         admits: Callable[[str, str, str], bool],
@@ -205,10 +205,11 @@ class StatusPage:
         now_s, writes, (count, total_s) = self._monotonic_s(), self._writes(), _write_times()
         self._last = now_s, writes, count, total_s
         answered = count - count_then
-        own = Report(self._view(), 1000 * (total_s - total_then_s) / answered if answered else 0.0)
+        status = self._status()
+        own = Report(self._view(status), 1000 * (total_s - total_then_s) / answered if answered else 0.0)
         self._reports.send(own)
         self._events.send()
-        members = self._reports.nodes(own, self._status().members, self._peers())
+        members = self._reports.nodes(own, status.members, self._peers())
         slowest_ms = max(report.write_ms for report in [own, *members])
         rate = (writes - writes_then) / (now_s - then_s)
         self._history.append((round(rate), round(slowest_ms, 2) or None))
@@ -231,7 +232,7 @@ class StatusPage:
 
     def _figures(self, *, everything: bool) -> Figures:
         status = self._status()
-        nodes = self._reports.views(self._view(), status.members, self._peers())
+        nodes = self._reports.views(self._view(status), status.members, self._peers())
         if not everything:
             nodes = [_hidden(node) for node in nodes]
         verdict = judge_on_node(nodes, status)

@@ -40,7 +40,7 @@ class Page:
             Reports(lambda _to, _data: None, applied_index=lambda: self.status.applied_index),
             ClusterEvents(self.log, lambda _to, _data: None),
             status=lambda: self.status,
-            view=lambda: replace(view_of(self.status), fsync_ms=self.fsync_ms),
+            view=lambda status: replace(view_of(status), fsync_ms=self.fsync_ms),
             peers=dict,
             writes=lambda: self.writes,
             admits=lambda _host, _site, _authorization: True,
