@@ -50,6 +50,10 @@ class ChecksumError(OSError):
     """An upload is refused, perhaps because it has no checksum."""
 
 
+class UnrepeatedError(TransientError):
+    """Only its code, such as RequestTimeout, says that it may pass. obstore goes by the status."""
+
+
 def error_of(text: str, place: str, variables: Mapping[str, str]) -> OSError:
     summary, _, details = text.partition("\n\nDebug source:")
     answer = re.search(r"non-2xx status code: (\d+)[^:]*:(.*)", summary, re.DOTALL)
@@ -58,6 +62,8 @@ def error_of(text: str, place: str, variables: Mapping[str, str]) -> OSError:
         return _transient(errno.EACCES, text, place, NODE_S)
     if answer:
         error = _refusal(answer[1], answer[2], place, variables)
+        if isinstance(error, TransientError):
+            return error
         lacks_checksum = answer[1] == "400" and re.search(r"(?i)md5|checksum|InvalidRequest", answer[2])
         hides_cause = answer[1] == "403" and re.search(r"DELETE \S+\?uploadId=", summary)  # A refused abort.
         return ChecksumError(error.errno, error.strerror, place) if lacks_checksum or hides_cause else error
@@ -77,8 +83,10 @@ def _refusal(status: str, body: str, place: str, variables: Mapping[str, str]) -
     said = printable(_without_secrets(said, variables)[:MESSAGE_CHARACTERS_MAX]).rstrip(".")
     cause = code if code in _REMEDIES else status
     text = f"the object storage answers {said}"
-    if _TRANSIENT.fullmatch(status) or _TRANSIENT.fullmatch(code):
+    if _TRANSIENT.fullmatch(status):
         return TransientError(errno.EIO, text, place)
+    if _TRANSIENT.fullmatch(code):
+        return UnrepeatedError(errno.EIO, text, place)
     return OSError(
         _NUMBERS.get(cause, errno.EIO), f"{text}. {_REMEDIES.get(cause, 'Check that server')}", place
     )

@@ -24,8 +24,15 @@ from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from respraft.backup.archive import CHUNK_BYTES
-from respraft.backup.object_errors import ChecksumError, RangeError, error_of
-from respraft.backup.retries import PAUSE_S_MAX, SLOW_S, TransientError, current_retries, on_thread
+from respraft.backup.object_errors import ChecksumError, RangeError, UnrepeatedError, error_of
+from respraft.backup.retries import (
+    PAUSE_S_MAX,
+    SLOW_S,
+    BrokenUploadError,
+    TransientError,
+    current_retries,
+    on_thread,
+)
 from respraft.config import ConfigError
 from respraft.config.buckets import SCHEME, endpoint_in
 
@@ -360,7 +367,8 @@ class _Upload:
         except TransientError as error:
             if self._can_restart:
                 raise
-            raise OSError(error.errno, error.strerror, error.filename) from None
+            kind = BrokenUploadError if isinstance(error, UnrepeatedError) else OSError
+            raise kind(error.errno, error.strerror, error.filename) from None
 
     def _content(self) -> Iterator[bytes]:
         yield from self._kept

@@ -29,6 +29,9 @@ SLOW_S: Final = 5
 NOTICE_S: Final = 15
 """The least time between two notices, of all threads together."""
 
+UPLOADS_MAX: Final = 5
+"""How often a tool begins one upload."""
+
 _T = TypeVar("_T")
 
 
@@ -37,6 +40,20 @@ class TransientError(OSError):
 
     at_first_s: float = math.inf
     """Limits the retries while no request has succeeded."""
+
+
+class BrokenUploadError(OSError):
+    """A part has failed for a reason that may pass, but only the writer can make the content again."""
+
+
+def uploading(write: Callable[[], _T], warn: Callable[[str], object]) -> _T:
+    """Run what creates and fills a file, and repeat all of it if the upload breaks."""
+    for _ in range(UPLOADS_MAX - 1):
+        try:
+            return write()
+        except BrokenUploadError as error:
+            warn(f"{error.filename}: {error.strerror}. The upload begins again")
+    return write()
 
 
 class Retries:

@@ -337,6 +337,7 @@ def _warn_of_other_groups(server: "Server") -> None:
 def _backup(arguments: argparse.Namespace) -> None:
     from respraft.backup.archive import pack
     from respraft.backup.download import opened
+    from respraft.backup.retries import uploading
     from respraft.cli.connect import is_sharded, reach_for_all_databases
     from respraft.cli.progress import shown
 
@@ -353,12 +354,16 @@ def _backup(arguments: argparse.Namespace) -> None:
         back_up_groups([server, *servers], arguments.file, arguments.speed * MIB)
         return
     _warn_of_other_groups(server)
-    with (
-        opened(server, stale=arguments.stale, bytes_per_second=arguments.speed * MIB) as snapshot,
-        _new_file(arguments.file, snapshot.manifest.size) as file,
-        shown(f"Saving {server.address}", snapshot.manifest.size) as advance,
-    ):
-        pack(file, snapshot.manifest, snapshot.read, advance)
+
+    def save() -> None:
+        with (
+            opened(server, stale=arguments.stale, bytes_per_second=arguments.speed * MIB) as snapshot,
+            _new_file(arguments.file, snapshot.manifest.size) as file,
+            shown(f"Saving {server.address}", snapshot.manifest.size) as advance,
+        ):
+            pack(file, snapshot.manifest, snapshot.read, advance)
+
+    uploading(save, warn)
     if str(arguments.file) != STANDARD_STREAM:
         say(f"Saved the data of {server.address} in {arguments.file}.")
         say(f"Next: check it with `respraft verify {arguments.file}`.")
@@ -473,6 +478,15 @@ def _verify_file(arguments: argparse.Namespace) -> None:
 
 
 def _export(arguments: argparse.Namespace) -> None:
+    from respraft.backup.retries import uploading
+
+    if STANDARD_STREAM in address_words(arguments):  # It cannot be read again.
+        _export_once(arguments)
+    else:
+        uploading(partial(_export_once, arguments), warn)
+
+
+def _export_once(arguments: argparse.Namespace) -> None:
     from respraft.cli.connect import reach_for_all_databases
     from respraft.cli.data.exporting import (
         advise,

@@ -5,6 +5,7 @@ import secrets
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from respraft.backup.places import Place
 from respraft.backup.planner import own_group
 from respraft.backup.reader import manifest_of
 from respraft.backup.restore import check_empty, clear, restore
+from respraft.backup.retries import uploading
 from respraft.backup.verify import verify
 from respraft.cli import settings
 from respraft.cli.data.paused_moves import paused_moves
@@ -40,7 +42,8 @@ def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int
             parts=[SavedGroup.of(group.map) for group in pause.groups.values()],
         )
         with new_set(path, content) as directory:
-            for part in content.parts:
+
+            def save(part: SavedGroup) -> None:
                 node = pause.groups[part.group].server
                 with (
                     download.opened(node, bytes_per_second=bytes_per_second) as snapshot,
@@ -49,6 +52,9 @@ def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int
                 ):
                     manifest = replace(snapshot.manifest, set_id=content.id, group=part.group)
                     archive.pack(file, manifest, snapshot.read, advance)
+
+            for each in content.parts:
+                uploading(partial(save, each), warn)
             pause.confirm()
     say(f"Saved the data of {plural(len(content.parts), 'group')} in the directory {path}.")
     say(f"Next: check it with `respraft verify {path}`.")

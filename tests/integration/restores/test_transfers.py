@@ -13,7 +13,8 @@ import pytest
 from respraft.backup.places import place_of
 from respraft.backup.retries import patience
 from tests.integration import forked
-from tests.integration.commands import in_process
+from tests.integration.cluster import PATIENT, Cluster
+from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
 from tests.integration.object_store import ACCESS_KEY, BUCKET, SECRET_KEY
 from tests.integration.ports import LOOPBACK, free_ports
@@ -21,6 +22,9 @@ from tests.integration.restores.bucket import NO_ANSWER, SILENCE, Answer, refusa
 
 CONTENT = random.Random(0).randbytes(100_000)
 BUSY = refusal(503, "SlowDown", "Please reduce your request rate.")
+TIMEOUT = refusal(
+    400, "RequestTimeout", "Your socket connection was not read from within the timeout period."
+)
 
 
 @pytest.fixture
@@ -108,6 +112,25 @@ def test_an_upload_that_has_dropped_its_beginning_does_not_start_again(bucket, f
     with pytest.raises(OSError, match="IncompleteBody"):
         write(file, CONTENT * 300)
     assert bucket.objects == {"file": CONTENT}
+
+
+@pytest.mark.parametrize(("kind", "copies"), [("PUT", 1), ("BEGIN", 90), ("PART", 90), ("COMPLETE", 90)])
+def test_a_small_upload_is_repeated_after_a_request_timeout(bucket, file, kind, copies):
+    answers = [TIMEOUT]
+    bucket.fault = lambda request: request.kind == kind and answers and answers.pop()
+    write(file, CONTENT[::-1] * copies)
+    assert bucket.objects["file"] == CONTENT[::-1] * copies
+
+
+def test_a_tool_begins_a_large_upload_again_after_a_request_timeout(bucket, tmp_path):
+    answers = [TIMEOUT]
+    bucket.fault = lambda request: request.query.get("partNumber") == "4" and answers and answers.pop()
+    with Cluster(tmp_path, nodes=1, settings=PATIENT).start() as cluster, cluster.client(1) as client:
+        for number in range(27):
+            client.set(number, random.Random(number).randbytes(1 << 20))
+        ended = in_process("backup", address(cluster, 1), f"{BUCKET}/new")
+        assert (ended.returncode, answers, bucket.uploads) == (0, [], {}), ended
+        assert in_process("verify", f"{BUCKET}/new").returncode == 0
 
 
 def test_an_upload_succeeds_if_only_its_last_answer_is_lost(bucket, file):
