@@ -13,7 +13,7 @@ from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import History, Label, Unusable, group_of
 from respraft.backup.coverage import Coverage, alone
 from respraft.backup.log_archive import Segment
-from respraft.backup.log_reader import Deleted
+from respraft.backup.log_reader import Deleted, Unreadable
 from respraft.backup.places import Place
 from respraft.backup.planner import Target
 from respraft.backup.point_in_time import PointInTime, Replayed, Reporter
@@ -54,6 +54,8 @@ class Inspection:
         self.skipped: list[History] = []
         """The histories that end before `since_ms`."""
         self._clusters: list[tuple[dict[str, int], bool]] = []  # The groups, and whether all have archives.
+        self._name = ""
+        self._unsure: set[str] = set()  # The histories with a folder that cannot be listed.
         self._reader = reader
         self._reporter = reporter
         self._since_ms = since_ms
@@ -76,6 +78,7 @@ class Inspection:
 
     def check(self, name: str = "") -> list[History]:
         """Check the histories whose names begin so. Return them, with the spans of their sound files."""
+        self._name = name
         checked = self._check_coverage(name)
         catalog, since_ms = self._reader.catalog, self._since_ms or 0
         for each in catalog.unusable:
@@ -92,6 +95,8 @@ class Inspection:
     def add(self, problem: Problem) -> None:
         if problem.file is not None and any(each.file == problem.file for each in self.problems):
             return
+        if problem.file is None and problem.history in self._unsure:  # That folder may have what is lacking.
+            problem = problem._replace(kind="unreadable")
         self.counts[problem.kind] += 1
         if self.counts[problem.kind] <= PROBLEMS_MAX:
             self.problems.append(problem)
@@ -105,10 +110,16 @@ class Inspection:
         if not isinstance(error, Deleted):
             self.add_unusable(unusable(file, error), history)
 
+    def _unlisted(self, history: str, folder: Place, error: Unreadable) -> None:
+        self._unsure.add(history)
+        if history.startswith(self._name):
+            self._failed(folder, history, error)
+
     # -- Names ---------------------------------------------------------------------------------------
 
     def _check_coverage(self, name: str) -> dict[History, Stamp]:
         for left in reversed(range(LISTINGS_MAX)):
+            self._reader.skip_unlisted(self._unlisted)
             coverage = Coverage(self._reader, self._since_ms, name)
             found = self._uncovered(coverage, with_groups=not name and not group_of(self._reader.place))
             if not found or not left or (reader := self._reader.again()).files == self._reader.files:
@@ -126,7 +137,7 @@ class Inspection:
         found = [Problem("missing", reason, name) for name, reason in [*lacks, *coverage.lost_ends()]]
         self._clusters = []
         for groups in clusters:
-            if any(each.history in groups for each in found):
+            if any(each.history in groups for each in found) or not self._unsure.isdisjoint(groups):
                 continue
             histories = [catalog.histories[name] for name in groups]
             if refusal := coverage.together(groups):
@@ -212,6 +223,7 @@ class Inspection:
                     if each.file.is_file():
                         self.add_unusable(each, target.history)
             reader = reader.again()  # Its node may have pruned meanwhile.
+            reader.skip_unlisted(self._unlisted)
 
     def _check_slots(
         self, restore: Restore, groups: dict[str, int], maps: list[ShardMap | None], *, archives: bool

@@ -109,8 +109,9 @@ class NodeArchive:
         self.node_id: Final = node_id
         self.refusal = ""
         """Why a proof could not be deleted. All proofs stay then, until `resume`."""
-        self._place = directory / ARCHIVE / history / f"node-{node_id}"
-        self._folder = self._place
+        self.place: Final = directory / ARCHIVE / history / f"node-{node_id}"
+        self.decisions_folder: Final = self.place / _DECISIONS
+        self._folder = self.place
         self._room = 0  # For more files in that folder.
         self._proof: tuple[Segment, Place] | None = (
             None  # The last segment that was written, if it has no entries.
@@ -141,17 +142,19 @@ class NodeArchive:
         for start in starts[max(0, sum(start < since for start in starts) - 1) :]:
             yield from self._segments_in(self.folder(start))
 
-    def decisions(self) -> Iterator[tuple[Stamp, Place]]:
-        for name in (self._place / _DECISIONS).files():
-            if name.endswith(_SUFFIX) and (stamp := _stamp_in(name.removesuffix(_SUFFIX))):
-                yield stamp, self._place / _DECISIONS / name
+    def decisions(self) -> list[tuple[Stamp, Place]]:
+        return [
+            (stamp, self.decisions_folder / name)
+            for name in self.decisions_folder.files()
+            if name.endswith(_SUFFIX) and (stamp := _stamp_in(name.removesuffix(_SUFFIX)))
+        ]
 
     def resume(self) -> None:
         """Remove what an interrupted write has left. The next segment begins a folder."""
         self._room, self._filled, self.refusal = 0, None, ""
         for name in (_DECISIONS, *map(_name_of, self.starts()[-1:])):
             with suppress(OSError):  # No reader minds such a file.
-                (self._place / name).remove_unfinished(".*")
+                (self.place / name).remove_unfinished(".*")
 
     def append(self, segment: Segment, entries: list[Entry], offset_ms: int) -> None:
         """Write the next segment. `offset_ms` holds in front of it."""
@@ -177,14 +180,14 @@ class NodeArchive:
 
     def add_decisions(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
-            self._write(self._place / _DECISIONS / f"{_name_of(Stamp.of(entry))}{_SUFFIX}", [entry], 0)
+            self._write(self.decisions_folder / f"{_name_of(Stamp.of(entry))}{_SUFFIX}", [entry], 0)
 
     def outdated(self, oldest: Stamp) -> Iterator[Place]:
         """Yield the segments, and then their folders, that no replay from the entry `oldest` on needs.
 
         Decisions stay. They are tiny, and a replay from an older backup of another node may need them.
         """
-        if not self._place.is_dir():
+        if not self.place.is_dir():
             return
         starts = self.starts()
         for start in [start for start in starts if start < oldest]:
@@ -195,10 +198,10 @@ class NodeArchive:
 
     def starts(self) -> list[Stamp]:
         """Return the entry in front of each folder, in order."""
-        return sorted(filter(None, map(_stamp_in, self._place.folders())))
+        return sorted(filter(None, map(_stamp_in, self.place.folders())))
 
     def folder(self, start: Stamp) -> Place:
-        return self._place / _name_of(start)
+        return self.place / _name_of(start)
 
     def _segments_in(self, folder: Place) -> list[tuple[Segment, Place]]:
         found = sorted(filter(None, map(Segment.named, folder.files())))

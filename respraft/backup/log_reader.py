@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 import zstandard
@@ -30,6 +30,8 @@ RECENT_FOLDERS: Final = 3
 
 UNKNOWN_BYTES: Final = 4 << 20
 """What a segment counts if its listing has no size: half of a full one."""
+
+_T = TypeVar("_T")
 
 
 class Unreadable(BadBackup):
@@ -88,6 +90,9 @@ class LogReader:
         self, history: str, archives: Sequence[NodeArchive], requests: Requests, listings: Requests
     ) -> None:
         self.archives: Final = archives
+        self.on_unlisted: Callable[[Place, Unreadable], object] | None = None
+        """Is told of each folder that cannot be listed, which then counts as empty. None: raise OSError."""
+        self.unlisted: Final[dict[Place, Unreadable]] = {}
         self._history = history
         self._requests = requests
         self._listings = listings
@@ -99,7 +104,30 @@ class LogReader:
     @cached_property
     def _folders(self) -> list[list[Folder]]:
         listed = self._listings.ahead(NodeArchive.starts, self.archives)
-        return [[Folder(start, at) for start in starts()] for at, (_, starts) in enumerate(listed)]
+        return [
+            [Folder(start, at) for start in self._listed(archive.place, starts) or ()]
+            for at, (archive, starts) in enumerate(listed)
+        ]
+
+    def _listed(self, folder: Place, listing: Callable[[], _T]) -> _T | None:
+        if folder in self.unlisted:
+            return None
+        try:
+            return listing()
+        except OSError as error:
+            if self.on_unlisted is None:
+                raise
+            folder.parent.folders()  # If all of the place fails, no other copy is tried.
+            self.unlisted[folder] = Unreadable(f"{folder} cannot be listed now: {error.strerror or error}")
+            self.on_unlisted(folder, self.unlisted[folder])
+            return None
+
+    def hidden_ends(self) -> Iterator[tuple[Stamp, Unreadable]]:
+        """Yield each failed listing that may hide the newest entries, with the entry in front of them."""
+        for archive, folders in zip(self.archives, self._folders, strict=True):
+            start = folders[-1].start if folders else BEGINNING
+            if error := self.unlisted.get(archive.folder(start) if folders else archive.place):
+                yield start, error
 
     @cached_property
     def starts(self) -> list[Stamp]:
@@ -123,21 +151,27 @@ class LogReader:
         return self._copies_in(folders)
 
     def file_of(self, copy: Copy) -> Place:
-        return self.archives[copy.folder.archive].folder(copy.folder.start) / copy.segment.name
+        return self._place_of(copy.folder) / copy.segment.name
+
+    def _place_of(self, folder: Folder) -> Place:
+        return self.archives[folder.archive].folder(folder.start)
 
     def _copies_in(self, folders: Iterable[Folder]) -> Iterator[Copy]:
         waiting: list[Copy] = []
-        for folder, listing in self._listings.ahead(self._listing, sorted(folders)):
+        wanted = sorted(each for each in folders if self._place_of(each) not in self.unlisted)
+        for folder, listing in self._listings.ahead(self._listing, wanted):
+            if (packed := self._listed(self._place_of(folder), listing)) is None:
+                continue
             count = bisect_left(waiting, folder.start, key=lambda each: each.segment.after)
             yield from waiting[:count]
-            rows = msgspec.msgpack.decode(zstandard.decompress(listing()), type=list[tuple[Segment, int]])
+            rows = msgspec.msgpack.decode(zstandard.decompress(packed), type=list[tuple[Segment, int]])
             waiting = sorted(waiting[count:] + [Copy(segment, folder, size) for segment, size in rows])
         yield from waiting
 
     def _list(self, folder: Folder) -> bytes:
         rows = [
             (segment, UNKNOWN_BYTES if size is None else size)
-            for name, size in self.archives[folder.archive].folder(folder.start).sizes().items()
+            for name, size in self._place_of(folder).sizes().items()
             if (segment := Segment.named(name)) and max(segment.after.entry, segment.last.entry) < 1 << 64
         ]
         return zstandard.compress(msgspec.msgpack.encode(rows), 1)
@@ -256,9 +290,15 @@ class LogReader:
         """Return the copies of each decision (`log_archive.py`), in order."""
         copies: defaultdict[Stamp, list[Place]] = defaultdict(list)
         for archive in self.archives:
-            for stamp, file in archive.decisions():
-                copies[stamp].append(file)
+            if archive.place not in self.unlisted:
+                for stamp, file in self._listed(archive.decisions_folder, archive.decisions) or ():
+                    copies[stamp].append(file)
         return dict(sorted(copies.items()))
+
+    def hidden_decisions(self) -> Unreadable | None:
+        """Return a failure if those of no node can be listed. A replay might then apply a dropped entry."""
+        errors = [self.unlisted.get(a.place) or self.unlisted.get(a.decisions_folder) for a in self.archives]
+        return errors[0] if errors and all(errors) else None
 
     def decision(self, copies: Sequence[Place]) -> Entry:
         """Read the first copy that is sound. Raises BadBackup."""

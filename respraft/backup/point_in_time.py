@@ -89,6 +89,7 @@ class PointInTime:
         self._reporter = reporter
         self._warned: set[str] = set()
         self._open: dict[History, tuple[Step, Replayed, ExitStack]] = {}
+        reader.skip_unlisted(lambda _history, _folder, error: reporter.warn(str(error)))
         self._planner = Planner(reader.catalog, target)
         self.plan: Final = reader.plan(self._planner)
         """The first one."""
@@ -145,9 +146,12 @@ class PointInTime:
             end = log.end_at(step.before_ms, step.unix_ms - step.before_ms)
             step = step._replace(end=max(step.backup.point.last, min(step.end, end)))
         file, start = step.backup.file, step.backup.point.last
+        decision_files = log.decision_files()
+        if hidden := log.hidden_decisions():
+            raise hidden
         with ExitStack() as stack:
             try:
-                decisions = [log.decision(each) for at, each in log.decision_files().items() if at > start]
+                decisions = [log.decision(each) for at, each in decision_files.items() if at > start]
                 with (
                     open_backup(file) as backup,
                     self._reporter.shown(f"Reading {file.name}", backup.manifest.size) as advance,

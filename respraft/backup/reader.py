@@ -4,8 +4,9 @@ All methods block. A file that fails is a BadBackup, and a place that fails is a
 """
 
 import io
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, BinaryIO, Final, cast
 
 from respraft.backup.archive import CHUNK_BYTES, Backup, BadBackup, Manifest, opened
@@ -15,7 +16,7 @@ from respraft.backup.log_reader import Deleted, LogReader, Unreadable, failure_o
 from respraft.backup.parallel import Requests
 from respraft.backup.places import Place
 from respraft.backup.planner import Plan, Planner, Uncovered, part_to_list
-from respraft.backup.points import Stamp
+from respraft.backup.points import Stamp, time_text
 
 REQUESTS_AT_ONCE: Final = 64
 LISTINGS_AT_ONCE: Final = 8
@@ -55,6 +56,11 @@ class Reader:
         """Return a reader of what the place has now."""
         return Reader(self.place, self._at_once)
 
+    def skip_unlisted(self, tell: Callable[[str, Place, Unreadable], object]) -> None:
+        """Go on without a node's folder that cannot be listed. The first such listener is told of each."""
+        for name, log in self.logs.items():
+            log.on_unlisted = log.on_unlisted or partial(tell, name)
+
     def survey(self, history: History, since: Stamp = BEGINNING, until: Stamp = END) -> None:
         """Give a history its spans: those between two entries, and the last one."""
         history.join(each.segment for each in self.logs[history.name].copies(since, until, with_end=True))
@@ -73,6 +79,29 @@ class Reader:
         ]
 
     def plan(self, planner: Planner) -> Plan:
+        """Return a plan, unless a folder that cannot be listed makes it doubtful."""
+        plan, target = self._plan(planner), planner.target
+        first = plan.steps[0].history
+        for other in [] if target.history else planner.histories():
+            if other is not first and other.group == first.group:
+                for error in self.logs[other.name].unlisted.values():
+                    raise Unreadable(f"{error}. That history may have the point too. Choose with --history")
+        for step in plan.steps if target.unix_ms is None and target.entry is None else ():
+            log, until = self.logs[step.history.name], time_text(step.unix_ms or 0, target.zone)
+            for start, error in log.hidden_ends():
+                ends = [each.segment.last for each in log.copies(END)]
+                if not any(end >= max(start, step.backup.point.last) for end in ends):
+                    raise Unreadable(
+                        f"{error}. No other node has its entries, so the newest point is unknown. The "
+                        f"nearest point that works is --until {until}"
+                    )
+                plan.warnings.append(
+                    f"this is the newest point of the other nodes, {until}. There may be later writes in "
+                    "the folder that cannot be listed"
+                )
+        return plan
+
+    def _plan(self, planner: Planner) -> Plan:
         """Plan with the archive from the nearest backups on. List all of it only if that is not enough."""
         target, listed = planner.target, {}
         for history in planner.histories():

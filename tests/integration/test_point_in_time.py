@@ -33,6 +33,7 @@ from tests.integration.manual import blocks_of, replaced
 from tests.integration.object_store import BUCKET, SECRET_KEY, running_store
 from tests.integration.ports import LOOPBACK
 from tests.integration.releases import COMMITS, code_of
+from tests.integration.restores.bucket import refusal, running_bucket
 from tests.integration.test_backup import config
 from tests.simulation import churn
 
@@ -266,6 +267,24 @@ def test_verify_tells_what_is_missing(saved, harm, words):
 def test_verify_tells_an_unreadable_file_from_a_damaged_one(saved):
     (saved / "cold.backup").symlink_to("/proc/self/mem")  # Reading its first byte gives EIO.
     assert "1 unreadable" in run("verify", saved, code=3)
+
+
+@pytest.mark.parametrize("folder", ["", r"\d+-\d+/", "decisions/"], ids=["node", "entries", "decisions"])
+@pytest.mark.parametrize("has_copy", [True, False])
+def test_only_another_node_replaces_a_folder_that_cannot_be_listed(saved, tmp_path, folder, has_copy):
+    [own], denied = saved.glob("archive/*/node-1"), refusal(403, "AccessDenied")
+    if has_copy:
+        shutil.copytree(own, own.with_name("node-2"))
+    with running_bucket() as bucket:
+        bucket.objects = {str(f.relative_to(saved)): f.read_bytes() for f in saved.rglob("*") if f.is_file()}
+        bucket.fault = lambda each: each.kind == "LIST" and re.search(f"node-1/{folder}", each.key) and denied
+        text = run("restore", BUCKET, "--dir", tmp_path / "new", code=0 if has_copy else 2)
+        assert "cannot be listed" in text
+        assert re.search("unreadable: .*/node-1.* cannot be listed", run("verify", BUCKET, code=3))
+        if has_copy:
+            assert keys_in(tmp_path / "new") == {"d"}
+            assert ("may be later writes" in text) == (folder != "decisions/")
+            assert found(BUCKET) == found(saved)
 
 
 def test_a_point_is_exported(saved, tmp_path):

@@ -11,7 +11,7 @@ from typing import Final
 
 from respraft.backup.logged_commands import Found, Query, find
 from respraft.backup.points import time_text
-from respraft.cli.data.sources import moment_of, reader_of
+from respraft.cli.data.sources import lenient_reader_of, moment_of
 from respraft.cli.data.times import Moment
 from respraft.cli.output import print_json, say, warn
 from respraft.config import ConfigError
@@ -42,7 +42,7 @@ def find_commands(arguments: argparse.Namespace) -> int:
     conditions = [list(map(os.fsencode, each)) for each in (arguments.names, arguments.keys, arguments.users)]
     query = Query(range(since.unix_ms if since else 0, until.unix_ms if until else sys.maxsize), *conditions)
     _check_names(query.unknown_commands(), len(arguments.names))
-    reader = reader_of(arguments.file)
+    reader = lenient_reader_of(arguments.file)
     histories = [
         h for h in reader.catalog.histories.values() if h.is_archived and h.name.startswith(arguments.history)
     ]

@@ -11,7 +11,7 @@ from respraft.backup.points import time_text
 from respraft.backup.restore import check_empty, restore_state, scratch_in
 from respraft.cli.data.groups import found_groups
 from respraft.cli.data.second_cluster import asking_members
-from respraft.cli.data.sources import planned, reader_of, replayed, target_of
+from respraft.cli.data.sources import lenient_reader_of, planned, replayed, target_of
 from respraft.cli.output import plural, print_json, say, warn
 from respraft.config import Config, ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
@@ -79,7 +79,7 @@ def _summary(state: Replayed, target: Target, as_of: str) -> str:
 
 def list_points(arguments: argparse.Namespace) -> int:
     """Print what can be restored. Return 1 if that is nothing."""
-    catalog = reader_of(arguments.file).whole_catalog()
+    catalog = lenient_reader_of(arguments.file).whole_catalog()
     histories = in_order(catalog.histories.values())
     clusters = [each for each in histories if each.group == FIRST_GROUP and each.others and each.is_archived]
     periods = [

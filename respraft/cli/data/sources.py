@@ -93,6 +93,13 @@ def reader_of(place: Place) -> Reader:
     return Reader(place)
 
 
+def lenient_reader_of(place: Place) -> Reader:
+    """Return a reader that warns of a node's folder that it cannot list, and goes on with the others."""
+    reader = reader_of(place)
+    reader.skip_unlisted(lambda _history, _folder, error: warn(f"{error}. What only it has is left out"))
+    return reader
+
+
 def moment_of(arguments: argparse.Namespace, option: str, tell: Callable[[str], object]) -> Moment | None:
     """Return the time of an option, and tell how it is read."""
     if (text := getattr(arguments, option)) is None:
