@@ -287,6 +287,15 @@ def test_only_another_node_replaces_a_folder_that_cannot_be_listed(saved, tmp_pa
             assert found(BUCKET) == found(saved)
 
 
+def test_the_restore_of_one_file_names_the_later_point_beside_it(saved, tmp_path):
+    [file] = saved.glob("*.backup")
+    advice = re.search("`respraft (restore .*?)`", run("restore", file, "--dir", tmp_path / "old"))[1]
+    run(*advice.split(), "--dir", tmp_path / "new")
+    assert keys_in(tmp_path / "new") == {"d"}
+    shutil.rmtree(saved / "archive")
+    assert "later log entries" not in run("restore", file, "--dir", tmp_path / "only")
+
+
 def test_a_point_is_exported(saved, tmp_path):
     [flush] = found(saved, "--command", "FLUSHALL")
     assert "Wrote 3 keys" in run("export", saved, tmp_path / "then.rdb", "--before", flush["before"])

@@ -380,6 +380,7 @@ def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
 
 def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.restore import check_empty, restore
+    from respraft.cli.data.points import later_point, restore_point
     from respraft.cli.data.second_cluster import asking_members
     from respraft.cli.data.sources import Source, backup_in, source_of
     from respraft.node.preflight import check_data_dir
@@ -390,8 +391,6 @@ def _restore(arguments: argparse.Namespace) -> None:
         warn(f"warning: {warning}")
     source = source_of(arguments.file, arguments)
     if source is Source.SCHEDULED:
-        from respraft.cli.data.points import restore_point
-
         if (node := restore_point(arguments)) is not None:
             _say_how_to_start(arguments, node.id)
         return
@@ -409,9 +408,12 @@ def _restore(arguments: argparse.Namespace) -> None:
         refuse_if_running([config], warn)
     check_empty(config.node.data_dir)
     with backup_in(arguments.file, f"Restoring into {config.node.data_dir}") as (backup, advance):
+        later = later_point(arguments.file, backup.manifest.point)
         node = restore(backup, config, advance, asking_members(arguments, config))
     manifest = backup.manifest
     say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
+    if later:
+        warn(later)
     _say_how_to_start(arguments, node.id)
     if group := manifest.point.share.group if manifest.point and manifest.point.share else manifest.group:
         say(f"Group {group} serves nothing until you run `respraft shard repair`.")

@@ -2,17 +2,20 @@
 
 import argparse
 from collections.abc import Iterable
+from contextlib import suppress
 
 from respraft.backup.catalog import History
 from respraft.backup.new_cluster import Founder, founder
+from respraft.backup.places import Place
 from respraft.backup.planner import Planner, Target
 from respraft.backup.point_in_time import Replayed
-from respraft.backup.points import time_text
+from respraft.backup.points import Point, time_text
 from respraft.backup.restore import check_empty, restore_state, scratch_in
 from respraft.cli.data.groups import found_groups
 from respraft.cli.data.second_cluster import asking_members
 from respraft.cli.data.sources import lenient_reader_of, planned, replayed, target_of
 from respraft.cli.output import plural, print_json, say, warn
+from respraft.cli.parser import STANDARD_STREAM
 from respraft.config import Config, ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import FIRST_GROUP
@@ -57,6 +60,23 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
             lambda number, each: _found(arguments, groups[number], each),
         )
         return None
+
+
+def later_point(file: Place, point: Point | None) -> str:
+    """Return a warning if the directory of a scheduled backup can restore later entries, or ""."""
+    if point is None or str(file) == STANDARD_STREAM:
+        return ""
+    with suppress(OSError, ConfigError, KeyError):
+        reader = lenient_reader_of(file.parent)
+        reader.survey(history := reader.catalog.histories[point.history], point.last)
+        for span in [each for each in history.spans[-1:] if each.last > point.last]:
+            group = f" --group {history.group}" if history.has_subdirectory else ""
+            return (
+                f"this file lacks later log entries, which are saved until {time_text(span.last_unix_ms)}. "
+                f"To get them, empty the data directory again, and run `respraft restore {file.parent} "
+                f"--history {history.name}{group}` with the same settings"
+            )
+    return ""
 
 
 def _found(arguments: argparse.Namespace, state: Replayed, config: Config) -> Founder:
