@@ -55,6 +55,8 @@ class Repair(NamedTuple):
     readdressed: list[int]
     """The working groups of which another one has old addresses."""
     is_separate: bool = False
+    may_be_copy: bool = False
+    """All groups were restored at other addresses, and replace an original that may only be out of reach."""
 
 
 async def repair(
@@ -69,13 +71,14 @@ async def repair(
     groups, name = await named_groups(tool, servers, is_separate=is_separate)
     replaced = sorted(group.map.group for group in groups if group.about.is_replaced)
     readdressed = sorted({other.map.group for _, other in addresses.outdated(groups)})
+    may_be_copy = not name and _are_restored_elsewhere(groups)
     if not replaced and (text := await contradiction(tool, groups)):
         raise wrong(text)
     if not is_dry:
         groups = await (at_rest if replaced else addresses.spread)(tool, groups)
     settled, lost = repaired(groups, tool.unix_ns()) if replaced else (groups[0].map, [])
     settled = replace(settled, name=name or settled.name)
-    planned = Repair(settled, lost, replaced, readdressed, bool(name))
+    planned = Repair(settled, lost, replaced, readdressed, bool(name), may_be_copy)
     show(planned)
     if replaced and not is_dry:
         await settle(tool, groups, settled)
@@ -135,6 +138,12 @@ def _separate_name(found: Sequence[Description]) -> str:
         if not is_restored and each.map.name != name:
             return ""
     return name
+
+
+def _are_restored_elsewhere(groups: Sequence[Group]) -> bool:
+    old = {node.peer for group in groups for card in group.map.cards.values() for node in card.nodes}
+    new = {node.peer for group in groups for node in group.about.card.nodes}
+    return bool(_separate_name([group.about for group in groups])) and old.isdisjoint(new)
 
 
 def _wanted(found: Sequence[Description]) -> list[int]:

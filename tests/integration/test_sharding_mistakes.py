@@ -25,6 +25,7 @@ def test_only_repair_puts_an_empty_group_in_the_place_of_one_that_is_gone(tmp_pa
             client.acl_setuser("ann")
             groups[2].kill(1)
             assert main(["shard", "repair", first, empty]) == 0
+            assert "no terminal to ask on" in capsys.readouterr().err
             with pytest.raises(redis.exceptions.MovedError, match=empty):
                 client.get("a")
             assert new.set("a", "v")
@@ -82,3 +83,18 @@ def test_a_sharded_backup_is_restored_beside_its_running_original(tmp_path, caps
             assert (original.get("a"), restored.get("a")) == (b"new", b"old")
         assert main(["shard", "repair", live.addresses()[0], copy.addresses()[1]]) == 2
         assert "not all of one" in capsys.readouterr().err
+
+
+def test_a_repair_at_new_addresses_warns_that_it_replaces_a_silent_original(tmp_path, capsys):
+    with Sharded(tmp_path / "live", nodes=1) as live, Sharded(tmp_path / "copy", nodes=1) as copy:
+        assert main(["backup", live.start().create().addresses()[0], str(tmp_path / "saved")]) == 0
+        for number, group in copy.groups.items():
+            live[number].kill(1)
+            file = tmp_path / f"saved/group-{number}.backup"
+            assert (
+                main(["restore", str(file), "--config", str(group.nodes[1].directory / "respraft.toml")]) == 0
+            )
+        addresses = copy.start().addresses()
+        for options in (["--dry-run", "--separate"], []):
+            assert main(["shard", "repair", *addresses, *options]) == 0
+            assert ("needs --separate" in capsys.readouterr().err) == (not options)

@@ -217,19 +217,18 @@ def _repair(call: _Run) -> Document:
             call.say("No group was restored or recovered, so there is nothing to repair.")
         if planned.is_separate:
             call.say("These groups form a separate cluster. The original stays as it is.")
+        if planned.may_be_copy:
+            warn(
+                "these groups have new addresses, and replace the original cluster: if that still exists, it "
+                "stops serving when the two make contact. A test copy needs --separate"
+                + ("" if call.is_dry else ". If this is one, stop it now, and restore it again")
+            )
         document.update(call.groups_of(planned.map))
         for each in planned.lost:
             slots = f"{each.first}-{each.last}"
             warn(f"no group has the keys of slots {slots}. Group {each.group} begins them anew")
-        if planned.lost and not (call.is_dry or call.arguments.yes) and sys.stdin and sys.stdin.isatty():
-            print(
-                "Another backup may have them. Type yes to go on without them: ",
-                end="",
-                file=sys.stderr,
-                flush=True,
-            )
-            if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-                raise Failed("not repaired. No key was changed, but planned moves were dropped")
+        if planned.lost and not (call.is_dry or call.arguments.yes):
+            _confirm_loss()
 
     done = finish(
         repair(call.tool, call.servers, show, is_dry=call.is_dry, is_separate=call.arguments.separate)
@@ -243,6 +242,20 @@ def _repair(call: _Run) -> Document:
         )
     lost = [[each.first, each.last] for each in done.lost]
     return document | {"lost": lost, "empty_slots": empty, "separate": done.is_separate}
+
+
+def _confirm_loss() -> None:
+    if not (sys.stdin and sys.stdin.isatty()):
+        warn(
+            "going on without these keys, because there is no terminal to ask on. Another backup may have "
+            "them, so keep the backups. A script should check with --dry-run, and confirm with --yes"
+        )
+        return
+    print(
+        "Another backup may have them. Type yes to go on without them: ", end="", file=sys.stderr, flush=True
+    )
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise Failed("not repaired. No key was changed, but planned moves were dropped")
 
 
 def _leaders(call: _Run) -> Document:
