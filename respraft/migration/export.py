@@ -35,6 +35,7 @@ from respraft.keyspace.rows.record import (
     without_place,
 )
 from respraft.keyspace.slots import slot_of
+from respraft.rdb.file_format import SHARD_FIELD
 from respraft.rdb.file_writer import RdbWriter
 from respraft.rdb.values import encode_text
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
@@ -74,6 +75,8 @@ class Exported(msgspec.Struct):
     """Search indexes, which are left out."""
     libraries_differ: bool = False
     """A group has other function libraries than the file."""
+    only_group: int = 0
+    """The group whose keys it has, if other groups have slots too."""
 
     @property
     def server(self) -> str:
@@ -115,6 +118,10 @@ def export_groups(
         writer.field(b"redis-ver", exported.server.removeprefix("Redis ").encode() + b".0")
     writer.field(b"respraft-ver", VERSION.encode())
     writer.field(b"ctime", b"%d" % (exported.time_ms // 1000))
+    slots = states[0][1].slots
+    if len(states) == 1 and slots and any(each.group != slots.group for each in slots.map.ranges):
+        exported.only_group = slots.group
+        writer.field(SHARD_FIELD, b"%d" % slots.group)
     # Redis loads no file in which two libraries have the same function, so those of groups are not merged.
     serving = [each for _, each in states if each.slots is None or each.slots.group in each.slots.owners]
     codes, *others = [list(library_codes(each.libraries)) for each in serving or [states[0][1]]]

@@ -29,6 +29,7 @@ class Checked(NamedTuple):
     size: int
     databases: frozenset[int] = frozenset()
     """Those in which it has or names keys."""
+    is_shard: bool = False
 
 
 def find_files(source: Path) -> list[Path]:
@@ -64,7 +65,7 @@ def check(path: Path, advance: Advance, *, may_be_cut: bool = False) -> Checked:
 
     With `may_be_cut`, the result leaves out an incomplete last command or transaction.
     """
-    size, position, database = size_of(path), 0, 0
+    size, position, database, is_shard = size_of(path), 0, 0, False
     databases: set[int] = set()
     with _opened(path) as file:
         head = file.read(6)
@@ -72,13 +73,13 @@ def check(path: Path, advance: Advance, *, may_be_cut: bool = False) -> Checked:
         if head.startswith(MAGIC):
             reader = RdbReader(file, size)
             databases = {item.database for item in reader.items(advance) if isinstance(item, Entry)}
-            position = reader.position
+            position, is_shard = reader.position, reader.is_shard
             file.seek(position)
             if _EOF_MARK.fullmatch(file.read(64)):
                 size = position
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
-    checked = Checked(path, position, size)
+    checked = Checked(path, position, size, is_shard=is_shard)
     try:
         for args in _commands(checked, advance):
             if args[0].upper() == b"SELECT":

@@ -1,6 +1,10 @@
 """The opcodes of an RDB file. Lower numbers are value types (`values.Form`)."""
 
 from enum import IntEnum
+from typing import Final
+
+SHARD_FIELD: Final = b"respraft-shard"
+"""An auxiliary field: the file has only the keys of this group of a sharded cluster."""
 
 
 class Code(IntEnum):

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from respraft.rdb.dump import crc64
-from respraft.rdb.file_format import Code
+from respraft.rdb.file_format import SHARD_FIELD, Code
 from respraft.rdb.foreign import decode_json, skip_array, skip_key_metadata, skip_module_data
 from respraft.rdb.listpack import pairs_of
 from respraft.rdb.primitives import (
@@ -250,6 +250,8 @@ class RdbReader:
 
     def __init__(self, file: Source, size: int | None = None) -> None:
         """Read the beginning of a file, whose size may be known. Raises BadValue if it is not an RDB file."""
+        self.is_shard = False
+        """The file is from one shard of a cluster. Those of older Redis versions do not tell."""
         self.stream_database = 0
         """The database of the replication stream that follows the file. It is known at the end."""
         self._reader = reader = FileReader(file, size)
@@ -321,9 +323,11 @@ class RdbReader:
             case Code.IDLE:
                 reader.length()
             case Code.SLOTS:
+                self.is_shard = True
                 reader.length(), reader.length(), reader.length()
             case Code.FIELD:
                 name, value = reader.string(), reader.string()
+                self.is_shard |= name in (SHARD_FIELD, b"slot-info")
                 if name == b"repl-stream-db":
                     self.stream_database = max(0, as_integer(value) or 0)
                 return Script(value) if name == b"lua" else None

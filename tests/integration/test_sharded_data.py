@@ -259,3 +259,17 @@ def test_a_redis_cluster_with_other_ranges_is_followed(empty, tmp_path):
         source.function_load(LIBRARY)
         output, code = ended(process)
         assert (code, "no difference" in output) == (0, True), output
+
+
+def test_saving_and_importing_the_rdb_file_of_one_group_both_warn(saved, tmp_path):
+    assert (
+        "only the keys of group 1"
+        in in_process("export", saved / "later/group-1.backup", tmp_path / "1").stderr
+    )
+    with Sharded(tmp_path / "nodes", nodes=1, settings={"storage": {"dbfilename": "dump.rdb"}}) as groups:
+        first = groups.start().create().addresses()[0]
+        with groups[2].client(1) as client:
+            client.save()
+        eventually(lambda: "only the keys of group 2" in groups[2].log_text(1))
+        assert "one shard" in in_process("import", groups[2].nodes[1].data / "dump.rdb", first).stderr
+        assert "one shard" not in in_process("import", saved / "live.rdb", first).stderr

@@ -523,6 +523,8 @@ def _export_once(arguments: argparse.Namespace) -> None:
     tell(f"Wrote {plural(exported.keys, 'key')} to {directory.dump if directory else arguments.file}{aof}.")
     condition = " if they have the module RedisJSON: it has JSON documents" if exported.has_json else ""
     tell(f"{exported.server} and later versions load it{condition}.")
+    if exported.only_group and not arguments.one_group:
+        warn(f"this file has only the keys of group {exported.only_group} of a sharded cluster")
     if exported.hashes_without_ttls:
         tell(f"Hashes whose fields no longer expire: {exported.hashes_without_ttls}.")
     if exported.indexes:

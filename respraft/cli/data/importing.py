@@ -310,6 +310,8 @@ class _Import:
 
     def _import_files(self) -> list[Checked]:
         files, name = self.checked_files(), self._arguments.source
+        if any(file.is_shard for file in files):
+            warn(f"{name} has the keys of one shard of a cluster. Import the file of each other shard too")
         if isinstance(self.target, Router):
             self._refuse_other_databases(name, {number for file in files for number in file.databases})
         with _naming(name):

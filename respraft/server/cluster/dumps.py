@@ -136,6 +136,10 @@ class Dumps:
             raise SnapshotFailed(f"the worker {outcome.reason}")
         if isinstance(outcome.result, OSError):
             raise outcome.result
+        if group := outcome.result.only_group:
+            _log.warning(
+                "this RDB file has only the keys of group %d. `respraft export` saves all groups", group
+            )
         if outcome.result.indexes:
             _log.warning("an RDB file has no search indexes. `respraft backup` saves them too")
 
