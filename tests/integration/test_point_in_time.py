@@ -226,6 +226,9 @@ def test_a_restored_cluster_neither_mixes_with_nor_deletes_the_old_history(saved
         cluster.stop(1)
     first, new = document("backups", saved)["histories"]
     assert first == old
+    since = ["--since", new["spans"][0]["from"]]
+    assert re.search(f"history {old['history']} .* was not checked", run("verify", saved, *since))
+    assert document("verify", saved, *since)["skipped_histories"] == [old["history"]]
     assert "--history" in run("restore", saved, "--dir", tmp_path / "any", code=2)
     text = run("restore", saved, "--dir", tmp_path / "any", "--before", 1, code=2)
     assert f"--history {old['history']}" in text
@@ -583,3 +586,30 @@ def test_the_newest_point_of_groups_in_one_directory_has_all_writes_after_the_cl
     if nearest := re.search(r"works is (--until) (\S+Z)", in_process(*words).stderr):
         run(*words, *nearest.groups())
     assert has_the_write("early")
+
+
+def test_verify_fails_if_no_newest_backup_has_moved_slots(tmp_path):
+    place = tmp_path / "saved"
+
+    def wait_for_backups_with(*sizes):
+        def saved_sizes():
+            shares = [each.backups[-1].point.share for each in histories() if each.backups]
+            return {s.group: sum(last + 1 - first for first, last, _ in s.ranges) for s in shares if s}
+
+        eventually(lambda: saved_sizes() == dict(enumerate(sizes, 1)))
+        eventually(lambda: document("verify", place)["valid"])
+
+    def histories():
+        return Reader(place_of(place)).catalog.histories.values()
+
+    with Sharded(tmp_path, nodes=1) as groups:
+        for number, group in groups.groups.items():
+            group.configure(1, **archiving(place / f"group-{number}", archive=False))
+        groups.start().create()
+        wait_for_backups_with(8192, 8192)
+        earlier = set(place.rglob("*"))
+        run("shard", "move", groups.addresses()[0], "--slots", "0-9", "--to", 2)
+        wait_for_backups_with(8182, 8202)
+    for file in set(place.glob("group-2/*.backup")) - earlier:
+        file.unlink()
+    assert "slots have moved to group 2" in run("verify", place, code=2)
