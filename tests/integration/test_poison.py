@@ -20,6 +20,7 @@ from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import respraft
 from tests.integration.defects import plant
 from tests.integration.eventually import eventually
+from tests.integration.monitoring.verdicts import wait_for_name
 from tests.support.processes import children_of, has_ended
 
 
@@ -223,8 +224,10 @@ def test_an_internal_error_is_a_metric_and_an_event(start):
         for _ in range(2):
             with pytest.raises(redis.ResponseError, match="internal error"):
                 client.append("defect", "x")
+        wait_for_name(cluster, "internal_error")
         events = [line for line in client.execute_command("RAFT.EVENTS").splitlines() if b"internal" in line]
-    assert len(events) == 1 and b"in the command APPEND (KeyError)" in events[0]
+    assert sum(b"in the command APPEND (KeyError)" in each for each in events) == 1
+    assert len(events) == 2, "the error and its finding"
     assert "respraft_internal_errors_total 2.0" in cluster.http(1, "/metrics")[1]
 
 
