@@ -1,4 +1,4 @@
-"""Deliberate errors in each invariant of `backup/planner.py`, and in the archiver. See `mutations.py`."""
+"""Deliberate errors in each invariant of `backup/planner.py` and `backup/witness.py`. See `mutations.py`."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -9,16 +9,26 @@ from respraft.backup.inspection import Inspection
 from respraft.backup.log_archive import NodeArchive, Segment
 from respraft.backup.log_reader import LogReader
 from respraft.backup.planner import Planner, Step
+from respraft.backup.points import Share
 from respraft.backup.retention import kept_by_count
+from respraft.backup.witness import Witness
 from respraft.server.cluster.archiver import Archiver
+from respraft.server.cluster.backup_witness import BackupWitness
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit
+from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
 
 
 def _mutation(breaks: str, shows: str, function: Callable[..., Any], old: str, new: str) -> Mutation:
     return Mutation(breaks, 500, _edit(function, old, new), shows=shows, kind=RestoreSimulation)
 
+
+def _of_witness(breaks: str, shows: str, function: Callable[..., Any], old: str, new: str) -> Mutation:
+    return Mutation(breaks, 1000, _edit(function, old, new), shows=shows, kind=AccidentSimulation)
+
+
+_HARM: Final = "a mixed history|a foreign file|false green|share a history"
 
 RESTORE_MUTATIONS: Final = (
     # Each listed point can be restored.
@@ -128,5 +138,83 @@ RESTORE_MUTATIONS: Final = (
         Inspection._uncovered,
         "coverage.of_history(each)",
         "[]",
+    ),
+    # One history has the entries of one log.
+    _of_witness(
+        "an entry of another log begins no branch", _HARM, Witness.decide, "self.stamps_in(sight)", "[]"
+    ),
+    _of_witness("a compacted log fits all backups", _HARM, Witness._is_foreign, "*self.memory.entries, ", ""),
+    _of_witness(
+        "members do not follow each other's branch",
+        "different histories",
+        BackupWitness._has_agreed,
+        "in fellows or ()",
+        "in ()",
+    ),
+    _of_witness(
+        "a branch has the backups of the original's groups",
+        "among all groups|is refused",
+        Share.histories,
+        " | self.branches",
+        "",
+    ),
+    # A running original keeps its history.
+    _of_witness(
+        "a clone does not ask", f"original loses|{_HARM}", Witness._may_be_copy, "bool(listed)", "False"
+    ),
+    _of_witness(
+        "the original does not object", "original loses", Witness.decide, "any(each.asks for", "any(False for"
+    ),
+    _of_witness(
+        "a clone ignores the objection",
+        f"original loses|{_HARM}",
+        Witness.decide,
+        "self._strangers(own, log)",
+        "False",
+    ),
+    # Nothing is deleted while the operator owes an answer.
+    _of_witness(
+        "only the clone reports a branch",
+        "does not report",
+        Witness.unanswered.fget,
+        ", *memory.branches",
+        "",
+    ),
+    _of_witness(
+        "a node prunes beside an unanswered branch",
+        "in a conflict",
+        Witness.is_in_conflict.fget,
+        "self.unanswered or ",
+        "",
+    ),
+    _of_witness(
+        "a node prunes while a backup is missing",
+        "in a conflict",
+        Witness.is_in_conflict.fget,
+        " or self.memory.missing",
+        "",
+    ),
+    _of_witness(
+        "a missing mount is not noticed",
+        "false green",
+        Witness.decide,
+        "self._compare_backups(sight)",
+        "pass",
+    ),
+    _of_witness("the answer leaves a backup missing", "never ends green", Witness.accept, ', missing=""', ""),
+    # No false alarms.
+    _of_witness(
+        "a node without its memory takes its marks for a clone's",
+        "a false alarm",
+        Witness._strangers,
+        "unknown - self._inherited",
+        "unknown",
+    ),
+    _of_witness(
+        "a member that is behind begins a branch",
+        "a false alarm",
+        BackupWitness._decide,
+        " and await self._confirmed.catch_up()",
+        "",
     ),
 )

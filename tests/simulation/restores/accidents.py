@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from respraft.config import RaftConfig
+from respraft.config.buckets import SCHEME
 from respraft.config.schema import BackupConfig
 from tests.simulation.chaos import SECOND_US
 from tests.simulation.node import SimulatedNode
@@ -40,7 +41,7 @@ class AccidentSimulation(Course):
         rng = self.rng
         self._ledger = Ledger(self.store)
         self._sites: list[Site] = []
-        self._images: list[list[Image]] = []
+        self._cut_until_us: dict[Cluster, int] = {}
         self._backup = BackupConfig(
             directory=ROOT,
             interval_s=rng.choice((1, 1, 2, 60)),
@@ -49,6 +50,7 @@ class AccidentSimulation(Course):
             archive_interval_ms=rng.choice((150, 250, 600)),
         )
         self._raft = RaftConfig(heartbeat_ms=80, election_timeout_ms=400, **rng.choice(({}, SHORT_LOG)))
+        self._scheme = rng.choice(("", "", SCHEME))
         self._is_rough = rng.random() < 0.3  # Nodes and requests fail by chance, too.
         self._has_faults = self._has_lost_files = False
         self._busy: list[Cluster] = []
@@ -79,6 +81,7 @@ class AccidentSimulation(Course):
         self._check_end()
 
     def _add(self, cluster_id: str, nodes: int, directory: str = ROOT) -> Cluster:
+        directory = self._scheme + directory.removeprefix(SCHEME)
         number, backup = len(self.clusters), replace(self._backup, directory=directory)
         cluster = Cluster(
             *(100 * self.seed + number, self.schedule, self.store, cluster_id, backup),
@@ -164,7 +167,7 @@ class AccidentSimulation(Course):
     def _answer(self) -> None:
         """Mend the mounts, and answer once on each site."""
         self.say("ACT faults stop")
-        self._has_faults, self._busy = False, []
+        self._has_faults, self._busy, self._cut_until_us = False, [], {}
         for cluster in self._live():
             cluster.network.heal_all()
             for machine in cluster.machines.values():
@@ -215,7 +218,8 @@ class AccidentSimulation(Course):
         self._wait(check)
 
     def _before(self, kind: str, path: str) -> None:
-        if self._has_faults and self.rng.random() < 0.005:
+        is_cut_off = self.schedule.now_us < self._cut_until_us.get(self.store.user.cluster, 0)
+        if is_cut_off or (self._has_faults and self.rng.random() < 0.005):
             raise OSError(errno.EIO, "no answer")
         if kind in ("PUT", "DELETE") and path in self.store.files:
             self._ledger.check_change(kind, path)
@@ -338,6 +342,13 @@ class AccidentSimulation(Course):
         self.say(f"ACT {site[0].name}: a snapshot")
         return [Image(cluster, nodes[cluster]) for cluster in site]
 
+    def _go_on(self, site: Site, nodes: list[SimulatedNode]) -> None:
+        """Let a snapshot grow old."""
+        self._start(nodes)
+        self._idle()
+        if self.rng.random() < 0.3:
+            self.rng.choice((self._crash, self._reboot, self._expire, self._delete, self._unmount))(site)
+
     def _start_from(self, images: list[Image], *, in_place: bool = False) -> None:
         site = []
         for image in images:
@@ -354,11 +365,21 @@ class AccidentSimulation(Course):
         nodes, how = _nodes(site), self.rng.choice(("live", "live", "stopped", "early"))
         images = self._snapshot(site, stopped=how != "live")
         if how != "early":  # An early clone starts before the original.
-            self._start(nodes)
-            self._idle()
+            self._go_on(site, nodes)
+        kept = []
+        if (
+            how != "early"
+            and not (self._is_rough or site[0].allowed or self._cut_until_us)
+            and self.rng.random() < 0.4
+        ):
+            self._let_nodes_look(site)
+            kept = list(map(history_in_status, site))
         self._did(f"{how} clones", site)
         self.counts["clones of copies"] += site[0].parent is not None
         self._start_from(images)
+        if kept:
+            self._wait(self._has_parted)
+            assert kept == list(map(history_in_status, site)), "a running original loses its history"
         if how == "early":
             self._idle()
             self._start(nodes)
@@ -366,8 +387,7 @@ class AccidentSimulation(Course):
     def _roll_back(self, site: Site) -> None:
         nodes = _nodes(site)
         images = self._snapshot(site, stopped=self.rng.random() < 0.5)
-        self._start(nodes)
-        self._idle()
+        self._go_on(site, nodes)
         self._stop(nodes, cleanly=self.rng.random() < 0.5)
         self._sites.remove(site)
         self._ledger.ended += site
@@ -375,6 +395,9 @@ class AccidentSimulation(Course):
         self._start_from(images, in_place=self.rng.random() < 0.5)
 
     def _unmount(self, site: Site) -> None:
+        if self._scheme:
+            self._cut_off(site)
+            return
         self._let_nodes_look(site)
         nodes, at_boot = self._some_nodes(site), self.rng.random() < 0.5
         machines = [node.world.machines[node.id] for node in nodes]
@@ -392,6 +415,11 @@ class AccidentSimulation(Course):
             self.say("ACT the mounts return")
             for machine in machines:
                 machine.has_mount = True
+
+    def _cut_off(self, site: Site) -> None:
+        """The bucket does not answer this site for a while."""
+        self._did("outages of the bucket", site)
+        self._cut_until_us |= dict.fromkeys(site, self.schedule.now_us + self.rng.randrange(4 * SECOND_US))
 
     def _delete(self, site: Site) -> None:
         """Delete all files of a kind, the newest ones, or any."""

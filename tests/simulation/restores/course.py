@@ -31,6 +31,7 @@ SIZES: Final[sizes.Table] = {
     "server.cluster.archiver.CLOCK_ENTRIES_MAX": (3, 32),
     "server.cluster.backup_schedule.TICK_S RETRY_S RETRY_S_MAX SETTLED_S": ((0.15, 0.2, 0.4, 0.3),),
     "server.cluster.backup_schedule.LOOK_S": (0.7, 3.0),
+    "server.cluster.backup_witness.BUCKET_S": (0.45,),
     "server.cluster.backup_witness.DIRECTORY_S OBJECTION_S AGREE_S TURN_S": ((0.3, 0.5, 0.4, 0.15),),
 }
 """The times are short, so that a few seconds have several backups and quiet times."""

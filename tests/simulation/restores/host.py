@@ -12,6 +12,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from respraft.backup.points import Point, point_of
+from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
 from respraft.server.cluster import backup_witness
@@ -191,7 +192,9 @@ class SimulatedHost(Host):
 
     def place(self, name: str) -> MemoryPlace:
         store = self.cluster.store
-        return MemoryPlace(Mount(self._machine, store, lambda: setattr(store, "user", self)), name)
+        return MemoryPlace(
+            Mount(self._machine, store, lambda: setattr(store, "user", self)), name.removeprefix(SCHEME)
+        )
 
     def outside(self, name: str) -> Any:
         return self

@@ -6,6 +6,7 @@ import pytest
 
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_restores import RESTORE_MUTATIONS
+from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
 from tests.simulation.simulation import TICKS, run_seed
 
@@ -19,6 +20,15 @@ def test_each_listed_point_is_restored() -> None:
     ran = sum([result.restores for result in results], Counter[str]())
     assert ran.keys() >= {"restores", "advised points", "deletions", "presumed quiet", "restored clusters"}
     assert run_seed(0, kind=RestoreSimulation).trace_digest == results[0].trace_digest
+
+
+def test_green_means_safe_after_accidents() -> None:
+    results = [run_seed(seed, kind=AccidentSimulation) for seed in range(8)]
+    for result in results:
+        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
+    ran = sum([result.restores for result in results], Counter[str]())
+    assert ran.keys() >= {"branches", "answers", "green restores"}
+    assert run_seed(0, kind=AccidentSimulation).trace_digest == results[0].trace_digest
 
 
 @pytest.mark.slow
