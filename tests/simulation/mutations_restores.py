@@ -24,8 +24,11 @@ def _mutation(breaks: str, shows: str, function: Callable[..., Any], old: str, n
     return Mutation(breaks, 500, _edit(function, old, new), shows=shows, kind=RestoreSimulation)
 
 
-def _of_witness(breaks: str, shows: str, function: Callable[..., Any], old: str, new: str) -> Mutation:
-    return Mutation(breaks, 1000, _edit(function, old, new), shows=shows, kind=AccidentSimulation)
+def _of_witness(
+    breaks: str, shows: str, function: Callable[..., Any], old: str, new: str, **focus: Any
+) -> Mutation:
+    kind = type("Focused", (AccidentSimulation,), focus)
+    return Mutation(breaks, 1000, _edit(function, old, new), shows=shows, kind=kind)
 
 
 _HARM: Final = "a mixed history|a foreign file|false green|share a history"
@@ -143,7 +146,16 @@ RESTORE_MUTATIONS: Final = (
     _of_witness(
         "an entry of another log begins no branch", _HARM, Witness.decide, "self.stamps_in(sight)", "[]"
     ),
-    _of_witness("a compacted log fits all backups", _HARM, Witness._is_foreign, "*self.memory.entries, ", ""),
+    _of_witness(
+        "a compacted log fits all backups",
+        _HARM,
+        Witness._is_foreign,
+        "*self.memory.entries, ",
+        "",
+        only="_roll_back",
+        busy_share=1,
+        sharded_share=0,
+    ),
     _of_witness(
         "members do not follow each other's branch",
         "different histories",
@@ -157,13 +169,22 @@ RESTORE_MUTATIONS: Final = (
         Share.histories,
         " | self.branches",
         "",
+        only="_clone",
+        sharded_share=1,
     ),
     # A running original keeps its history.
     _of_witness(
         "a clone does not ask", f"original loses|{_HARM}", Witness._may_be_copy, "bool(listed)", "False"
     ),
     _of_witness(
-        "the original does not object", "original loses", Witness.decide, "any(each.asks for", "any(False for"
+        "the original does not object",
+        "original loses",
+        Witness.decide,
+        "any(each.asks for",
+        "any(False for",
+        only="_clone",
+        busy_share=0,
+        sharded_share=0,
     ),
     _of_witness(
         "a clone ignores the objection",
@@ -193,6 +214,8 @@ RESTORE_MUTATIONS: Final = (
         Witness.is_in_conflict.fget,
         " or self.memory.missing",
         "",
+        only="_delete",
+        sharded_share=0,
     ),
     _of_witness(
         "a missing mount is not noticed",
@@ -210,7 +233,7 @@ RESTORE_MUTATIONS: Final = (
         "unknown - self._inherited",
         "unknown",
     ),
-    _of_witness(
+    _mutation(
         "a member that is behind begins a branch",
         "a false alarm",
         BackupWitness._decide,

@@ -36,6 +36,10 @@ SHORT_LOG: Final = {"compact_entries": 2, "keep_entries": 0, "keep_bytes": 0}
 
 class AccidentSimulation(Course):
     option = "accidents"
+    sharded_share = 0.25
+    busy_share = 0.6
+    only = ""
+    """The method of the only act. Mutations that seldom show set these."""
 
     def _prepare(self) -> None:
         rng = self.rng
@@ -63,7 +67,8 @@ class AccidentSimulation(Course):
         harmless += [self._replace_disk]
         accidents = [*[self._clone] * 3, *[self._roll_back] * 2, *[self._unmount] * 2, self._delete]
         acts = rng.choice((harmless, accidents, harmless + accidents, harmless + accidents))
-        if rng.random() < 0.25:
+        acts = [getattr(self, self.only)] if self.only else acts
+        if rng.random() < self.sharded_share:
             site = self._create_groups(rng.choice((*[(1, 1)] * 4, (1, 3), (3, 1))))
         else:
             site = [self._add("a", rng.choice((1, 1, 3)))]
@@ -111,7 +116,7 @@ class AccidentSimulation(Course):
 
     def _idle(self) -> None:
         """Let some time pass, in which some clusters get writes."""
-        self._busy = [each for each in self._live() if self.rng.random() < 0.6]
+        self._busy = [each for each in self._live() if self.rng.random() < self.busy_share]
         self._pass_ms(self.rng.random() * self.rng.choice((100, 1200, 2500)))
 
     def _wait(self, condition: Callable[[], None], most_ms: float = HEAL_MS) -> None:
@@ -143,7 +148,8 @@ class AccidentSimulation(Course):
             if not any(findings(site)):
                 tools = Tools(self.store)
                 why = tools.wrong_restore(site)
-                assert not why or tools.verify(), f"false green: {why}"
+                own = history_in_status(site[0]) if len(site) == 1 else ""  # Another one excuses nothing.
+                assert not why or tools.verify(own), f"false green: {why}"
                 self.counts["caught by verify" if why else "green restores"] += 1
 
         for site in self._sites:

@@ -255,7 +255,11 @@ class Audit:
 
     def _check_verify(self) -> None:
         inspection = Inspection(self._reader(), self)
-        inspection.check()
+        inspection.verify(lambda point: point.replay(self._load))
+        for name, cluster in () if inspection.problems else self._clusters.items():
+            if self._of(cluster):
+                refusal = self.restore(Target(history=name, group=cluster.group)).refusal
+                assert not refusal, f"verify passes, but a restore is refused: {refusal}"
         named = {(str(each.file), each.kind) for each in inspection.problems if each.file}
         right = {(f.path, "unreadable" if f.path in self._store.cold else "damaged") for f in self._bad}
         assert named == right, f"verify is wrong about {sorted(named ^ right)}"

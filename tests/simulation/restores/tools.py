@@ -55,10 +55,10 @@ class Tools:
     def warn(self, line: str) -> None:
         """Do nothing: a warning changes no exit code."""
 
-    def verify(self) -> list[str]:
+    def verify(self, history: str = "") -> list[str]:
         """Return the problems."""
         inspection = Inspection(Reader(self._store.root, at_once=1), self)
-        inspection.verify(lambda point: point.replay(loaded))
+        inspection.verify(lambda point: point.replay(loaded), history)
         return [each.reason for each in inspection.problems]
 
     def wrong_restore(self, site: Site) -> str:
