@@ -205,6 +205,8 @@ class RestoreSimulation(Course):
         ]
         for path in [each.path for each in rng.choice(([one], copies))]:
             self.say(f"{how}: {path}")
+            if store is self.store and how != "cold" and self.files[path].is_backup:
+                next(each for each in self.clusters if each.history == one.history).allowed.add("missing")
             if how == "lost":
                 store.remove(path)
             elif how == "damaged":
