@@ -422,7 +422,7 @@ def test_a_gap_is_reported_and_ended_by_a_backup(tmp_path):
                 client.save()
             link(place, tmp_path / "mount")
             wait_until_archived(cluster, place)
-            assert len(spans(place)) == count == 1 + cluster.log_text(1).count("has a gap")
+            assert len(spans(place)) == count == 1 + cluster.log_text(1).count("has a gap after")
         eventually(lambda: document("status", address(cluster, 1))["restorable_age_ms"] < 10_000)
         assert "a gap" in run("backups", place)
         run("restore", place, "--dir", tmp_path / "new")
