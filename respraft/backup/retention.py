@@ -107,10 +107,7 @@ class OwnBackups:
                 points[name] = None
         self._points, self._unread = points, unread
         own = [Saved(self._directory / n, p) for n, p in points.items() if p and p.history == self.history]
-        cut = len(f"{self._prefix}2026-05-01T03-00-00Z")
-        self.is_shared = bool(own) and any(
-            self._is_foreign(each) for each in names if each[:cut] > own[0].file.name[:cut]
-        )
+        self.is_shared = bool(own and self.foreign_after(own[0], names))
         if self.is_shared and self._suffix == SUFFIX:
             self._suffix = f".{self.history}{SUFFIX}"
         earlier = [self.latest] if self.latest else noted().values()
@@ -141,6 +138,11 @@ class OwnBackups:
         oldest = oldest_needed([*staying, *[None for _ in self._unread]])
         refusals = [*refused.values(), _delete(self._archive.outdated(oldest), progress)]
         return warnings + list(filter(None, refusals[:1]))
+
+    def foreign_after(self, own: Saved, names: Collection[str]) -> list[str]:
+        """Return the later backups of other histories that have the names of this cluster and node."""
+        cut = len(f"{self._prefix}2026-05-01T03-00-00Z")
+        return sorted(each for each in names if each[:cut] > own.file.name[:cut] and self._is_foreign(each))
 
     def _is_foreign(self, name: str) -> bool:
         if self.may_have(name):

@@ -15,7 +15,7 @@ Invariants, which `python -m tests.simulation --restores` checks:
 4. **Nothing is deleted while the operator owes an answer**: for a branch on both sides, since neither can
    prove that it is the original, or for a newest backup that is out of sight.
 
-No clocks of two hosts are compared. `server/cluster/backup_witness.py` does the I/O.
+No clock decides about a branch. `server/cluster/backup_witness.py` does the I/O.
 """
 
 import re
@@ -94,6 +94,10 @@ class Memory(msgspec.Struct, frozen=True, omit_defaults=True):
     """The name of a newest backup that has gone out of sight."""
     branches: tuple[str, ...] = ()
     """Those that have a mark in the directory."""
+    namesakes: tuple[str, ...] = ()
+    """Each `Sight.namesake` so far."""
+    successor: str = ""
+    """One that has appeared while this node was down. So these disks are from before a restore."""
     accepted: tuple[str, ...] = ()
 
 
@@ -108,6 +112,10 @@ class Sight(NamedTuple):
     """The last entry in each node's archive of this history."""
     may_have_expired: bool = False
     """The remembered backup is so old that a lifecycle rule may have deleted it."""
+    namesake: str = ""
+    """A history of another origin, with a later backup of a node with the same names and address."""
+    began_empty: bool = False
+    """That one is of an empty start that nobody has accepted. The return of the disks undoes it."""
 
     @property
     def marks(self) -> list[Mark]:
@@ -145,6 +153,7 @@ class Witness:
         self.evidence = ""
         """Why it has decided on a branch."""
         self._node_id = node_id
+        self._was_down = bool(memory.backup)  # It has used this directory, and not looked since.
         self._home = home
         self._patience_s = patience_s
         self._inherited: set[Mark] | None = None  # Unknown at the first sight, but harmless.
@@ -157,7 +166,9 @@ class Witness:
     def unanswered(self) -> list[str]:
         """The branches that the operator has not accepted, its own one included."""
         memory = self.memory
-        return sorted({memory.history, *memory.branches} - {memory.trunk, *memory.accepted})
+        return sorted(
+            {memory.history, memory.successor, *memory.branches} - {"", memory.trunk, *memory.accepted}
+        )
 
     @property
     def is_in_conflict(self) -> bool:
@@ -214,6 +225,7 @@ class Witness:
         if branches and not (has_guide or self.memory.marks or self.memory.branchings or sight.backups):
             return self._branch("has several branches of this cluster, and no member knows which is its own")
         self._compare_backups(sight)
+        self._note_namesake(sight)
         if self.mark in own:
             return Act.MARK if any(each.asks for each in set(own) - self._answered) else Act.WRITE
         if self.mark is not None:  # It has expired, or this is another directory.
@@ -280,6 +292,15 @@ class Witness:
         """The lock of the data directory proves that an earlier process in the same home has ended."""
         last = [each for each in self.memory.marks if not each.asks][-1:]
         return bool(listed) and (self.memory.home not in ("", self._home) or listed[-1] not in last)
+
+    def _note_namesake(self, sight: Sight) -> None:
+        """One that appears while this node runs is on another host, as with loopback addresses."""
+        memory, name = self.memory, sight.namesake
+        if name and name not in memory.namesakes:
+            successor = name if self._was_down and not sight.began_empty else memory.successor
+            namesakes = (*memory.namesakes, name)[-REMEMBERED_MAX:]
+            self.memory = replace(memory, namesakes=namesakes, successor=successor)
+        self._was_down = False
 
     def _compare_backups(self, sight: Sight) -> None:
         """Only the newest backup counts, because a lifecycle rule deletes the older ones."""

@@ -60,9 +60,9 @@ def _branches(nodes: Sequence[NodeView]) -> Iterator[Finding]:
         )
     elif branches:
         cause = (
-            "Another cluster with the same past saves in backup.directory, as history "
-            f"{' and '.join(branches)}, so one is a clone of the other."
-            + (f" This one saves history {own}." if own else "")
+            "Another cluster with the same past has saved in backup.directory, as history "
+            f"{' and '.join(branches)}. So one is a clone of the other, or these disks are from before a "
+            "restore." + (f" This one saves history {own}." if own else "")
         )
     else:
         if own and any(each.accepted for each in saving):

@@ -15,14 +15,17 @@ from typing import Any, Final
 
 import msgspec
 
-from respraft.backup.catalog import Label
+from respraft.backup.archive import BadBackup
+from respraft.backup.catalog import Label, Saved
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.places import Place
 from respraft.backup.points import Stamp, history_of
+from respraft.backup.reader import manifest_of
 from respraft.backup.retention import OwnBackups
 from respraft.backup.witness import Act, Mark, Memory, OwnLog, Sight, Witness
 from respraft.config.buckets import is_in_bucket
 from respraft.node.node import ConsensusNode
+from respraft.server.belonging.empty_start import note_name
 from respraft.server.cluster.archiver import CHECK_S, Confirmed
 from respraft.server.cluster.backup_host import Host
 from respraft.server.stats.node_view import BackupStatus
@@ -287,7 +290,20 @@ class BackupWitness:
             with suppress(PermissionError):  # Another node may run as another user.
                 ends.append(archive.end())
         self._thorough_s = now_s
-        return Sight(now_s, names, backups, ends, self._may_have_expired())
+        namesake = self._namesake(names, backups)
+        return Sight(
+            now_s, names, backups, ends, self._may_have_expired(), namesake, note_name(namesake) in names
+        )
+
+    def _namesake(self, names: set[str], backups: list[Saved]) -> str:
+        for name in self.own.foreign_after(backups[-1], names)[-1:] if backups else ():
+            with suppress(BadBackup):
+                manifest = manifest_of(self._directory / name)
+                if (point := manifest.point) is None or manifest.peer != self._node.config.announced[0]:
+                    break
+                if self._deciding.memory.trunk not in (point.trunk, point.history):
+                    return point.history
+        return ""
 
     def _may_have_expired(self) -> bool:
         """Tell whether the node has made no backup for a day too long. A bucket has no mount to miss."""

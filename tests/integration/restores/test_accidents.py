@@ -211,6 +211,26 @@ def test_the_same_command_answers_an_empty_start(tmp_path):
     assert not any(place.glob("started-empty-*"))
 
 
+@pytest.mark.parametrize("is_restored", [True, False], ids=["a restore", "an empty start"])
+def test_the_return_of_old_disks_is_a_rollback_unless_it_undoes_an_empty_start(tmp_path, is_restored):
+    place = tmp_path / "saved"
+    with Cluster(tmp_path, nodes=1, settings=archiving(place)).start() as cluster:
+        wait_for(cluster, "restorable")
+        history = save(cluster, place, "a")
+        cluster.stop(1)
+        old = copy_disks(cluster, tmp_path / "old")
+        cluster.wipe(1)
+        if is_restored:
+            run("restore", place, "--config", config(cluster, 1))
+        save(cluster.start(), place, "b")
+        cluster.stop(1)
+        put_disks(cluster, old)
+        assert save(cluster.start(), place, "c") == history
+        assert ("backups_branched" in names(cluster)) == is_restored
+        if is_restored:
+            answer(cluster)
+
+
 @pytest.mark.requires_tool("rclone")
 def test_an_upgrade_and_moves_of_the_host_and_of_the_backups_raise_no_alarm(tmp_path):
     place, moved, bucket = tmp_path / "saved", tmp_path / "moved", f"{BUCKET}/saved"
