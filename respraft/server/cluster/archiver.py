@@ -5,7 +5,8 @@ log is the only queue: compaction keeps the entries that are not archived yet, w
 are lost to the archive. That is a *gap*, and `backup_schedule.py` ends it with a backup.
 
 Without new entries, a node writes proofs (`backup/log_archive.py`): one each interval until the archive is
-*quiet*, then one each `IDLE_MS`, and one when it stops. It makes no request between them.
+*quiet*, then one each `IDLE_MS`, and one when it stops. It leaves the archive in a bucket alone
+between them. In a directory, where that is free, it keeps looking whether its last entries are there.
 
 While a key has a TTL, an idle leader logs the time (`replica/wall_offset.py`). These *clock entries* are no
 writes, so a proof may pass them. They wait for the next write, or for a proof that is `QUIET_MS` later.
@@ -20,6 +21,7 @@ from typing import Any, Final
 from respraft.backup.catalog import Span, segment_of, spans_of
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, QUIET_MS, NodeArchive, Segment
 from respraft.backup.points import Point, Stamp
+from respraft.config.buckets import is_in_bucket
 from respraft.config.outside import OutsidePath
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Entry, Index
@@ -188,7 +190,7 @@ class Archiver:
             try:
                 if not await self._permits():
                     return
-                if self.failure or self._checked_s is None:
+                if self.failure or self._checked_s is None or await self._has_lost_quiet_end(files):
                     await self._check(files)
                 await self._confirmed.renew()  # Also if no proof is due: at a stop, the quorum may be gone.
                 if self._is_due(may_rest=not is_last and not self.failure):
@@ -196,6 +198,11 @@ class Archiver:
                 self._note("")
             except OSError as error:
                 self._note(error.strerror or str(error))
+
+    async def _has_lost_quiet_end(self, files: NodeArchive) -> bool:
+        if self.span is None or not self.span.is_quiet or is_in_bucket(self._node.config.backup.directory):
+            return False
+        return await self._outside.call(files.has_lost_its_end)
 
     def _is_due(self, *, may_rest: bool) -> bool:
         """Tell whether there is a segment to write."""

@@ -65,7 +65,7 @@ def world():
     ("nodes", "options"), [(3, ()), (1, (b"EX", b"86400"))], ids=["three nodes", "a TTL"]
 )
 def test_a_quiet_node_writes_once_a_minute_and_is_never_late(world, nodes, options):
-    world.start(nodes)
+    world.start(nodes, directory=f"s3://{ROOT}")
     world.write(*options)
     assert world.wait(25)["PUT"] >= 10 * nodes
     assert not world.wait(50)
@@ -90,6 +90,16 @@ def test_writes_arrive_each_interval_and_the_first_after_a_quiet_time_within_two
         requests += world.wait(interval_ms / 10_000)
         assert world.status().age_ms < world.status().age_ms_max
     assert requests["PUT"] == 2
+
+
+def test_a_quiet_node_soon_writes_a_lost_end_again_in_a_directory(world):
+    world.start()
+    earlier = dict(world.store.files)
+    world.write()
+    world.wait(30)
+    world.store.files = earlier
+    world.wait(5)
+    assert world.end().last.entry == max(world.cluster.log.states)
 
 
 def test_free_memory_is_released_after_each_backup_and_not_in_between(world):
