@@ -154,6 +154,7 @@ RESTORE_MUTATIONS: Final = (
         "",
         only="_roll_back",
         busy_share=1,
+        blind_share=1,
         sharded_share=0,
     ),
     _of_witness(
@@ -184,6 +185,7 @@ RESTORE_MUTATIONS: Final = (
         "any(False for",
         only="_clone",
         busy_share=0,
+        intervals_s=(60,),
         sharded_share=0,
     ),
     _of_witness(

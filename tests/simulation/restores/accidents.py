@@ -38,6 +38,9 @@ class AccidentSimulation(Course):
     option = "accidents"
     sharded_share = 0.25
     busy_share = 0.6
+    blind_share = 0.25
+    """Of the clones and rollbacks that start without the store."""
+    intervals_s: tuple[int, ...] = (1, 1, 2, 60)
     only = ""
     """The method of the only act. Mutations that seldom show set these."""
 
@@ -48,7 +51,7 @@ class AccidentSimulation(Course):
         self._cut_until_us: dict[Cluster, int] = {}
         self._backup = BackupConfig(
             directory=ROOT,
-            interval_s=rng.choice((1, 1, 2, 60)),
+            interval_s=rng.choice(self.intervals_s),
             keep=rng.choice((1, 2, 2, 3)),
             archive=rng.random() < 0.6,
             archive_interval_ms=rng.choice((150, 250, 600)),
@@ -355,7 +358,7 @@ class AccidentSimulation(Course):
         if self.rng.random() < 0.3:
             self.rng.choice((self._crash, self._reboot, self._expire, self._delete, self._unmount))(site)
 
-    def _start_from(self, images: list[Image], *, in_place: bool = False) -> None:
+    def _start_from(self, images: list[Image], *, in_place: bool = False, may_be_blind: bool = True) -> None:
         site = []
         for image in images:
             old = image.source
@@ -364,6 +367,15 @@ class AccidentSimulation(Course):
             new.boot()
         self._begin(site)
         self._allow("history", "unanswered", "missing")
+        if not may_be_blind or self.rng.random() >= self.blind_share:
+            return
+        if self._scheme:
+            self._cut_off(site)
+        elif all(each.knew_backups for each in images):
+            self._did("boots without the mount", site)
+            self._has_lost_files = True
+            for node in _nodes(site):
+                node.world.machines[node.id].has_mount = False
 
     def _clone(self, site: Site) -> None:
         if len(self._sites) >= SITES_MAX:
@@ -382,7 +394,7 @@ class AccidentSimulation(Course):
             kept = list(map(history_in_status, site))
         self._did(f"{how} clones", site)
         self.counts["clones of copies"] += site[0].parent is not None
-        self._start_from(images)
+        self._start_from(images, may_be_blind=not kept)
         if kept:
             self._wait(self._has_parted)
             assert kept == list(map(history_in_status, site)), "a running original loses its history"

@@ -9,7 +9,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from respraft.backup import log_archive
+from respraft.backup import log_archive, planner
 from respraft.backup.archive import Backup, BadBackup
 from respraft.backup.inspection import Inspection
 from respraft.backup.logged_commands import Query, find
@@ -98,7 +98,7 @@ class Audit:
 
     def _lacks_verdict(self, refusal: str) -> bool:
         """Tell whether the sound files end between a long entry and its verdict. No name shows that."""
-        for cluster in [each for each in self._clusters.values() if "verdict" in refusal or self._hidden]:
+        for cluster in [each for each in self._clusters.values() if "outcome" in refusal or self._hidden]:
             sound, is_open = archived(self._sound(cluster)), False
             for index, entry in cluster.log.entries.items():
                 if is_open and index not in sound:
@@ -270,11 +270,24 @@ class Audit:
             if self._bad or not backups or not segments:
                 continue
             holes = set(range(min(backups).last + 1, max(files).last + 1)) - archived(files)
-            assert holes or not missing, f"verify fails a sound history: {missing}"
+            wrong = [each for each in missing if not self._is_lacking(cluster, each)]
+            assert holes or not wrong, f"verify fails a sound history: {wrong}"
             for hole in holes if not missing else ():
                 before = {f.node_id for f in backups if f.last < hole and f.last > cluster.sharded_index}
                 after = {f.node_id for f in segments if f.last > f.after >= hole}
                 assert not before & after, f"verify misses that entry {hole} of {name} is lost"
+
+    def _is_lacking(self, cluster: Cluster, reason: str) -> bool:
+        """Tell whether `verify` is right about a problem that is no hole between two files."""
+
+        def end_ms(group: Cluster) -> int:
+            last = max(self._of(group))
+            return last.until_ms + group.log.states[last.last].offset_ms
+
+        if "Another one is saved until" in reason:
+            return max(map(end_ms, self._clusters.values())) - end_ms(cluster) > planner.PRESUMED_MS
+        has_lost = any(cluster.history in path and path.endswith(".backup") for path in self._store.lost)
+        return has_lost and ("backup.keep promises" in reason or "lacks its end" in reason)
 
 
 @contextmanager

@@ -25,6 +25,7 @@ class Image:
         self._volumes = [
             _Volume(node, _copy_of(node), cluster.machines[node.id].memory.copy()) for node in nodes
         ]
+        self.knew_backups = all(b'.backup"' in each.memory.files.get("memory", b"") for each in self._volumes)
 
     def put_on(self, new: Cluster, *, in_place: bool) -> None:
         """Give the volumes to a cluster that has not started. `in_place`: on the same machines."""

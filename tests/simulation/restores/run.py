@@ -124,7 +124,7 @@ class RestoreSimulation(Course):
         self._has_faults = False
         self.store.cold.clear()
         for path in list(self.store.damaged):  # As an operator does whom `verify` has told.
-            self.store.remove(path)
+            self.store.lose(path)
         for cluster in self._live:
             cluster.stop_faults()
         for cluster in self._live:
@@ -208,7 +208,7 @@ class RestoreSimulation(Course):
             if store is self.store and how != "cold" and self.files[path].is_backup:
                 next(each for each in self.clusters if each.history == one.history).allowed.add("missing")
             if how == "lost":
-                store.remove(path)
+                store.lose(path)
             elif how == "damaged":
                 store.damage(path, at_end=rng.random() < 0.5)
             else:

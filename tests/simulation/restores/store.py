@@ -21,6 +21,8 @@ class Store:
         """Files that are listed, but cannot be read now."""
         self.damaged: dict[str, bool] = {}
         """For each, whether its manifest shows that."""
+        self.lost: set[str] = set()
+        """Files that no node has deleted."""
         self.before: Callable[[str, str], None] = lambda _kind, _path: None
         self.after: Callable[[str, str], None] = lambda _kind, _path: None
         """These get each request, and each change that has taken effect. They may raise OSError."""
@@ -37,10 +39,15 @@ class Store:
         """Return the same files in a store whose requests do not fail."""
         other = Store()
         other.files, other.cold, other.damaged = dict(self.files), set(self.cold), dict(self.damaged)
+        other.lost = set(self.lost)
         return other
 
     def is_sound(self, path: str) -> bool:
         return path in self.files and path not in self.cold and path not in self.damaged
+
+    def lose(self, path: str) -> None:
+        self.remove(path)
+        self.lost.add(path)
 
     def remove(self, path: str) -> None:
         self.files.pop(path, None)
