@@ -185,6 +185,8 @@ class History:
     """The `other_groups` of all its backups."""
     peers: set[str] = field(default_factory=set)
     """The peer addresses of the nodes that have saved them."""
+    writers: dict[int, str] = field(default_factory=dict)
+    """The last of these for each node. A clone may have continued what its original began."""
     cuts: dict[Stamp, str] = field(default_factory=dict)
     """The entries that a replay did not get past, and why."""
     logged: list[Span] = field(default_factory=list)
@@ -194,6 +196,10 @@ class History:
     def spans(self) -> list[Span]:
         """Those that can be restored."""
         return [span for span in self.logged if span.backups]
+
+    @property
+    def last_peers(self) -> set[str]:
+        return set(self.writers.values())
 
     def join(self, segments: Iterable[Segment]) -> None:
         """Work out the spans from sorted segments. Those that are left out leave gaps."""
@@ -278,6 +284,7 @@ class Catalog:
             history.group = point.share.group if point.share else history.group
             history.others |= other_groups(point)
             history.peers |= {manifest.peer} - {""}
+            history.writers |= {manifest.node_id: manifest.peer} if manifest.peer else {}
 
     def _infer_groups(self) -> None:
         """Number the histories that have no backup with a map, such as that of an emptied group."""

@@ -242,7 +242,7 @@ class Planner:
             return False
         older, newer = sorted((sibling, covering), key=lambda each: each.backups[0].point.until_ms)
         overlap = older.logged[-1].until_ms > newer.backups[0].point.until_ms
-        return overlap or sibling.peers.isdisjoint(covering.peers)
+        return overlap or sibling.last_peers.isdisjoint(covering.last_peers)
 
     def _may_cover(self, history: History) -> bool:
         """Tell whether a history has the point, or would have it if all its files were sound."""
@@ -461,8 +461,11 @@ class Planner:
 
     def _with_its_end(self, history: History) -> str:
         end = f"until {self._text(history.logged[-1].last_unix_ms)}" if history.logged else "unusable now"
-        is_twin = history.peers and self._catalog.siblings(history)
-        nodes = f", saved by {' '.join(sorted(history.peers))}" if is_twin else ""
+        is_twin = history.peers and (
+            self._catalog.siblings(history)
+            or any(each.peers.isdisjoint(history.peers) for each in self._choices)
+        )
+        nodes = f", last saved by {' '.join(sorted(history.last_peers))}" if is_twin else ""
         return f"{history.name} ({end}{nodes})"
 
     def _text(self, unix_ms: int) -> str:

@@ -17,6 +17,7 @@ from respraft.backup.parallel import Requests
 from respraft.backup.places import Place
 from respraft.backup.planner import Plan, Planner, Uncovered, part_to_list
 from respraft.backup.points import Stamp, time_text
+from respraft.backup.witness import Mark
 
 REQUESTS_AT_ONCE: Final = 64
 LISTINGS_AT_ONCE: Final = 8
@@ -51,6 +52,16 @@ class Reader:
             name: LogReader(name, [each for _, each in archives if each.history == name], requests, listings)
             for name in self.catalog.histories
         }
+        self._read_marks()
+
+    def _read_marks(self) -> None:
+        """Learn who has archived last in each branch. That node may not have made a backup yet."""
+        marks = {mark: file for file in self.files if (mark := Mark.named(file.name)) and not mark.asks}
+        for mark in {(each.history, each.node_id): each for each in sorted(marks)}.values():
+            history = self.catalog.histories.get(mark.history)
+            if history is not None and history.is_archived and self.catalog.siblings(history):
+                with suppress(OSError):
+                    history.writers[mark.node_id] = marks[mark].read_bytes().decode(errors="replace").strip()
 
     def again(self) -> "Reader":
         """Return a reader of what the place has now."""

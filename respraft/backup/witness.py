@@ -44,7 +44,7 @@ _MARK: Final = re.compile(
 
 
 class Mark(NamedTuple):
-    """A file whose name says it all, so that it also works in a cold storage class."""
+    """A file with the node's peer address. Nodes go by its name, which cold storage does not hide."""
 
     serial: int
     """Above that of each earlier mark of the node."""

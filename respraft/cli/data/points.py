@@ -120,7 +120,7 @@ def list_points(arguments: argparse.Namespace) -> int:
         for history in histories:
             print_history(history)
             if catalog.siblings(history):
-                say(f"  saved by the nodes with the peer addresses {', '.join(sorted(history.peers))}")
+                say(f"  last saved by the peer addresses {', '.join(sorted(history.last_peers))}")
         for period in periods:
             say("All groups, with history {history}: {from} to {until}".format_map(period))
         for file, manifest in catalog.single:
@@ -155,7 +155,7 @@ def document_of(history: History) -> dict[str, object]:
         "cluster_id": history.cluster_id,
         "group": group,
         "branch_of": history.trunk or None,
-        "peers": sorted(history.peers),
+        "peers": sorted(history.last_peers),
         "spans": spans,
     }
 

@@ -49,8 +49,6 @@ EXPIRY_S: Final = 86_400
 REPORTED_MAX: Final = 32
 """Of the branches in a report."""
 
-_MARK_TEXT: Final = b"A node of respraft saves its backups here. See docs/backup.md.\n"
-
 _log: Final = logging.getLogger("respraft.backup")
 
 
@@ -316,7 +314,8 @@ class BackupWitness:
         witness, stamp = self._deciding, max(least, self._stamp(self._log.last_index))
         mark = witness.new_mark(sight, stamp, self._host.nonce(), asks=self._act is Act.ASK)
         await self._store()
-        await self._outside.call(partial((self._directory / mark.name).write_bytes, _MARK_TEXT))
+        content = f"{self._node.config.announced[0]}\n".encode()
+        await self._outside.call(partial((self._directory / mark.name).write_bytes, content))
         witness.wrote(mark, sight, self._clock())
 
     def _tidy(self, present: Mark, outdated: list[Mark]) -> None:

@@ -31,7 +31,7 @@ class Node:
         self.own = OwnBackups(place, cluster_id, node_id, history_of(origin), **options)
         self.archive = NodeArchive(place, self.own.history, node_id)
 
-    def save(self, index, year=2026, config=None, **more):
+    def save(self, index, year=2026, peer="", config=None, **more):
         """Index 0: as 0.4.0 does. Without `config`: as 0.6.0 does."""
         point = Point(self.own.history, stamp(index), 1000 * index + 1, 0, **more) if index else None
         if config:
@@ -42,6 +42,7 @@ class Node:
             "cluster_id": self.cluster_id,
             "node_id": 1,
             "taken": "",
+            "peer": peer,
             "files": [("CURRENT", 0)],
         }
         with (place := self.own.new_file(datetime(year, 5, 1, tzinfo=UTC))).create() as file:

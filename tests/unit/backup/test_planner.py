@@ -7,6 +7,7 @@ from respraft.backup.log_archive import QUIET_MS, Segment
 from respraft.backup.planner import PRESUMED_MS, Planner, Target
 from respraft.backup.points import Share, Stamp, history_of, time_text
 from respraft.backup.reader import Reader
+from respraft.backup.witness import Mark
 from tests.unit.backup.saving import Cold, Node, mark, share
 
 
@@ -131,3 +132,12 @@ def test_a_time_that_only_a_clone_has_saved_needs_a_choice(tmp_path):
             plan(tmp_path, **target)
         assert chosen(tmp_path, history=history_of(2), **target) == [2]
     assert chosen(tmp_path, unix_ms=3000) == [1]
+
+
+def test_a_history_is_named_by_the_clone_that_has_continued_it(tmp_path):
+    trunk = history_of(1)
+    history(tmp_path, 1, "orders", 1, 6, peer="live:1")
+    history(tmp_path, 2, "orders", 7, 9, peer="live:1", trunk=trunk)
+    (tmp_path / Mark(1, trunk, trunk, 1, Stamp(5000, 5), trunk).name).write_text("clone:1\n")
+    with pytest.raises(BadBackup, match=r"01 \([^)]*by clone:1\).*02 \([^)]*by live:1\)"):
+        plan(tmp_path)
