@@ -117,11 +117,6 @@ class Planner:
                     f"history {each.name} has an archive, but no backup that names its cluster. If it is the "
                     f"one that you want, put its backup back. This restores history {first.name}"
                 )
-        for each in [] if target.history else self._catalog.siblings(first):
-            self._warnings.append(
-                f"disks of this cluster were cloned or rolled back. This restores history "
-                f"{self._with_its_end(first)}, and not {self._with_its_end(each)}"
-            )
         if target.entry is not None:
             steps = [self._up_to_index(first, target.entry)]
         elif target.unix_ms is not None:
@@ -129,6 +124,8 @@ class Planner:
         else:
             steps = self._all_up_to_end(first)
         assert all(each.wants(each.backup.point.last) for each in steps), "no backup is newer than its point"
+        for step in [] if target.history else steps:
+            self._warn_of_twins(step.history)
         return Plan(steps, self._warnings)
 
     def periods(self) -> list[tuple[int, int]]:
@@ -208,6 +205,7 @@ class Planner:
         if len(covering) == 1:
             siblings = self._catalog.siblings(covering[0])
             covering += [h for h in siblings if h in self._choices and self._may_be_meant(h, covering[0])]
+            covering += [each for each in self._originals(covering[0]) if self._may_run(each)]
         if len(covering) > 1 and any(each.trunk for each in covering):
             raise BadBackup(
                 "it has several histories, because disks were cloned or rolled back: "
@@ -225,6 +223,37 @@ class Planner:
             what = f"entry {target.entry}" if target.unix_ms is None else self._text(target.unix_ms)
             raise self._refusal(f"{what} is not covered", self._choices, self._choices)
         return covering[0]
+
+    def _originals(self, copy: History) -> list[History]:
+        """Return the histories that other nodes may still have written when this one began."""
+        found = []
+        for each in self._choices:
+            if each in self._catalog.siblings(copy) or not (each.spans and copy.spans and each.peers):
+                continue
+            end, begin_ms = each.logged[-1], copy.backups[0].point.until_ms + copy.backups[0].point.offset_ms
+            end_ms = end.last_unix_ms + (PRESUMED_MS if end.is_quiet else 0)
+            if each.spans[0].first_unix_ms < begin_ms < end_ms and each.peers.isdisjoint(copy.peers):
+                found.append(each)
+        return found
+
+    def _may_run(self, history: History) -> bool:
+        """Tell whether a history may only be late with the wanted time."""
+        return 0 < (self.target.unix_ms or 0) - history.logged[-1].last_unix_ms <= PRESUMED_MS
+
+    def _warn_of_twins(self, history: History) -> None:
+        whose = f"group {history.group}" if history.group else "this cluster"
+        for cause, others in (
+            (f"disks of {whose} were cloned or rolled back", self._catalog.siblings(history)),
+            (
+                "two clusters have saved side by side",
+                self._originals(history) if history in self._choices else [],
+            ),
+        ):
+            self._warnings += [
+                f"{cause}. This restores history {self._with_its_end(history)}, and not "
+                f"{self._with_its_end(each)}"
+                for each in others
+            ]
 
     def _may_be_meant(self, sibling: History, covering: History) -> bool:
         """Tell whether a branch that lacks the point may be the original, and the other one its clone.
@@ -402,7 +431,12 @@ class Planner:
         ends = [span for each in lacking if each.is_archived for span in each.logged[-1:]]
         if any(each.is_quiet and 0 < until_ms - each.last_unix_ms <= PRESUMED_MS for each in ends):
             sentences.append("A quiet cluster proves only once a minute that nothing was written")
-        if nearest := self._nearest(choices):
+        if len(choices) > 1 and any(each.trunk or self._originals(each) for each in choices):
+            histories = ", ".join(map(self._with_its_end, choices))
+            sentences.append(
+                f"One of its histories may be of a copy, so choose with --history first: {histories}"
+            )
+        elif nearest := self._nearest(choices):
             sentences.append(f"The nearest point that works is {', or after it '.join(nearest)}")
         return Uncovered(". ".join([*sentences, _LISTED]))
 

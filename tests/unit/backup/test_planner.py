@@ -141,3 +141,14 @@ def test_a_history_is_named_by_the_clone_that_has_continued_it(tmp_path):
     (tmp_path / Mark(1, trunk, trunk, 1, Stamp(5000, 5), trunk).name).write_text("clone:1\n")
     with pytest.raises(BadBackup, match=r"01 \([^)]*by clone:1\).*02 \([^)]*by live:1\)"):
         plan(tmp_path)
+
+
+def test_a_copy_does_not_stand_in_for_its_quiet_original_and_is_never_advised(tmp_path):
+    history(tmp_path, 1, "orders", 1, 2, QUIET_MS, peer="live:1")
+    history(tmp_path, 2, "orders", 30, 200, peer="copy:1")
+    with pytest.raises(BadBackup, match="several histories"):
+        plan(tmp_path, unix_ms=40_000)
+    assert "side by side" in plan(tmp_path, unix_ms=150_000).warnings[0]
+    with pytest.raises(BadBackup, match="may be of a copy") as refused:
+        plan(tmp_path, unix_ms=900_000)
+    assert "nearest" not in str(refused.value)
