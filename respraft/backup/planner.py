@@ -474,8 +474,12 @@ class Planner:
     def _works(self, first: History, unix_ms: int) -> bool:
         if not self._moments(first, unix_ms):
             return False
-        known, around = self._catalog.histories, () if self.group else self._groups_around(first, unix_ms)
-        return all(name in known and self._moments(known[name], unix_ms) for each in around for name in each)
+        known = self._catalog.histories
+        before, after = ({}, {}) if self.group else self._groups_around(first, unix_ms)
+        # A group that has branched in between was in its earlier history for as long as that goes on.
+        later = {each.name for name in before.keys() & known for each in self._catalog.siblings(known[name])}
+        wanted = before.keys() | (after.keys() - later)
+        return all(name in known and self._moments(known[name], unix_ms) for name in wanted)
 
     def _until(self, unix_ms: int, history: History) -> str:
         """Return the options for a time. At the end of a span, an index also gives its last millisecond."""

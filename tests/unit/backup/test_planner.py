@@ -152,3 +152,14 @@ def test_a_copy_does_not_stand_in_for_its_quiet_original_and_is_never_advised(tm
     with pytest.raises(BadBackup, match="may be of a copy") as refused:
         plan(tmp_path, unix_ms=900_000)
     assert "nearest" not in str(refused.value)
+
+
+def test_all_groups_are_listed_until_one_is_rolled_back(tmp_path):
+    first = Node(tmp_path, 1, "g1", names_history=True)
+    first.log(1, 30), first.save(1, share=share(1))
+    first.save(21, share=Share("sharded", 1, (), {1: 1, 2: 2}, {2: history_of(3)}))
+    history(tmp_path, 2, "g2", 1, 10, share=share(2))
+    history(tmp_path, 3, "g2", 20, 30, share=share(2), trunk=history_of(2))
+    catalog = Reader(Cold(tmp_path)).whole_catalog()
+    assert Planner(catalog, Target(history=history_of(1))).periods() == [(1001, 10_000), (21_001, 30_000)]
+    assert "group 2 were cloned or rolled back" in plan(tmp_path).warnings[0]
