@@ -116,6 +116,8 @@ class Sight(NamedTuple):
     """A history of another origin, with a later backup of a node with the same names and address."""
     began_empty: bool = False
     """That one is of an empty start that nobody has accepted. The return of the disks undoes it."""
+    other_peer: str = ""
+    """The address in the newest backup, if an older release has made it at another one."""
 
     @property
     def marks(self) -> list[Mark]:
@@ -224,6 +226,8 @@ class Witness:
             return self._branch(f"is also used by another node {self._node_id} of this cluster")
         if branches and not (has_guide or self.memory.marks or self.memory.branchings or sight.backups):
             return self._branch("has several branches of this cluster, and no member knows which is its own")
+        if sight.other_peer and not (has_guide or own or self.memory.marks):
+            return self._branch(f"was last used from {sight.other_peer}, by a release that cannot object")
         self._compare_backups(sight)
         self._note_namesake(sight)
         if self.mark in own:

@@ -290,8 +290,22 @@ class BackupWitness:
         self._thorough_s = now_s
         namesake = self._namesake(names, backups)
         return Sight(
-            now_s, names, backups, ends, self._may_have_expired(), namesake, note_name(namesake) in names
+            now_s,
+            names,
+            backups,
+            ends,
+            may_have_expired=self._may_have_expired(),
+            namesake=namesake,
+            began_empty=note_name(namesake) in names,
+            other_peer=self._other_peer(backups),
         )
+
+    def _other_peer(self, backups: list[Saved]) -> str:
+        if backups and backups[-1].point.promise is None and not self._deciding.memory.marks:
+            with suppress(BadBackup):
+                peer = manifest_of(backups[-1].file).peer
+                return "" if peer == self._node.config.announced[0] else peer
+        return ""
 
     def _namesake(self, names: set[str], backups: list[Saved]) -> str:
         for name in self.own.foreign_after(backups[-1], names)[-1:] if backups else ():

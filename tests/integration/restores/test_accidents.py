@@ -118,6 +118,20 @@ def test_a_clone_of_a_running_idle_node_leaves_it_its_history_and_its_backups(tm
     assert restored(place, tmp_path / "test", "--history", branch) == {"test"}
 
 
+def test_a_clone_on_which_the_upgrade_is_rehearsed_leaves_the_history_alone(tmp_path):
+    place = tmp_path / "saved"
+    with (
+        without_branches(tmp_path / "live", place).start() as live,
+        Cluster(tmp_path / "clone", nodes=1, settings=archiving(place)) as clone,
+    ):
+        eventually(lambda: any(place.glob("*.backup")))
+        [trunk] = histories(place)
+        live.stop(1)
+        put_disks(clone, copy_disks(live, tmp_path / "image"))
+        wait_for(clone.start(), "backups_branched")
+        assert save(clone, place, "test") != trunk["history"]
+
+
 def test_all_members_share_one_branch_after_a_rollback_also_an_absent_one_and_a_new_one(tmp_path):
     place = tmp_path / "saved"
     with Cluster(tmp_path, settings=archiving(place)).start() as cluster:
