@@ -63,7 +63,7 @@ class EmptyStart:
         self._note = directory / note_name(history)
         self._is_own = is_own
         self._prefix = prefix
-        self._may_note = may_note
+        self._began_empty = self._may_note = may_note
         self._has_founded = has_founded
         self._manifests: dict[str, Manifest] = {}
         self._unread: list[str] = []
@@ -95,6 +95,10 @@ class EmptyStart:
             for name, each in noted.items()
             if name not in self._living and (name in found or self._may_be_there(name))
         }
+
+    def look_anew(self) -> None:
+        """Let the next look count as the first, because a mount may have brought other backups."""
+        self._may_note, self._first = self._began_empty, None
 
     def accept(self) -> None:
         """Delete the note. In a protected bucket, empty it. This blocks, and raises OSError."""

@@ -281,6 +281,8 @@ class BackupSchedule:
         def look() -> tuple[list[Saved], list[tuple[Saved, str]]]:
             backups = own.look(self._outside.note_progress, tidies=may_write)
             assert self._empty_start is not None, "`run` has made it"
+            if self._backups and not backups and not self._backups[-1].file.is_file():
+                self._empty_start.look_anew()
             with suppress(OSError):  # The next look tries again. No backup may fail for a foreign file.
                 self._empty_start.look(self._outside.note_progress)
             missed = [each for each in self._unread if all(each.file != other.file for other in backups)]

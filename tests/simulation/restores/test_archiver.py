@@ -182,3 +182,13 @@ def test_an_empty_start_is_reported_while_an_older_backup_is_there_cold_or_not(w
     world.store.remove(older)
     world.wait(5)
     assert not world.status().empty_start
+
+
+def test_an_empty_start_is_reported_when_the_mount_with_the_older_backups_comes_late(world):
+    world.start()
+    world.cluster.end()
+    mounted, world.store.files = world.store.files, {}
+    world.start()
+    world.store.files, world.cluster.allowed = mounted, {"missing"}
+    world.wait(10)
+    assert world.status().empty_start
