@@ -258,7 +258,10 @@ class BackupWitness:
         is_current = is_ahead and await self._confirmed.catch_up()
         ends = self._stamp(self._log.base_index), self._stamp(self._log.last_index)
         log = OwnLog(*ends, self._log.continues, is_current, self._is_replicated())
+        was_missing = witness.memory.missing
         act = witness.decide(sight, log, has_guide=any(each.history for each in self._host.fellows() or ()))
+        if witness.memory.missing != was_missing and (was_missing or not sight.backups):
+            self.own.latest = None  # This is another disk, which owes no backup of the one before.
         self._sight = sight
         if act is Act.BRANCH:
             witness.follow(witness.memory.branchings + 1, self._host.nonce())

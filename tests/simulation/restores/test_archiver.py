@@ -6,7 +6,9 @@ from collections import Counter
 import pytest
 
 from respraft.backup import log_archive
+from respraft.backup.coverage import Coverage
 from respraft.backup.log_archive import IDLE_MS, QUIET_MS, Segment
+from respraft.backup.reader import Reader
 from respraft.config import RaftConfig
 from respraft.config.schema import BackupConfig
 from tests.simulation.clock import WALL_MS, Schedule
@@ -192,3 +194,15 @@ def test_an_empty_start_is_reported_when_the_mount_with_the_older_backups_comes_
     world.store.files, world.cluster.allowed = mounted, {"missing"}
     world.wait(10)
     assert world.status().empty_start
+
+
+def test_a_mount_that_returns_owes_none_of_the_backups_below_it(world):
+    world.start(archive=False, interval_s=8, keep=20)
+    world.cluster.allowed = {"missing"}
+    mounted, world.store.files = world.store.files, {}
+    for files in (world.store.files, mounted):
+        world.store.files = files
+        world.wait(20)
+        coverage = Coverage(Reader(world.store.copy().root, at_once=1), None, "")
+        assert list(map(coverage.of_history, coverage.checked)) == [[]]
+        assert bool(world.status().missing) == (files is not mounted)
