@@ -73,7 +73,8 @@ class Coverage:
         """Return what it lacks. Its end is the subject of `lost_ends`."""
         log, since = self._reader.logs[history.name], self.checked[history]
         if not history.backups and not self._reader.catalog.unusable_of(history):
-            return [_lacks(history, "a backup, so its archive cannot be restored")]
+            lack = _lacks(history, "a backup, so its archive cannot be restored")
+            return [] if self._has_expired(history) else [lack]
         if any(Label.of(each.file).history for each in history.backups) and not any(log.copies(since)):
             return [_lacks(history, "its archive")]
         found = list(self._gaps(history, since))
@@ -82,8 +83,15 @@ class Coverage:
             if is_told or self._needs_unusable(history, unix_ms):
                 continue
             if refusal := self._refusal(alone(history, unix_ms)):
-                return [_lacks(history, f"a backup that backup.keep promises: {refusal}"), *found]
+                what = f"a backup that backup.keep promises: {refusal}. A later --since accepts the loss"
+                return [_lacks(history, what), *found]
         return found
+
+    def _has_expired(self, history: History) -> bool:
+        """Tell whether it has ended before all that is kept. A lifecycle rule takes its last backup first."""
+        promises = [point.promise for each in self._known.values() for _, point in each.backups[-1:]]
+        kept_ms = max((each.keep * each.interval_ms for each in promises if each), default=self._now_ms)
+        return end_of(history) < self._now_ms - kept_ms
 
     def _owed(self, history: History) -> list[Owed]:
         by_node: defaultdict[int, list[Saved]] = defaultdict(list)

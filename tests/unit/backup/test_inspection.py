@@ -4,8 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from respraft.backup.coverage import Coverage
 from respraft.backup.inspection import Inspection
-from respraft.backup.points import Share
+from respraft.backup.points import Promise, Share
 from respraft.backup.reader import Reader
 from respraft.cli.data.sources import Terminal
 from tests.unit.backup.saving import Cold, Node, mark, share
@@ -246,3 +247,11 @@ def test_a_running_copy_does_not_hide_a_stalled_group_of_its_original(tmp_path):
         copy = Share("sharded", group, (), {1: 11, 2: 12})
         Node(tmp_path, 10 + group, names_history=True).run(201, 301, share=copy)
     assert problems(tmp_path) == ["missing"]
+
+
+@pytest.mark.parametrize(("now_s", "lacks"), [(25, 1), (35, 0)])
+def test_an_ended_history_may_lose_its_last_backup_to_a_lifecycle_rule(tmp_path, now_s, lacks):
+    Node(tmp_path, 1).log(5, 10)
+    Node(tmp_path, 2).save(now_s, promise=Promise(2, 10_000, 0, 0, 0, None))
+    coverage = Coverage(Reader(Cold(tmp_path)), None, "")
+    assert sum(len(coverage.of_history(each)) for each in coverage.checked) == lacks
