@@ -43,6 +43,9 @@ AGREE_S: Final = 2.5
 TURN_S: Final = 0.5
 """How often a node looks at these reports."""
 
+UNCOMPARED_S_MAX: Final = 10.0
+"""After a start, a node reports a problem if its first comparison takes longer."""
+
 EXPIRY_S: Final = 86_400
 """No lifecycle rule deletes a younger object."""
 
@@ -154,6 +157,10 @@ class BackupWitness:
     async def stop(self) -> None:
         """Note a clean stop. Scripts expect only backups in a directory without an archive or a branch."""
         async with self._one_comparison:
+            if self._config.archive and self._sight is not None and self._act is not Act.WRITE:
+                _log.warning(
+                    "this node stops before it could archive its last entries. Its next start does that"
+                )
             self._has_stopped, self._act = True, Act.WAIT
             if (witness := self._witness) is not None and (mark := witness.mark) is not None:
                 witness.stop()
@@ -167,8 +174,10 @@ class BackupWitness:
             return status
         witness = self._witness or self._new_witness()
         memory = witness.memory
+        is_unseen = self._witness and not self.changes and self._clock() - self._begun_s > UNCOMPARED_S_MAX
         return replace(
             status,
+            failure=status.failure or ("the directory does not answer" if is_unseen else ""),
             history=memory.history if memory.marks or memory.branchings else "",
             branchings=memory.branchings,
             unanswered=tuple(witness.unanswered[:REPORTED_MAX]),

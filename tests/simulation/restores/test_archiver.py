@@ -13,6 +13,7 @@ from respraft.config import RaftConfig
 from respraft.config.schema import BackupConfig
 from tests.simulation.clock import WALL_MS, Schedule
 from tests.simulation.restores.cluster import Cluster
+from tests.simulation.restores.host import SimulatedHost
 from tests.simulation.restores.store import ROOT, Store
 
 
@@ -206,3 +207,14 @@ def test_a_mount_that_returns_owes_none_of_the_backups_below_it(world):
         coverage = Coverage(Reader(world.store.copy().root, at_once=1), None, "")
         assert list(map(coverage.of_history, coverage.checked)) == [[]]
         assert bool(world.status().missing) == (files is not mounted)
+
+
+def test_a_node_that_cannot_compare_its_backups_is_not_green_for_long(world, monkeypatch):
+    async def call(host, work):
+        return await (host.loop.create_future() if "_look" in repr(work) else usual(host, work))
+
+    usual = SimulatedHost.call
+    monkeypatch.setattr(SimulatedHost, "call", call)
+    world.start()
+    world.wait(5)
+    assert "does not answer" in world.status().failure
