@@ -24,7 +24,7 @@ def accept_backups(server: Server, node_id: int) -> None:
         if not isinstance(reply, ServerError):
             say(f"Node {node.id} accepts {' and '.join(_questions(backups))}.")
         elif str(reply).startswith("NOPERM"):
-            raise Failed(f"{reply}. Log in as a user with +raft.status +raft.backup", EXIT_WRONG)
+            raise Failed(f"{reply}. Log in as a user with +raft.status +info +raft.backup", EXIT_WRONG)
         else:
             failures.append(f"node {node.id} refuses the answer: {str(reply).removeprefix('ERR ')}")
     if failures:
