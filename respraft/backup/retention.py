@@ -79,7 +79,11 @@ class OwnBackups:
                 return file
             second += 1
 
-    def may_have(self, name: str) -> bool:
+    def has_prefix(self, name: str) -> bool:
+        """Tell whether a file is a backup with the names of this cluster and node, in any history."""
+        return name.startswith(self._prefix) and Label.of(self._directory / name).unix_ms > 0
+
+    def _may_have(self, name: str) -> bool:
         return self._pattern.fullmatch(name) is not None
 
     def look(self, progress: Callable[[], object], *, tidies: bool = True) -> list[Saved]:
@@ -94,7 +98,7 @@ class OwnBackups:
         One from before 0.5.0 stands at `BEGINNING`, and its `until_ms` is the Unix time in its name.
         """
         known, noted, points, unread = self._points, cache(self._noted), {}, {}
-        for name in sorted(filter(self.may_have, names)):
+        for name in sorted(filter(self._may_have, names)):
             progress()
             try:
                 points[name] = known.get(name) or self._read(name)
@@ -145,9 +149,9 @@ class OwnBackups:
         return sorted(each for each in names if each[:cut] > own.file.name[:cut] and self._is_foreign(each))
 
     def _is_foreign(self, name: str) -> bool:
-        if self.may_have(name):
+        if self._may_have(name):
             return (point := self._points.get(name)) is not None and point.history != self.history
-        return name.startswith(self._prefix) and Label.of(self._directory / name).unix_ms > 0
+        return self.has_prefix(name)
 
     def _read(self, name: str) -> Point | None:
         file = self._directory / name

@@ -70,8 +70,8 @@ def _branches(nodes: Sequence[NodeView]) -> Iterator[Finding]:
         elif own and any(each.is_shared for each in saving):
             yield Finding(
                 Kind.BACKUPS_SHARED,
-                "Another cluster with the same name has saved in backup.directory lately. Give each its own "
-                f"directory. Until then, a restore of this one needs `--history {own}`.",
+                "Another cluster with the same name has saved in backup.directory lately. If it still runs, "
+                f"give each its own directory. A restore of this one needs `--history {own}`.",
             )
         return
     yield Finding(

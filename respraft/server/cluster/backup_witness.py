@@ -289,7 +289,7 @@ class BackupWitness:
         """List the directory. That is all, unless something has changed. This blocks."""
         own, names = self.own, set(self._directory.files())
         is_usual = mark is not None and mark.name in names and now_s - self._thorough_s < CHECK_S
-        if before is not None and is_usual and not any(map(own.may_have, names ^ set(before.names))):
+        if before is not None and is_usual and not any(map(own.has_prefix, names ^ set(before.names))):
             return before._replace(began_s=now_s, names=names)
         backups, ends = own.among(names, self._outside.note_progress), []
         archives: list[NodeArchive] = []
