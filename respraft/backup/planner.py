@@ -106,6 +106,8 @@ class Planner:
     def histories(self) -> list[History]:
         """Return those whose spans a plan needs."""
         names = {*self.needed, *[name for each in self._choices for name in (each.name, *each.others)]}
+        groups = [each for each in self._known if each.name in names and each not in self._choices]
+        names.update(twin.name for each in groups for twin in self._catalog.siblings(each))
         return [each for each in self._known if each.name in names]
 
     def plan(self) -> Plan:
@@ -124,6 +126,8 @@ class Planner:
         else:
             steps = self._all_up_to_end(first)
         assert all(each.wants(each.backup.point.last) for each in steps), "no backup is newer than its point"
+        for step in steps[1:]:
+            self._refuse_rivals(step, first)
         for step in [] if target.history else steps:
             self._warn_of_twins(step.history)
         return Plan(steps, self._warnings)
@@ -239,6 +243,17 @@ class Planner:
     def _may_run(self, history: History) -> bool:
         """Tell whether a history may only be late with the wanted time."""
         return 0 < (self.target.unix_ms or 0) - history.logged[-1].last_unix_ms <= PRESUMED_MS
+
+    def _refuse_rivals(self, step: Step, first: History) -> None:
+        """A cloned group that reaches the other groups of its original gets its branch into their maps."""
+        history = step.history
+        for each in self._catalog.siblings(history) if history.trunk else ():
+            claims = any(first.name in other_groups(point) for _, point in each.backups[-1:])
+            if claims and each.last_peers != history.last_peers and self._moments(each, step.unix_ms or 0):
+                raise BadBackup(
+                    f"group {history.group} ran twice at that time: as history {self._with_its_end(each)}, "
+                    f"and as {self._with_its_end(history)}. Restore each group with --group and --history"
+                )
 
     def _warn_of_twins(self, history: History) -> None:
         whose = f"group {history.group}" if history.group else "this cluster"

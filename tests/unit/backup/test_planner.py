@@ -163,3 +163,12 @@ def test_all_groups_are_listed_until_one_is_rolled_back(tmp_path):
     catalog = Reader(Cold(tmp_path)).whole_catalog()
     assert Planner(catalog, Target(history=history_of(1))).periods() == [(1001, 10_000), (21_001, 30_000)]
     assert "group 2 were cloned or rolled back" in plan(tmp_path).warnings[0]
+
+
+def test_a_cloned_group_that_has_entered_the_map_of_its_original_is_not_joined_with_it(tmp_path):
+    history(tmp_path, 1, "g1", 5, 30, share=Share("sharded", 1, (), {1: 1, 2: 2}, {2: history_of(3)}))
+    history(tmp_path, 2, "g2", 1, 30, share=share(2), peer="live:1")
+    history(tmp_path, 3, "g2", 4, 30, share=share(2), peer="clone:1", trunk=history_of(2))
+    with pytest.raises(BadBackup, match="group 2 ran twice"):
+        plan(tmp_path, history=history_of(1))
+    assert chosen(tmp_path, history=history_of(2), group=2) == [2]
