@@ -31,6 +31,8 @@ def _of_witness(
     return Mutation(breaks, 1000, _edit(function, old, new), shows=shows, kind=kind)
 
 
+_IDLE: Final = {"only": "_clone", "busy_share": 0, "intervals_s": (60,), "sharded_share": 0}
+_BLIND: Final = {"only": "_roll_back", "busy_share": 1, "blind_share": 1, "sharded_share": 0}
 _HARM: Final = "a mixed history|a foreign file|false green|share a history"
 
 RESTORE_MUTATIONS: Final = (
@@ -144,7 +146,12 @@ RESTORE_MUTATIONS: Final = (
     ),
     # One history has the entries of one log.
     _of_witness(
-        "an entry of another log begins no branch", _HARM, Witness.decide, "self.stamps_in(sight)", "[]"
+        "an entry of another log begins no branch",
+        _HARM,
+        Witness.decide,
+        "self.stamps_in(sight)",
+        "[]",
+        **_BLIND,
     ),
     _of_witness(
         "a compacted log fits all backups",
@@ -152,10 +159,7 @@ RESTORE_MUTATIONS: Final = (
         Witness._is_foreign,
         "*self.memory.entries, ",
         "",
-        only="_roll_back",
-        busy_share=1,
-        blind_share=1,
-        sharded_share=0,
+        **_BLIND,
     ),
     _of_witness(
         "members do not follow each other's branch",
@@ -175,7 +179,12 @@ RESTORE_MUTATIONS: Final = (
     ),
     # A running original keeps its history.
     _of_witness(
-        "a clone does not ask", f"original loses|{_HARM}", Witness._may_be_copy, "bool(listed)", "False"
+        "a clone does not ask",
+        f"original loses|{_HARM}",
+        Witness._may_be_copy,
+        "bool(listed)",
+        "False",
+        **_IDLE,
     ),
     _of_witness(
         "the original does not object",
@@ -183,10 +192,7 @@ RESTORE_MUTATIONS: Final = (
         Witness.decide,
         "any(each.asks for",
         "any(False for",
-        only="_clone",
-        busy_share=0,
-        intervals_s=(60,),
-        sharded_share=0,
+        **_IDLE,
     ),
     _of_witness(
         "a clone ignores the objection",
@@ -194,6 +200,7 @@ RESTORE_MUTATIONS: Final = (
         Witness.decide,
         "self._strangers(own, log)",
         "False",
+        **_IDLE,
     ),
     # Nothing is deleted while the operator owes an answer.
     _of_witness(
