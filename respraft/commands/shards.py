@@ -150,6 +150,8 @@ def learn(ctx: Context, args: Args) -> int:
         old = cards.get(card.group)
         if old is not None and not _is_newer(card, old, is_own=card.group == present.group):
             continue
+        if old and ctx.compat.names_branches and card.group not in present.silent and _is_clone(card, old):
+            continue
         cards[card.group], count = card, count + 1
         if old is None or card.origin != old.origin:  # Its revisions may have fallen.
             heard.pop(card.group, None)
@@ -169,6 +171,12 @@ def learn(ctx: Context, args: Args) -> int:
         kept = tuple(each for each in present.plan.ranges if each.group in present.groups())
         change_map(ctx, replace(present, plan=replace(present.plan, ranges=kept)))
     return count
+
+
+def _is_clone(card: Card, old: Card) -> bool:
+    """Tell whether a group has branched at other addresses. It must not displace an original that answers."""
+    is_elsewhere = {node.peer for node in card.nodes}.isdisjoint([node.peer for node in old.nodes])
+    return card.origin == old.origin and bool(card.branch) and card.branch != old.branch and is_elsewhere
 
 
 def _is_newer(card: Card, old: Card, *, is_own: bool) -> bool:

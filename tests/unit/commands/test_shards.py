@@ -257,3 +257,11 @@ def test_the_branch_of_another_group_is_stored_only_if_all_members_know_that_fie
     group = Group(level=level)
     assert group("SHARD LEARN", [replace(CARDS[2], version=1, branch="b")], []) == 1
     assert (b"branch" in msgpack.encode(group.machine.slots.map)) == is_kept
+
+
+def test_a_branch_at_other_addresses_replaces_only_a_silent_group():
+    group, nodes = Group(level=7), (GroupNode(1, "clone:1", "clone:2", ready=True),)
+    clone = replace(CARDS[2], version=1, branch="b", nodes=nodes)
+    assert group("SHARD LEARN", [clone], []) == 0
+    group("SHARD CARD", CARDS[1], [2])
+    assert group("SHARD LEARN", [clone], []) == 1
