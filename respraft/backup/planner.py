@@ -248,7 +248,7 @@ class Planner:
         """A cloned group that reaches the other groups of its original gets its branch into their maps."""
         history = step.history
         for each in self._catalog.siblings(history) if history.trunk else ():
-            claims = any(first.name in other_groups(point) for _, point in each.backups[-1:])
+            claims = first.name in each.others  # Its newest backup may name a clone too.
             if claims and each.last_peers != history.last_peers and self._moments(each, step.unix_ms or 0):
                 raise BadBackup(
                     f"group {history.group} ran twice at that time: as history {self._with_its_end(each)}, "

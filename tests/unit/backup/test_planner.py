@@ -168,6 +168,8 @@ def test_all_groups_are_listed_until_one_is_rolled_back(tmp_path):
 def test_a_cloned_group_that_has_entered_the_map_of_its_original_is_not_joined_with_it(tmp_path):
     history(tmp_path, 1, "g1", 5, 30, share=Share("sharded", 1, (), {1: 1, 2: 2}, {2: history_of(3)}))
     history(tmp_path, 2, "g2", 1, 30, share=share(2), peer="live:1")
+    misled = Share("sharded", 2, (), {1: 1, 2: 2}, {1: history_of(4)})
+    Node(tmp_path, 2, "g2", names_history=True).save(6, share=misled, peer="live:1")
     history(tmp_path, 3, "g2", 4, 30, share=share(2), peer="clone:1", trunk=history_of(2))
     with pytest.raises(BadBackup, match="group 2 ran twice"):
         plan(tmp_path, history=history_of(1))
