@@ -17,11 +17,31 @@ from respraft.server.cluster.backup_witness import BackupWitness
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit
 from tests.simulation.restores.accidents import AccidentSimulation
+from tests.simulation.restores.audit import Audit
 from tests.simulation.restores.run import RestoreSimulation
 
 
-def _mutation(breaks: str, shows: str, function: Callable[..., Any], old: str, new: str) -> Mutation:
-    return Mutation(breaks, 500, _edit(function, old, new), shows=shows, kind=RestoreSimulation)
+class _Frozen(RestoreSimulation):
+    """All backups of one of two clusters are cold in each audit."""
+
+    layouts = ("two",)
+
+    def _audit(self) -> None:
+        store, history = self.store.copy(), self.clusters[0].history
+        store.cold |= {path for path in store.files if path.endswith(f"{history}.backup")}
+        Audit(self, store).check_all()
+
+
+def _mutation(
+    breaks: str,
+    shows: str,
+    function: Callable[..., Any],
+    old: str,
+    new: str,
+    *,
+    kind: type[RestoreSimulation] = RestoreSimulation,
+) -> Mutation:
+    return Mutation(breaks, 500, _edit(function, old, new), shows=shows, kind=kind)
 
 
 def _of_witness(
@@ -107,6 +127,7 @@ RESTORE_MUTATIONS: Final = (
         Planner.__init__,
         "if each.cluster_id]",
         "if each.backups]",
+        kind=_Frozen,
     ),
     _mutation(
         "the end of the readable files is the newest point",

@@ -14,7 +14,7 @@ FOUND_BUGS = (12, 208, 278, 1039, 1974)
 
 
 def test_each_listed_point_is_restored() -> None:
-    results = [run_seed(seed, kind=RestoreSimulation) for seed in (0, 1, 278)]
+    results = [run_seed(seed, kind=RestoreSimulation) for seed in (0, 1, 9, 278)]
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:], result.failure])
     ran = sum([result.restores for result in results], Counter[str]())
