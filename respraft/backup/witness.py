@@ -94,6 +94,8 @@ class Memory(msgspec.Struct, frozen=True, omit_defaults=True):
     """The name of a newest backup that has gone out of sight."""
     branches: tuple[str, ...] = ()
     """Those that have a mark in the directory."""
+    later: str = ""
+    """The highest `Sight.later` so far."""
     namesakes: tuple[str, ...] = ()
     """Each `Sight.namesake` so far."""
     successor: str = ""
@@ -112,8 +114,10 @@ class Sight(NamedTuple):
     """The last entry in each node's archive of this history."""
     may_have_expired: bool = False
     """The remembered backup is so old that a lifecycle rule may have deleted it."""
+    later: str = ""
+    """The last backup of another history with this node's names, if it is later than the node's own."""
     namesake: str = ""
-    """A history of another origin, with a later backup of a node with the same names and address."""
+    """Its history, if it can be read, and has another origin but this node's address."""
     began_empty: bool = False
     """That one is of an empty start that nobody has accepted. The return of the disks undoes it."""
     other_peer: str = ""
@@ -301,10 +305,11 @@ class Witness:
         """One that appears while this node runs is on another host, as with loopback addresses."""
         memory, name = self.memory, sight.namesake
         if name and name not in memory.namesakes:
-            successor = name if self._was_down and not sight.began_empty else memory.successor
+            is_new = self._was_down and sight.later > memory.later and not sight.began_empty
+            successor = name if is_new else memory.successor
             namesakes = (*memory.namesakes, name)[-REMEMBERED_MAX:]
             self.memory = replace(memory, namesakes=namesakes, successor=successor)
-        self._was_down = False
+        self.memory, self._was_down = replace(self.memory, later=max(memory.later, sight.later)), False
 
     def _compare_backups(self, sight: Sight) -> None:
         """Only the newest backup counts, because a lifecycle rule deletes the older ones."""

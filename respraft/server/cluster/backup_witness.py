@@ -300,13 +300,15 @@ class BackupWitness:
             with suppress(PermissionError):  # Another node may run as another user.
                 ends.append(archive.end())
         self._thorough_s = now_s
-        namesake = self._namesake(names, backups)
+        later = max(own.foreign_after(backups[-1], names), default="") if backups else ""
+        namesake = later and self._namesake(later)
         return Sight(
             now_s,
             names,
             backups,
             ends,
             may_have_expired=self._may_have_expired(),
+            later=later,
             namesake=namesake,
             began_empty=note_name(namesake) in names,
             other_peer=self._other_peer(backups),
@@ -319,14 +321,11 @@ class BackupWitness:
                 return "" if peer == self._node.config.announced[0] else peer
         return ""
 
-    def _namesake(self, names: set[str], backups: list[Saved]) -> str:
-        for name in self.own.foreign_after(backups[-1], names)[-1:] if backups else ():
-            with suppress(BadBackup):
-                manifest = manifest_of(self._directory / name)
-                if (point := manifest.point) is None or manifest.peer != self._node.config.announced[0]:
-                    break
-                if self._deciding.memory.trunk not in (point.trunk, point.history):
-                    return point.history
+    def _namesake(self, name: str) -> str:
+        with suppress(BadBackup):
+            manifest, trunk = manifest_of(self._directory / name), self._deciding.memory.trunk
+            if (point := manifest.point) and manifest.peer == self._node.config.announced[0]:
+                return "" if trunk in (point.trunk, point.history) else point.history
         return ""
 
     def _may_have_expired(self) -> bool:

@@ -10,7 +10,7 @@ from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
 from tests.simulation.simulation import TICKS, run_seed
 
-FOUND_BUGS = (12, 208, 278, 1039, 1974)
+FOUND_BUGS = (12, 208, 278, 542, 1039, 1974)
 
 
 def test_each_listed_point_is_restored() -> None:
