@@ -286,6 +286,8 @@ class Audit:
 
         if "Another one is saved until" in reason:
             return max(map(end_ms, self._clusters.values())) - end_ms(cluster) > planner.PRESUMED_MS
+        if "lacks the outcome" in reason:
+            return self._lacks_verdict(reason)
         has_lost = any(cluster.history in path and path.endswith(".backup") for path in self._store.lost)
         return has_lost and ("backup.keep promises" in reason or "lacks its end" in reason)
 
