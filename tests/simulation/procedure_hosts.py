@@ -229,6 +229,7 @@ class _Host(Groups):
             ownership=Ownership(needs_map=site.needs_map, wait_s=site.world.group_wait_s),
             slots=lambda: site.slots,
             status=site.status,
+            branch=str,
             when_changed=site._slots_changed,
         )
         self._room, self._paused, self._woken = site, {}, set()
