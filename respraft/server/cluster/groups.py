@@ -244,9 +244,10 @@ class Groups(EffectReceiver):
         is_member = status.node_id in [member.id for member in status.members]
         if not is_member or not self.speaks_for_group():
             return None
-        present = self.shard_map()
-        branch = self._branch() if self._node.replica.compat.names_branches else ""
-        return replace(card_of(status, present.group), branch=branch or present.cards[present.group].branch)
+        present, branch = self.shard_map(), self._branch()
+        is_known = branch and self._node.replica.compat.names_branches
+        stored = present.cards[present.group].branch
+        return replace(card_of(status, present.group), branch=branch if is_known else stored)
 
     def is_leader(self) -> bool:
         return self._node.replica.leading.active
