@@ -67,6 +67,9 @@ class Mark(NamedTuple):
         kind = ".ask" if self.asks else ""
         return f"{self.prefix}{self.serial}-{self.stamp.time_ms}-{self.stamp.entry}-{self.nonce}{kind}"
 
+    def has_kin(self, names: Iterable[str]) -> bool:
+        return any(name.startswith(self.prefix) for name in names)
+
     @classmethod
     def named(cls, name: str) -> "Mark | None":
         if not (found := _MARK.fullmatch(name)):
@@ -237,7 +240,7 @@ class Witness:
         if self.mark in own:
             return Act.MARK if any(each.asks for each in set(own) - self._answered) else Act.WRITE
         if self.mark is not None:  # It has expired, or this is another directory.
-            self.mark, self._asked_s, self._has_right = None, None, False
+            self.doubt()
         if not self._has_right and self._may_be_copy([each for each in own if not each.asks]):
             if self._asked_s is None:
                 return Act.ASK
@@ -263,6 +266,10 @@ class Witness:
             self._asked_s = now_s
         else:
             self.mark, self._answered = mark, set(self._own_marks(sight))
+
+    def doubt(self) -> None:
+        """Decide anew whether to ask, because the directory is not the one of the last sight."""
+        self.mark, self._asked_s, self._has_right = None, None, False
 
     def outdated(self, sight: Sight) -> list[Mark]:
         """Return the marks that the present one replaces. One of another history may be the original's."""

@@ -340,8 +340,18 @@ class BackupWitness:
         mark = witness.new_mark(sight, stamp, self._host.nonce(), asks=self._act is Act.ASK)
         await self._store()
         content = f"{self._node.config.announced[0]}\n".encode()
-        await self._outside.call(partial((self._directory / mark.name).write_bytes, content))
-        witness.wrote(mark, sight, self._clock())
+        is_bare = mark.serial > 1 and not mark.has_kin(sight.names)
+
+        def write() -> bool:
+            if is_bare and mark.has_kin(self._directory.files()):  # The mount has just come.
+                return False
+            (self._directory / mark.name).write_bytes(content)
+            return True
+
+        if await self._outside.call(write):
+            witness.wrote(mark, sight, self._clock())
+        else:
+            witness.doubt()
 
     def _tidy(self, present: Mark, outdated: list[Mark]) -> None:
         with suppress(OSError):  # A protected bucket keeps them.
