@@ -31,7 +31,14 @@ def test_a_displaced_group_stages_nothing():
     node = SimpleNamespace(origin=lambda: CARDS[1].origin)
     ownership = Ownership(needs_map=False, wait_s=0)
     host = Host(
-        node, None, None, ownership=ownership, slots=lambda: old.machine.slots, status=None, when_changed=None
+        node,
+        None,
+        None,
+        ownership=ownership,
+        slots=lambda: old.machine.slots,
+        status=None,
+        branch=str,
+        when_changed=None,
     )
     with pytest.raises(ReplyError, match="has its place"):
         asyncio.run(Mover(host)._begin(host.shard_map()))
