@@ -249,7 +249,8 @@ class Planner:
         history = step.history
         for each in self._catalog.siblings(history) if history.trunk else ():
             claims = first.name in each.others  # Its newest backup may name a clone too.
-            if claims and each.last_peers != history.last_peers and self._moments(each, step.unix_ms or 0):
+            is_elsewhere = each.last_peers.isdisjoint(history.last_peers)
+            if claims and is_elsewhere and self._moments(each, step.unix_ms or 0):
                 raise BadBackup(
                     f"group {history.group} ran twice at that time: as history {self._with_its_end(each)}, "
                     f"and as {self._with_its_end(history)}. Restore each group with --group and --history"
