@@ -84,8 +84,8 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         expressions = [*of_panels, *expressions_of_the_alerts()]
         of_long_commands = [each for each in expressions if "long_command_age" in each]
-        # See test_tls.py, test_move_monitoring.py and test_bad_entries.py.
-        optional = re.compile("certificate_expiry|_shard_|bad_entry")
+        # See test_tls.py, test_move_monitoring.py, test_bad_entries.py and project/alerts_test.yml.
+        optional = re.compile("certificate_expiry|_shard_|bad_entry|kube_statefulset")
         for expression in [e for e in expressions if e not in of_long_commands and not optional.search(e)]:
             eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
         with cluster.wait_for_features().client(1) as client:  # Those exist only while one runs.
