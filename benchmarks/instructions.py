@@ -1,4 +1,6 @@
-"""Instructions and system calls of one command, on all three nodes: `python -m benchmarks.instructions`.
+"""Instructions and system calls of one command: `python -m benchmarks.instructions`.
+
+Each row has the sum of all three nodes, and the leader's part of it.
 
 The drift of a host hides a gain of 5 % in time, and these counts vary less. Keep the host idle: on a busy
 one, a run has more ticks and smaller batches. The nodes run under valgrind's callgrind. Their clocks are
@@ -32,9 +34,11 @@ VALUE: Final = "x" * 100
 ROWS: Final = {
     "GET 1 client": (1, 300, ["GET", "key:__rand_int__"]),
     "SET 1 client": (1, 300, ["SET", "key:__rand_int__", VALUE]),
+    "HSET 1 client": (1, 300, ["HSET", "hash:__rand_int__", "field", VALUE]),
     "SET 1 client of a follower": (1, 300, ["SET", "key:__rand_int__", VALUE]),
     "GET 50 clients": (50, 5000, ["GET", "key:__rand_int__"]),
     "SET 50 clients": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
+    "HSET 50 clients": (50, 5000, ["HSET", "hash:__rand_int__", "field", VALUE]),
     "Lua rate limiter 50 clients": (50, 1000, ["EVALSHA", "SHA", "1", "limit:__rand_int__"]),
     "SET 50 clients, with a subscriber": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
     "Lua rate limiter 50 clients, with a subscriber": (
@@ -49,8 +53,14 @@ def _control(pids: list[int], *words: str) -> None:
     subprocess.run(["callgrind_control", *words, *map(str, pids)], check=True, capture_output=True)
 
 
-def measure(home: Path, installed: Path | None, only: str) -> dict[str, str]:
-    """Return the figures of each row. Callgrind's files stay in `home`."""
+def _figure(dumps: list[Path], requests: int) -> str:
+    totals = [re.findall(r"^summary: (\d+) (\d+)", dump.read_text(), re.MULTILINE)[0] for dump in dumps]
+    instructions, calls = (sum(map(int, column)) / requests for column in zip(*totals, strict=True))
+    return f"{instructions:,.0f} ({calls:.1f})"
+
+
+def measure(home: Path, installed: Path | None, only: str) -> dict[str, list[str]]:
+    """Return the figures of each row: of all nodes, and of the leader. Callgrind's files stay in `home`."""
     environment = {"PYTHONHASHSEED": "0", **clocks_slower(SLOWER)}
     environment |= {"PYTHONPATH": str(installed), "PYTHONSAFEPATH": "1"} if installed else {}
     settings = {"node": {"watchdog_s": 0}}
@@ -67,9 +77,11 @@ def measure(home: Path, installed: Path | None, only: str) -> dict[str, str]:
         pids = list(map(cluster.pid, cluster.nodes))
         with redis.Redis(port=cluster.nodes[leader].client_port, socket_timeout=None) as client:
             client.mset({f"key:{number:012}": VALUE for number in range(100)})
+            for number in range(100):
+                client.hset(f"hash:{number:012}", "field", VALUE)
             sha = str(client.script_load(LIMITER))
         _control(pids, "--instr=on")
-        for dump, title in enumerate([title for title in ROWS if only in title], 1):
+        for dump, title in enumerate([title for title in ROWS if re.search(only, title)], 1):
             clients, requests, words = ROWS[title]
             port = cluster.nodes[cluster.others(leader)[0] if "follower" in title else leader].client_port
             subscriber = redis.Redis(port=port, socket_timeout=None).pubsub()
@@ -82,18 +94,16 @@ def measure(home: Path, installed: Path | None, only: str) -> dict[str, str]:
                 subprocess.run(command, check=True, capture_output=True)
             _control(pids, "--dump")
             subscriber.close()
-            texts = [(node.directory / f"counts.{dump}").read_text() for node in cluster.nodes.values()]
-            totals = [re.findall(r"^summary: (\d+) (\d+)", text, re.MULTILINE)[0] for text in texts]
-            instructions, calls = (sum(map(int, column)) / requests for column in zip(*totals, strict=True))
-            figures[title] = f"{instructions:,.0f} ({calls:.1f})"
-            print(title, figures[title], file=sys.stderr)
+            dumps = {node_id: node.directory / f"counts.{dump}" for node_id, node in cluster.nodes.items()}
+            figures[title] = [_figure(list(dumps.values()), requests), _figure([dumps[leader]], requests)]
+            print(title, *figures[title], file=sys.stderr)
     return figures
 
 
 def main() -> None:
     """Measure what the command line asks for, and print it."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.instructions", description=__doc__)
-    parser.add_argument("--only", default="", help="titles that contain this")
+    parser.add_argument("--only", default="", help="titles that match this regular expression")
     parser.add_argument("--against", type=installation, help="also the respraft of `pip install --target`")
     parser.add_argument("--keep", type=Path, help="a new directory for callgrind's files")
     options = parser.parse_args()
@@ -102,8 +112,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         home = options.keep or Path(directory)
         columns = [measure(home / name, installed, options.only) for name, installed in versions.items()]
-    rows = [[title, *[column[title] for column in columns]] for title in columns[0]]
-    print(markdown([["instructions (system calls)", *versions], *rows]))
+    rows = [[title, *[cell for column in columns for cell in column[title]]] for title in columns[0]]
+    heads = [head for name in versions for head in (name, f"{name}, leader")]
+    print(markdown([["instructions (system calls)", *heads], *rows]))
 
 
 if __name__ == "__main__":
