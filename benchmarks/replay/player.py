@@ -12,13 +12,14 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec import msgpack
 
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica import state_machine
 from respraft.resp.errors import ReplyError
 from respraft.server.stats.memory import GC_THRESHOLDS
 from respraft.storage.state import RocksStateStore
@@ -38,6 +39,12 @@ class Recording(NamedTuple):
     """The jobs or calls in `measured`."""
 
 
+def _apply(machine: Any, index: int, time_ms: int, commands: list[list[bytes]]) -> Any:
+    if not hasattr(state_machine, "CommittedBatch"):  # Up to 0.6.0.
+        return machine.apply(index, time_ms, commands, (), ())
+    return machine.apply(state_machine.CommittedBatch(index, time_ms, commands))
+
+
 class Player:
     def __init__(self, machine: KeyspaceMachine, start_ms: int) -> None:
         self._machine, self._time_ms = machine, start_ms
@@ -49,9 +56,7 @@ class Player:
         for first in range(0, len(commands), ENTRY_COMMANDS):
             self._index += 1
             self._time_ms += ENTRY_COMMANDS
-            replies = machine.apply(
-                self._index, self._time_ms, commands[first : first + ENTRY_COMMANDS], (), ()
-            )
+            replies = _apply(machine, self._index, self._time_ms, commands[first : first + ENTRY_COMMANDS])
             self.checksum = machine.checksum(replies, self.checksum)
             machine.expire(self._index, self._time_ms)
             machine.commit({})

@@ -58,8 +58,8 @@ from respraft.keyspace.revision_clock import RevisionClock
 from respraft.keyspace.rows.record import META
 from respraft.keyspace.slots import Slots
 from respraft.replica.ruling import Blame, Trace
-from respraft.replica.stamp import Span
 from respraft.replica.state_machine import (
+    CommittedBatch,
     ContinueLater,
     DatabaseCommand,
     EntryRun,
@@ -68,7 +68,6 @@ from respraft.replica.state_machine import (
     LongRun,
     LongWrite,
     Machine,
-    Pipeline,
     RunLater,
     TooLong,
     Verdict,
@@ -132,8 +131,6 @@ class KeyspaceMachine:
         self._changed_bytes_max = changed_bytes_max
         self._vector_bytes = vector_bytes
         self._commands = 0  # Of the entry that is being applied.
-        self._spans: Sequence[Span] = ()  # Of the next one.
-        self._counts = b""  # The same.
         self._run_load = 0.0  # The sum of `Budget.entry_load` since the last commit.
         self._wanted_effects = 0
         self._compat = NEW_CLUSTER
@@ -224,22 +221,15 @@ class KeyspaceMachine:
         if self._wanted_effects & HISTORY_ABANDONED:
             self._executor.context.effects.add(KeyEffect(HISTORY_ABANDONED, "", b"", 0, self.revisions.last))
 
-    def apply(
-        self,
-        index: int,
-        time_ms: int,
-        commands: Sequence[list[bytes]],
-        databases: Sequence[int],
-        reads: Sequence[tuple[int, int, list[bytes]]],
-        pipelines: Sequence[Pipeline] = (),
-    ) -> list[Outcome]:
+    def apply(self, batch: CommittedBatch) -> list[Outcome]:
         """Run one committed batch and the reads inside it; return their outcomes in that order."""
+        commands, reads = batch.commands, batch.reads
         self._keyspace.flusher.begin()
         if self._compat.replays_first_release and not self._has_old_rows:
             assert self._replay is not None, "a node's state machine can replay the first release"
             self._keyspace.allow_writes(allowed=True)
             try:
-                self._replay(self._keyspace, index, time_ms, commands, databases)
+                self._replay(self._keyspace, batch.index, batch.time_ms, commands, batch.databases)
             finally:
                 self._keyspace.allow_writes(allowed=False)
             return []
@@ -249,9 +239,16 @@ class KeyspaceMachine:
         start_s = self.meter.clock_s()
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
-        spans, self._spans = self._spans, ()
-        counts, self._counts = self._counts, b""
-        outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines, spans, counts)
+        outcomes = self._executor.apply(
+            batch.index,
+            batch.time_ms,
+            commands,
+            batch.databases,
+            reads,
+            batch.pipelines,
+            batch.spans,
+            batch.counts,
+        )
         left, self._executor.left_reads = self._executor.left_reads, None
         if left is not None:
             self._long_reads.start_entry(left, [args for _, _, args in reads], outcomes)
@@ -266,14 +263,6 @@ class KeyspaceMachine:
         self.activity.command(b"")
         self._run_load += self._executor.budget.shared.entry_load()
         return outcomes
-
-    def use_spans(self, spans: Sequence[Span]) -> None:
-        """Take the stamps of the next batch (`Machine.use_spans`)."""
-        self._spans = spans
-
-    def use_counts(self, counts: bytes) -> None:
-        """Take the subscriber counts of the next batch (`Machine.use_counts`)."""
-        self._counts = counts
 
     def channels_in(self, commands: Sequence[Args]) -> list[bytes] | None:
         """Return the likely channels of the scripts in a new batch. None: it gets no subscriber counts."""

@@ -36,12 +36,11 @@ from respraft.library.snapshot_store import SnapshotStore
 from respraft.library.values import slots_of
 from respraft.replica.applier import load_applied
 from respraft.replica.state_machine import (
-    AttachedRead,
     Command,
+    CommittedBatch,
     DatabaseCommand,
     Effect,
     Machine,
-    Pipeline,
     Reply,
 )
 from respraft.resp.errors import ReplyError, unknown_command
@@ -118,19 +117,16 @@ class UserMachine(Machine):
         """Return a record that nobody watches: a user's command may take as long as it likes."""
         return self._activity
 
-    def apply(
-        self,
-        index: int,
-        time_ms: int,
-        commands: Sequence[Command],
-        databases: Sequence[int],
-        reads: Sequence[AttachedRead],
-        pipelines: Sequence[Pipeline] = (),
-    ) -> list[Reply]:
+    def apply(self, batch: CommittedBatch) -> list[Reply]:
+        if batch.spans:
+            raise TypeError("the log has writes of a proxy, but this state machine has no keyspace")
+        if batch.counts:
+            raise TypeError("the log has subscriber counts, but this state machine has no keyspace")
+        index, time_ms, commands = batch.index, batch.time_ms, batch.commands
         assert len(commands) < 1 << PLACE_BITS
         replies: list[Reply] = []
         done = 0
-        for position, _, args in reads:
+        for position, _, args in batch.reads:
             replies += self._write_all(index, time_ms, commands, done, position)
             replies.append(self._read(args, Context(index, time_ms, None)))
             done = position

@@ -22,9 +22,6 @@ from respraft.replica.payload import (
     ABANDON_PAYLOAD,
     COMPARE_PAYLOAD,
     CONTINUE_PREFIX,
-    FORM_AT,
-    FORM_COUNTED,
-    FORM_STAMPED,
     KIND_BATCH,
     KIND_LEVEL,
     KIND_OFFSET,
@@ -51,6 +48,7 @@ from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import (
     AttachedRead,
     Command,
+    CommittedBatch,
     Effect,
     EntryRun,
     InWorker,
@@ -334,7 +332,7 @@ class Applier:
             self.abandonment.extend(entry, OPEN_END)
         if self._old_configuration and not has_start_counter(self.sessions.nonce(session)):
             self.machine.use_level(FIRST_RELEASE.level)
-            self.machine.apply(entry.index, entry.time_ms, commands, databases, ())
+            self.machine.apply(CommittedBatch(entry.index, entry.time_ms, commands, databases))
             self.machine.use_level(self.level)
             return []
         if not own:
@@ -373,12 +371,11 @@ class Applier:
         Returns:
             The replies, and whether the entry has ended in front of a write that is too long.
         """
-        form = entry.payload[FORM_AT]
-        if form & FORM_STAMPED and (spans := parse_spans(entry.payload)):
-            self.machine.use_spans(spans)
-        if form & FORM_COUNTED:
-            self.machine.use_counts(parse_counts(entry.payload))
-        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads, bundles)
+        payload = entry.payload
+        spans, counts = parse_spans(payload), parse_counts(payload)
+        replies = self.machine.apply(
+            CommittedBatch(entry.index, entry.time_ms, commands, databases, reads, bundles, spans, counts)
+        )
         is_too_long = bool(replies) and isinstance(replies[-1], TooLong)
         if is_too_long:
             replies.pop()

@@ -56,13 +56,13 @@ FORM_STAMPED: Final = 4  # So are these.
 FORM_COUNTED: Final = 8
 
 CountsFor: TypeAlias = Callable[[Sequence[Command]], bytes]
-"""Returns the subscriber counts for the writes of a batch (`Machine.use_counts`). Empty: they need none."""
+"""Returns `CommittedBatch.counts` for the writes of a batch. Empty: they need none."""
 
 PACKED_BYTES_MAX: Final = 256 << 20
 """Larger bodies are neither compressed nor decompressed."""
 
 COMMANDS_MAX: Final = (1 << 20) - 1
-"""Most commands in one batch. State machines number them with 20 bits (`Machine.apply`)."""
+"""Most commands in one batch. State machines number them with 20 bits (`CommittedBatch.commands`)."""
 
 PACK_SPARES: Final = 8
 """A body is compressed only if this saves at least one of this many bytes."""
@@ -297,7 +297,7 @@ def parse_spans(payload: bytes) -> Sequence[Span]:
 
 def parse_counts(payload: bytes) -> bytes:
     """Return the subscriber counts of a batch that `parse_commands` has read. Empty: it has none."""
-    return payload[_counts_at(payload) : -_TRAILER_SIZE_BYTES]
+    return payload[_counts_at(payload) : -_TRAILER_SIZE_BYTES] if payload[FORM_AT] & FORM_COUNTED else b""
 
 
 def _counts_at(payload: bytes) -> int:

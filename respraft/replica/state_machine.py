@@ -192,6 +192,38 @@ class Pipeline(Protocol):
     def reads(self) -> Sized: ...
 
 
+class CommittedBatch:
+    """The commands of one log entry, with all that their results depend on."""
+
+    def __init__(
+        self,
+        index: int,
+        time_ms: int,
+        commands: Sequence[Command],
+        databases: Sequence[int] = (),
+        reads: Sequence[AttachedRead] = (),
+        pipelines: Sequence[Pipeline] = (),
+        spans: Sequence[Span] = (),
+        counts: bytes = b"",
+    ) -> None:
+        self.index = index
+        self.time_ms = time_ms
+        """The log's time, which is the current time for all commands of the entry."""
+        self.commands = commands
+        """The writes in order: fewer than 1 << 20, and none is empty. They may come as `Columns`."""
+        self.databases = databases
+        """The database of each command; empty: all are 0."""
+        self.reads = reads
+        """Reads of this node's clients, sorted by position. Position `len(commands)` is after all writes.
+        Other nodes do not run these reads, so reads must not change the state."""
+        self.pipelines = pipelines
+        """Whose writes and reads these are, in order, if there are reads."""
+        self.spans = spans
+        """The writes of proxied connections. The state machine fences them, and stores their replies."""
+        self.counts = counts
+        """The subscriber counts that PUBLISH returns in scripts."""
+
+
 class Machine(Protocol):
     """All methods are called on one thread."""
 
@@ -226,26 +258,8 @@ class Machine(Protocol):
         """Tell clients that what they have seen up to this time may be lost. It is a part of the run."""
         return
 
-    def apply(
-        self,
-        index: int,
-        time_ms: int,
-        commands: Sequence[Command],
-        databases: Sequence[int],
-        reads: Sequence[AttachedRead],
-        pipelines: Sequence[Pipeline] = (),
-    ) -> list[Reply]:
+    def apply(self, batch: CommittedBatch) -> list[Reply]:
         """Run one committed batch.
-
-        Args:
-            index: The index of the log entry.
-            time_ms: The log's time, which is the current time for all commands of the entry.
-            commands: The writes in order: fewer than 1 << 20, and none is empty. Commands of one name may
-                come as `Columns`.
-            databases: The database of each command; empty: all are 0.
-            reads: Reads of this node's clients, sorted by position. Position `len(commands)` is after all
-                writes. Other nodes do not run these reads, so reads must not change the state.
-            pipelines: Whose writes and reads these are, in order, if there are reads.
 
         Returns:
             The replies to writes and reads, in the order in which they ran. If the batch is too much work at
@@ -255,14 +269,6 @@ class Machine(Protocol):
         """
         ...
 
-    def use_spans(self, spans: Sequence[Span]) -> None:
-        """Let the next `apply` fence these writes of proxied connections, and store their replies."""
-        raise TypeError("the log has writes of a proxy, but this state machine has no keyspace")
-
-    def use_counts(self, counts: bytes) -> None:
-        """Let PUBLISH in the scripts of the next `apply` return these subscriber counts."""
-        raise TypeError("the log has subscriber counts, but this state machine has no keyspace")
-
     def wants_read_ahead(self) -> bool:
         """Return whether to call `read_ahead` now. This is asked once in each turn."""
         return False
@@ -270,7 +276,7 @@ class Machine(Protocol):
     def read_ahead(self, commands: Sequence[Command], databases: Sequence[int]) -> None:
         """Note commands that will probably run soon (`lookahead.py`). This changes no result.
 
-        It is not called between `apply` and `commit`. The arguments are as those of `apply`.
+        It is not called between `apply` and `commit`. The arguments are as in `CommittedBatch`.
         """
         return
 

@@ -23,7 +23,7 @@ from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.engine.catalog.definition import Args
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.replica.state_machine import TooLong
+from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
@@ -104,7 +104,7 @@ class Node:
         """Return the seconds and the reply of a command, and take it back."""
         replies: list[Reply] = []
         took_s = _seconds(
-            lambda: replies.extend(self._machine.apply(self._index + 1, self._now_ms, [args], [], ()))
+            lambda: replies.extend(self._machine.apply(CommittedBatch(self._index + 1, self._now_ms, [args])))
         )
         self._machine.restore(self.store)
         return took_s, replies[0]
@@ -115,7 +115,7 @@ class Node:
         longest_s = 0.0
         for count in (4096, 0) * 5:  # A round grows with the commands of its entry.
             self._index += 1
-            self._machine.apply(self._index, self._now_ms, [[b"SET", b"other", b"1"]] * count, [], ())
+            self._machine.apply(CommittedBatch(self._index, self._now_ms, [[b"SET", b"other", b"1"]] * count))
             longest_s = max(longest_s, _seconds(partial(self._machine.expire, self._index, self._now_ms)))
             self._machine.commit({})
         return longest_s

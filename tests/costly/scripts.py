@@ -22,7 +22,7 @@ from respraft.engine.budget import FIRST_TRY_BYTES_MAX, FIRST_TRY_COMMANDS_MAX
 from respraft.engine.catalog.definition import Args
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.replica.state_machine import TooLong
+from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
@@ -95,7 +95,7 @@ class Machine:
     def run(self, args: Args) -> Reply:
         """Run a command in a log entry of its own."""
         self._index += 1
-        [reply] = self.machine.apply(self._index, NOW_MS, [args], [], ())
+        [reply] = self.machine.apply(CommittedBatch(self._index, NOW_MS, [args]))
         self.machine.commit({})
         return reply
 

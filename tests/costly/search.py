@@ -29,6 +29,7 @@ from respraft.engine.context import Context
 from respraft.engine.multi import encode_transaction, work_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.rows.budget import TOUCHED_PER_HELD
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
@@ -262,7 +263,7 @@ class Search:
 
     def _run(self, args: Args, database: int = 0) -> Reply:
         self._index += 1
-        [reply] = self._machine.apply(self._index, self._now_ms, [args], [database], ())
+        [reply] = self._machine.apply(CommittedBatch(self._index, self._now_ms, [args], [database]))
         self._machine.commit({})
         return reply
 

@@ -13,6 +13,7 @@ from respraft.commands.first_release import replay
 from respraft.commands.registry import KEYSPACE
 from respraft.compat import FIRST_RELEASE
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
 from respraft.storage.state_memory import MemoryStateStore
 from tests.fixtures.record import Words, drawn, text
@@ -91,7 +92,7 @@ def test_a_replay_gives_the_converted_rows_of_the_first_release(name: str, tmp_p
     machine = KeyspaceMachine(replayed, lookup=KEYSPACE.lookup, replay=replay)
     machine.use_level(FIRST_RELEASE.level)
     for index, time_ms, commands, databases in entries:
-        machine.apply(index, time_ms, commands, databases, ())
+        machine.apply(CommittedBatch(index, time_ms, commands, databases))
         machine.expire(index, time_ms)
         machine.commit({})
     expected = rows_of(KeyspaceMachine(converted, lookup=KEYSPACE.lookup), converted)

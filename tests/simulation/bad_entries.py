@@ -65,9 +65,9 @@ class DefectiveMachine(WatchedMachine):
     node: "DefectiveNode"
     in_worker = False
 
-    def apply(self, index, *arguments):
-        outcomes = super().apply(index, *arguments)
-        self.node.world.strike(self, index, in_upkeep=False)
+    def apply(self, batch):
+        outcomes = super().apply(batch)
+        self.node.world.strike(self, batch.index, in_upkeep=False)
         return outcomes
 
     def avoid(self, *arguments):

@@ -16,11 +16,11 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
 from respraft.replica.stamp import Span
 from respraft.replica.state_machine import (
+    CommittedBatch,
     InWorker,
     Kept,
     LongRun,
     LongWrite,
-    Pipeline,
     RunLater,
     TooLong,
     Verdict,
@@ -95,22 +95,15 @@ class WatchedMachine(KeyspaceMachine):
         super().want_effects(kinds)
         self.wanted = kinds
 
-    def apply(
-        self,
-        index: int,
-        time_ms: int,
-        commands: Sequence[list[bytes]],
-        databases: Sequence[int],
-        reads: Sequence[tuple[int, int, list[bytes]]],
-        pipelines: Sequence[Pipeline] = (),
-    ) -> list[Reply]:
-        cut = self.cut(index, len(commands)) if at_level(self.level).long_commands else None
-        spans, counts = self._spans, self._counts
-        if cut is None or (spans and not self._is_write(commands[cut])):
-            outcomes = super().apply(index, time_ms, commands, databases, reads, pipelines)
+    def apply(self, batch: CommittedBatch) -> list[Reply]:
+        commands, databases, reads = batch.commands, batch.databases, batch.reads
+        cut = self.cut(batch.index, len(commands)) if at_level(self.level).long_commands else None
+        if cut is None or (batch.spans and not self._is_write(commands[cut])):
+            outcomes = super().apply(batch)
         else:
             reads = [read for read in reads if read[0] <= cut]
-            outcomes = super().apply(index, time_ms, list(commands)[:cut], databases[:cut], reads, pipelines)
+            batch.commands, batch.databases, batch.reads = list(commands)[:cut], databases[:cut], reads
+            outcomes = super().apply(batch)
             if len(outcomes) == cut + len(reads) and not _ends_too_long(outcomes):
                 outcomes.append(TooLong())
         if _ends_too_long(outcomes):
@@ -126,8 +119,8 @@ class WatchedMachine(KeyspaceMachine):
             [texts[place] for place in places],
             [replies[place] for place in places],
             entry_left(self._executor.budget),
-            spans,
-            counts,
+            batch.spans,
+            batch.counts,
         )
         return outcomes
 
@@ -152,9 +145,15 @@ class WatchedMachine(KeyspaceMachine):
     def run_alone(self, write: LongWrite) -> tuple[Reply, list[Any]]:
         """Execute a long write for the reference: without a worker, if it is within the limits."""
         number = self._keyspace.number
-        self.use_spans(write.spans)
-        self.use_counts(write.counts)
-        [outcome] = super().apply(write.index, write.time_ms, [write.command], [write.database], ())
+        batch = CommittedBatch(
+            write.index,
+            write.time_ms,
+            [write.command],
+            [write.database],
+            spans=write.spans,
+            counts=write.counts,
+        )
+        [outcome] = super().apply(batch)
         self._commands = 0  # No expiry follows a long entry, so its command must not count for the next one.
         effects = list(self.commit({}))
         if isinstance(outcome, TooLong):

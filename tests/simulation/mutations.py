@@ -47,6 +47,7 @@ from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
 from respraft.replica.session import SessionTable
+from respraft.replica.state_machine import CommittedBatch
 from respraft.replica.status import Applied, Output
 from respraft.storage.log_memory import MemoryLog
 from tests.simulation.faults import WITHOUT_NEWER
@@ -483,12 +484,10 @@ def _results_from_local_copy() -> Sequence[Replacement]:
         local.append(batch.writes())
         return batch
 
-    def apply(
-        self: KeyspaceMachine, index: int, time_ms: int, commands: Any, databases: Any, *others: Any
-    ) -> Any:
+    def apply(self: KeyspaceMachine, batch: CommittedBatch) -> Any:
         if local:
-            commands, databases = local.pop()
-        return original_apply(self, index, time_ms, commands, databases, *others)
+            batch.commands, batch.databases = local.pop()
+        return original_apply(self, batch)
 
     local: list[tuple[list[list[bytes]], list[int]]] = []
     original, original_apply = Proposer.applied, KeyspaceMachine.apply

@@ -27,6 +27,7 @@ from respraft.net.client import Server, ServerFailed
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.cluster.groups import NO_ANSWER, Groups, _Request, _Route
@@ -132,7 +133,7 @@ class Site:
         if KEYSPACE.check(command).kind is not Kind.WRITE:
             return self.machine.read([(0, command)], now_ms, now_ms)[0]
         self._index += 1
-        (reply,) = self.machine.apply(self._index, now_ms, [command], [0], [])
+        (reply,) = self.machine.apply(CommittedBatch(self._index, now_ms, [command], [0]))
         self.world.result.entries += 1
         if effects := self.machine.commit({}):
             self.effects.on_effects(effects)

@@ -20,7 +20,7 @@ from respraft.keyspace.rows.record import META
 from respraft.keyspace.upkeep import META_EXPIRY_PAUSE
 from respraft.raft.message import Entry, Index
 from respraft.replica.payload import KIND_LONG, KIND_RULING, KIND_VERDICT, kind_of
-from respraft.replica.state_machine import LongWrite, Verdict
+from respraft.replica.state_machine import CommittedBatch, LongWrite, Verdict
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.inline import InPlaceWorkers
@@ -217,9 +217,11 @@ class Reference:
         if has_stepped:
             machine.set_wall_offset(offset_ms)
         if batch is not None:
-            machine.use_spans(batch.spans)
-            machine.use_counts(batch.counts)
-            machine.apply(index, time_ms, batch.commands, batch.databases, ())
+            machine.apply(
+                CommittedBatch(
+                    index, time_ms, batch.commands, batch.databases, spans=batch.spans, counts=batch.counts
+                )
+            )
         if first.abandoned:
             machine.abandon_history(*first.abandoned)
         imports = machine.imports()  # Expiry may pass their keys, or end them.

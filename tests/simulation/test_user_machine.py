@@ -15,7 +15,12 @@ from respraft.engine.command_stats import Meter
 from respraft.library.adapter import UserMachine, pieces_of
 from respraft.library.commands import command
 from respraft.library.machine import Context, Machine
-from respraft.replica.state_machine import AttachedRead, Command, DatabaseCommand, Pipeline, Reply
+from respraft.replica.state_machine import (
+    Command,
+    CommittedBatch,
+    DatabaseCommand,
+    Reply,
+)
 from respraft.resp.replies import OK
 from respraft.storage.state_interface import StateStore
 from tests.simulation.client import COUNTERS, REGISTERS
@@ -80,20 +85,13 @@ class WithDatabases(UserMachine):
     meter = Meter()  # For blocked clients, of which there are none.
     batch = None
 
-    def apply(
-        self,
-        index: int,
-        time_ms: int,
-        commands: Sequence[Command],
-        databases: Sequence[int],
-        reads: Sequence[AttachedRead],
-        pipelines: Sequence[Pipeline] = (),
-    ) -> list[Reply]:
+    def apply(self, batch: CommittedBatch) -> list[Reply]:
+        index, time_ms, commands, databases = batch.index, batch.time_ms, batch.commands, batch.databases
         places = databases or [0] * len(commands)
         placed = [_placed(database, args) for database, args in zip(places, commands, strict=True)]
-        placed_reads = [(position, 0, _placed(database, args)) for position, database, args in reads]
-        replies = super().apply(index, time_ms, placed, (), placed_reads)
-        super().apply(index, time_ms, [[b"FAIL"]], (), ())
+        placed_reads = [(position, 0, _placed(database, args)) for position, database, args in batch.reads]
+        replies = super().apply(CommittedBatch(index, time_ms, placed, (), placed_reads))
+        super().apply(CommittedBatch(index, time_ms, [[b"FAIL"]]))
         self.batch = Batch(commands, databases, [b""] * len(commands), [], (0, 0))
         return replies
 

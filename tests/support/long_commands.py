@@ -7,7 +7,7 @@ from respraft.engine.budget import Budget
 from respraft.engine.catalog.definition import Args
 from respraft.engine.effect_types import Effect
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.replica.state_machine import Kept, LongWrite, TooLong
+from respraft.replica.state_machine import CommittedBatch, Kept, LongWrite, TooLong
 from respraft.resp.replies import Reply
 
 REFUSE_LONG_COMMANDS: Final = [b"CONFIG", b"SET", b"long-command-timeout", b"0"]
@@ -27,7 +27,7 @@ def apply_entry(
     machine: KeyspaceMachine, index: int, time_ms: int, commands: Sequence[Args], database: int = 0
 ) -> tuple[list[Reply], list[Effect]]:
     """Apply and commit writes. If the entry ends in front of one, run that in a worker, as a replica does."""
-    replies = machine.apply(index, time_ms, commands, [database] * len(commands), [])
+    replies = machine.apply(CommittedBatch(index, time_ms, commands, [database] * len(commands)))
     effects = machine.commit({})
     if replies and isinstance(replies[-1], TooLong):
         kept = apply_long(machine, index, time_ms, commands[len(replies) - 1], database)

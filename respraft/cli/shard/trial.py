@@ -25,6 +25,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Card, GroupNode, ShardMap, SlotRange
 from respraft.keyspace.slots import Slots
 from respraft.net.client import Connection, Server, ServerRefused
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore
@@ -126,6 +127,6 @@ class _Trial:
         self._index += 1
         if args[0].upper() == b"RAFT.ONCE":  # Its earlier requests are unknown.
             args = [args[0], b"%d" % self._index, b"1", *args[3:]]
-        reply = machine.apply(self._index, 1, [[b"FLUSHDB"], args], [], ())[1]
+        reply = machine.apply(CommittedBatch(self._index, 1, [[b"FLUSHDB"], args]))[1]
         machine.commit({})
         return reply

@@ -17,6 +17,7 @@ from respraft.keyspace.rows.record import (
     placed,
     prefix_of,
 )
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.commands.table import COMMANDS
@@ -64,7 +65,7 @@ class Keyspace:
         if self._index % 2 == 0:
             return self.read(args, database)
         # A read that waits for a batch of its own clients runs inside it.
-        (reply,) = self.machine.apply(self._index, self.now_ms, [], [], [(0, database, args)])
+        (reply,) = self.machine.apply(CommittedBatch(self._index, self.now_ms, [], [], [(0, database, args)]))
         self.machine.commit({})
         return reply
 

@@ -13,6 +13,7 @@ from respraft.engine.outcomes import NeedsLog
 from respraft.engine.scripts import scripting
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.lua.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.engine.test_multi import NOON, Session
@@ -208,8 +209,8 @@ def test_a_script_of_a_read_inside_an_entry_does_not_count() -> None:
     nodes = Session(), Session()
     scripts = [[b"EVAL", FOREVER.encode(), b"1", b"k"] for _ in range(4)]
     reads = [(1, 0, [b"EVAL_RO", b"while true do end", b"0"])]
-    theirs = nodes[0].machine.apply(9, NOON, scripts, [], [])
-    ours = nodes[1].machine.apply(9, NOON, scripts, [], reads)
+    theirs = nodes[0].machine.apply(CommittedBatch(9, NOON, scripts))
+    ours = nodes[1].machine.apply(CommittedBatch(9, NOON, scripts, [], reads))
     del ours[1]
     assert ours == theirs
     assert len(theirs) < len(scripts)
@@ -321,7 +322,7 @@ def test_an_entry_ends_early_when_many_new_scripts_were_compiled(session: Sessio
     """It does not matter which scripts a node has compiled already."""
     scripts = [b"return %d" % number + b" " * size for number in range(300)]
     session.run("EVAL", scripts[1] + b" ", 0)
-    replies = session.machine.apply(9, NOON, [[b"EVAL", script, b"0"] for script in scripts], [], [])
+    replies = session.machine.apply(CommittedBatch(9, NOON, [[b"EVAL", script, b"0"] for script in scripts]))
     assert replies == list(range(len(replies)))
     assert 1 < len(replies) <= 100_000 // (size // CODE_BYTES_PER_ELEMENT) + 1
 

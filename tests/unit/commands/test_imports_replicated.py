@@ -10,7 +10,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.imports import LEASE_MS
 from respraft.keyspace.rows.record import EXPIRY, RECORDS, imported_at, index_expiry, index_rows
-from respraft.replica.state_machine import TooLong
+from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import apply_long
@@ -46,7 +46,7 @@ class _Node:
         """Apply an entry as a replica does. Return the replies, and how many keys have expired."""
         if long and commands:
             return repr(apply_long(self.machine, index, time_ms, commands[0], database))
-        replies = self.machine.apply(index, time_ms, commands, [database] * len(commands), [])
+        replies = self.machine.apply(CommittedBatch(index, time_ms, commands, [database] * len(commands)))
         shown = ["undone" if isinstance(reply, TooLong) else reply for reply in replies]
         expired = self.machine.expire(index, time_ms)
         self.machine.commit({})

@@ -7,6 +7,7 @@ from respraft.commands.moves import Offer, Piece, checksum_with
 from respraft.keyspace import pieces
 from respraft.keyspace.rows.record import RECORDS, SLOT_INDEX, VALUES
 from respraft.keyspace.shard_map import Move, Plan, SlotRange
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, encode
 from tests.fixtures.record import collections, strings
@@ -162,7 +163,7 @@ def test_a_read_in_a_worker_sees_no_write_that_was_held():
     long_read = [b"EVAL_RO", b"for _ = 1, 4000 do redis.call('GET', 'a') end return 1", b"0"]
     for index, position in enumerate((0, 1), first.index + 1):
         reads = [(position, 0, long_read), (2, 0, [b"GET", b"a"])]
-        outcomes = first.machine.apply(index, first.time_ms, writes, [], reads)
+        outcomes = first.machine.apply(CommittedBatch(index, first.time_ms, writes, [], reads))
         first.machine.commit({})
         assert isinstance(outcomes[2], Held) and outcomes[3].run.finish() == [1, None]
 

@@ -10,6 +10,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import replies_of
 from respraft.engine.parsing.numbers import INT64_MAX
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP3, encode, is_nil
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
@@ -120,7 +121,7 @@ class Node:
 
     def apply(self, index, time_ms, commands):
         """Return the replies, and what the entry was charged."""
-        outcomes = self.machine.apply(index, time_ms, commands, (), ())
+        outcomes = self.machine.apply(CommittedBatch(index, time_ms, commands))
         load = self.machine._executor.budget.shared.entry_load()
         self.machine.expire(index, time_ms)
         self.machine.commit({})

@@ -9,6 +9,7 @@ from respraft.commands.stream_reads import read_keys
 from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Later, NullArray, PairMap, Reply
 from respraft.storage.state_memory import MemoryStateStore
@@ -113,7 +114,7 @@ def test_stream_commands_send_keyspace_notifications() -> None:
         "XTRIM s MAXLEN 0",
         "XGROUP DESTROY s g",
     )
-    machine.apply(1, NOON_MS, [line.encode().split() for line in lines], [], [])
+    machine.apply(CommittedBatch(1, NOON_MS, [line.encode().split() for line in lines]))
     assert [effect.event for effect in machine.commit({})] == [
         "xgroup-create",
         "xadd",

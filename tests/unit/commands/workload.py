@@ -13,6 +13,7 @@ from respraft.commands.registry import lookup
 from respraft.engine.calls import by_columns
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP2, RESP3, encode_all
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
@@ -158,7 +159,7 @@ def transcript(level: int) -> Iterator[str]:
     machine.want_effects(ALL_EFFECTS)
     for index, commands in enumerate(entries(level), 1):
         time_ms = 1_700_000_000_000 + 7 * index
-        replies = machine.apply(index, time_ms, by_columns(commands), (), ())
+        replies = machine.apply(CommittedBatch(index, time_ms, by_columns(commands)))
         charges = entry_left(machine._executor.budget), machine._keyspace.written_bytes
         machine.expire(index, time_ms)
         results = encode_all(replies, RESP2), encode_all(replies, RESP3), machine.commit({})

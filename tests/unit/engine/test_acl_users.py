@@ -11,6 +11,7 @@ from respraft.engine.catalog.definition import Definition, keys_of
 from respraft.engine.catalog.key_specs import key_uses, uniform_use
 from respraft.engine.multi import encode_transaction
 from respraft.replica.columns import Columns
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.server.commands.table import COMMANDS
@@ -78,7 +79,7 @@ def test_calls_that_are_uniform_come_in_columns(keyspace: Keyspace, rules: str) 
     set_user(keyspace, "alice", rules)
     keys = [b"key:%d" % number for number in range(20)]
     columns = Columns(AS, [[b"alice"] * 20, [b"SET"] * 20, keys, keys])
-    assert keyspace.machine.apply(100, keyspace.now_ms, columns, [], []) == [OK] * 20
+    assert keyspace.machine.apply(CommittedBatch(100, keyspace.now_ms, columns)) == [OK] * 20
     keyspace.machine.commit({})
     assert keyspace("GET key:7") == b"key:7"
 

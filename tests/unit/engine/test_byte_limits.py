@@ -22,7 +22,7 @@ from respraft.lua.interpreter import Limits
 from respraft.rdb.dump import seal
 from respraft.rdb.primitives import encode_string
 from respraft.rdb.values import encode_list, encode_text
-from respraft.replica.state_machine import ContinueLater
+from respraft.replica.state_machine import CommittedBatch, ContinueLater
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage import state_walk
@@ -264,7 +264,9 @@ class Node:
 
     def apply(self, commands, reads=()):
         self.index += 1
-        replies = self.machine.apply(self.index, NOON, commands, (), [(0, 0, read) for read in reads])
+        replies = self.machine.apply(
+            CommittedBatch(self.index, NOON, commands, (), [(0, 0, read) for read in reads])
+        )
         self.machine.commit({})
         return replies
 

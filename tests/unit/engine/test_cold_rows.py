@@ -10,7 +10,7 @@ from respraft.engine.foresight import PATIENCE_MS
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.sample import Sample
-from respraft.replica.state_machine import ContinueLater
+from respraft.replica.state_machine import CommittedBatch, ContinueLater
 from respraft.resp.replies import checksum
 from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.read_ahead import ReadAhead
@@ -74,7 +74,7 @@ def disk():
         [b"RPUSH", b"list", *KEYS],
     ]
     for index, write in enumerate(writes, 1):
-        machine.apply(index, 1, [write], [], [])
+        machine.apply(CommittedBatch(index, 1, [write]))
         machine.expire(index, 1)
     machine.commit({})
     machine.flush()
@@ -136,7 +136,7 @@ def test_threads_read_the_rows_that_commands_name(node, commands):
     while not fetch.advance(0):
         node.threads.shutdown()
     assert not node.is_cold(commands)
-    assert len(node.machine.apply(10_000, 1, commands, [], [])) == len(commands)
+    assert len(node.machine.apply(CommittedBatch(10_000, 1, commands))) == len(commands)
     assert node.disk.reads < 20 and len(node.disk.cached) >= len(KEYS)
 
 
@@ -182,7 +182,7 @@ def test_other_reads_wait_for_the_disk_in_slices(node, command):
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_an_interrupted_read_goes_on_with_the_rights_of_its_user(node, rules, in_transaction):
     users = [[b"ACL", b"SETUSER", b"user", b"on", *rules.split()], b"ACL SETUSER default off -@all".split()]
-    node.machine.apply(10_000, 1, users, [], [])
+    node.machine.apply(CommittedBatch(10_000, 1, users))
     node.machine.commit({})
     command = [b"AS", b"user", b"EVAL_RO", SCRIPT % b"ARGV", b"0", *KEYS]
     reply, turns = node.read(encode_transaction([command], [0]) if in_transaction else command)
@@ -199,7 +199,7 @@ def test_a_read_ends_although_the_page_cache_keeps_nothing(node):
 
 
 def test_a_run_of_entries_ends_after_many_reads_from_the_disk(node):
-    node.machine.apply(10_000, 1, [[b"DEL", *KEYS]], [], [])
+    node.machine.apply(CommittedBatch(10_000, 1, [[b"DEL", *KEYS]]))
     assert node.machine.run_is_full()
     node.machine.commit({})
     assert not node.machine.run_is_full()

@@ -10,6 +10,7 @@ from respraft.engine.executor import JOURNAL_MAX
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.engine.scripts.scripting import READS_MIN
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
@@ -75,7 +76,7 @@ def test_an_entry_does_not_search_the_store_for_reports_if_there_are_none() -> N
     machine = KeyspaceMachine(Store(), lookup=lookup)
     assert searched
     searched.clear()
-    assert machine.apply(1, 1, [[b"SET", b"new", b"x"]], [], []) == [OK]
+    assert machine.apply(CommittedBatch(1, 1, [[b"SET", b"new", b"x"]])) == [OK]
     assert searched == []
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from respraft.engine.budget import ENTRY_BYTES_MAX
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.engine.test_state_machine import LARGE, NOON, Node
@@ -16,7 +17,7 @@ def node() -> Node:
 
 
 def test_an_entry_ends_early_when_its_commands_have_built_much(node: Node) -> None:
-    node.machine.apply(1, NOON, [[b"SET", b"k", bytes(ENTRY_BYTES_MAX // 4)]], (), ())
+    node.machine.apply(CommittedBatch(1, NOON, [[b"SET", b"k", bytes(ENTRY_BYTES_MAX // 4)]]))
     replies = node.run(*[f"COPY k k{number}" for number in range(6)], "SET k0 v")
     assert replies == [1] * 4
     assert node.read("EXISTS k3", "EXISTS k4", "STRLEN k0") == [1, 0, ENTRY_BYTES_MAX // 4]
@@ -39,7 +40,7 @@ def test_an_entry_ends_early_when_its_commands_have_touched_many_elements(node: 
 
 def test_an_entry_ends_early_when_its_scripts_have_worked_much(node: Node) -> None:
     commands = [[b"EVAL", LOOP.encode(), b"1", b"n"] for _ in range(20)]
-    replies = node.machine.apply(1, NOON, commands, (), ())
+    replies = node.machine.apply(CommittedBatch(1, NOON, commands))
     assert replies == list(range(1, len(replies) + 1))
     assert 4 < len(replies) < 20
 
@@ -49,8 +50,8 @@ def test_reads_do_not_decide_where_an_entry_ends() -> None:
     nodes = [Node(MemoryStateStore()) for _ in range(2)]
     commands = [[b"EVAL", LOOP.encode(), b"1", b"n"] for _ in range(20)]
     reads = [(position, 0, [b"EVAL_RO", b"return redis.call('get', 'n')", b"0"]) for position in range(21)]
-    alone = nodes[0].machine.apply(1, NOON, commands, (), ())
-    mixed = nodes[1].machine.apply(1, NOON, commands, (), reads)
+    alone = nodes[0].machine.apply(CommittedBatch(1, NOON, commands))
+    mixed = nodes[1].machine.apply(CommittedBatch(1, NOON, commands, (), reads))
     assert mixed[1::2] == alone
     assert mixed[::2] == [None, *(str(reply).encode() for reply in alone)]
 
@@ -65,7 +66,7 @@ def test_the_first_command_of_an_entry_runs_whatever_it_needs(node: Node) -> Non
 def test_a_bit_beyond_the_end_of_a_string_adds_nothing_to_the_budget_from_level_3(node, level, copies):
     node.machine.use_level(level)
     node.machine.apply(
-        1, NOON, [[b"SET", b"k", bytes(ENTRY_BYTES_MAX // 4 + 1)], [b"SET", b"bits", b"x"]], (), ()
+        CommittedBatch(1, NOON, [[b"SET", b"k", bytes(ENTRY_BYTES_MAX // 4 + 1)], [b"SET", b"bits", b"x"]])
     )
     replies = node.run("SETBIT bits 4294967295 1", *["INCRBYFLOAT k 1"] * 6)
     assert len(replies) == 1 + copies

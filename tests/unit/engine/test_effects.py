@@ -6,6 +6,7 @@ from respraft.commands.registry import lookup
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, HASH_EVENT
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.storage.state_memory import MemoryStateStore
 
 NOON = 1_700_000_000_000
@@ -21,7 +22,7 @@ def machine() -> KeyspaceMachine:
 def run(machine: KeyspaceMachine, index: int, *lines: str, database: int = 0) -> list[KeyEffect]:
     """Apply one entry with these commands, end the run, and return its effects."""
     commands = [line.encode().split() for line in lines]
-    machine.apply(index, NOON, commands, [database] * len(commands), [])
+    machine.apply(CommittedBatch(index, NOON, commands, [database] * len(commands)))
     machine.expire(index, NOON)
     return machine.commit({})
 
@@ -62,7 +63,7 @@ def test_a_key_that_is_set_after_it_expired_is_reported_first(
     machine: KeyspaceMachine, commands: list[str]
 ) -> None:
     run(machine, 1, "SET k v PX 5")
-    machine.apply(2, NOON + 5, [line.encode().split() for line in commands], [], [])
+    machine.apply(CommittedBatch(2, NOON + 5, [line.encode().split() for line in commands]))
     machine.expire(2, NOON + 5)
     effects = [effect.event for effect in machine.commit({}) if effect.key == b"k"]
     assert effects == ["expired", "set"]
@@ -76,7 +77,7 @@ def test_reads_inside_an_entry_do_not_change_the_order_of_its_effects(machine: K
     effects = []
     for node, reads in ((machine, []), (other, [(place, 0, [b"GET", b"a"]) for place in range(5)])):
         run(node, 1, "SET a v PX 5", "SET b v PX 5", "SET c v PX 5")
-        node.apply(2, NOON + 5, commands, [], reads)
+        node.apply(CommittedBatch(2, NOON + 5, commands, [], reads))
         effects.append(node.commit({}))
     assert effects[0] == effects[1]
     assert [effect.event for effect in effects[0]].count("expired") == 3
@@ -102,7 +103,7 @@ def test_expired_fields_are_reported_once_and_before_what_replaces_them(
 ) -> None:
     """valkey-server 9.1 publishes the same. It removes other expired fields later."""
     run(machine, 1, creates, f"HPEXPIRE k 5 FIELDS {expiring}")
-    machine.apply(2, NOON + 5, [command.encode().split()], [], [])
+    machine.apply(CommittedBatch(2, NOON + 5, [command.encode().split()]))
     machine.expire(2, NOON + 5)
     found = [effect.event for effect in machine.commit({})]
     assert sorted(found) == sorted({*events, "hexpired"})
@@ -115,6 +116,6 @@ def test_expired_fields_are_reported_whatever_removes_them(
     machine: KeyspaceMachine, creates: str, command: str
 ) -> None:
     run(machine, 1, creates, "HPEXPIRE k 5 FIELDS 1 a")
-    machine.apply(2, NOON + 5, [command.encode().split()], [], [])
+    machine.apply(CommittedBatch(2, NOON + 5, [command.encode().split()]))
     machine.expire(2, NOON + 5)
     assert [effect.event for effect in machine.commit({})].count("hexpired") == 1

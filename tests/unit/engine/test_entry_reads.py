@@ -9,7 +9,7 @@ from respraft.engine import budget
 from respraft.engine.acl.rules import User, changed
 from respraft.engine.acl.users import AS
 from respraft.engine.outcomes import replies_of
-from respraft.replica.state_machine import InWorker
+from respraft.replica.state_machine import CommittedBatch, InWorker
 from respraft.resp.replies import RESP3, encode
 from tests.simulation import all_types
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
@@ -40,10 +40,10 @@ class Twins:
         """Return the encoded replies, which must be the same in both."""
         self._index += 1
         entry = self._index, NOON_MS + 100 * self._index, writes, databases, reads
-        expected = [encode(reply, RESP3) for reply in replies_of(self.plain.apply(*entry))]
+        expected = [encode(reply, RESP3) for reply in replies_of(self.plain.apply(CommittedBatch(*entry)))]
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(budget, "ENTRY_READ_BYTES_MAX", -1)
-            outcomes = self.leaving.apply(*entry)
+            outcomes = self.leaving.apply(CommittedBatch(*entry))
         runs = {each.run for each in outcomes if isinstance(each, InWorker)}
         assert len(runs) == bool(reads)
         results = [run.finish() for run in runs]

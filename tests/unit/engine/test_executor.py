@@ -11,6 +11,7 @@ from respraft.engine.budget import TRANSACTION_WORK_MAX
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.columns import UNIFORM_MIN
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore
@@ -48,7 +49,7 @@ def machine():
     )
     machine.use_level(FEATURE_LEVEL)
     rules = [b"ACL", b"SETUSER", b"alice", User(b"").text(), b"on", b"~a*", b"+@all"]
-    assert machine.apply(1, NOON, [rules, REFUSE_LONG_COMMANDS], [], []) == [OK, OK]
+    assert machine.apply(CommittedBatch(1, NOON, [rules, REFUSE_LONG_COMMANDS])) == [OK, OK]
     return machine
 
 
@@ -58,7 +59,7 @@ def run(request, machine):
 
     def run(line):
         args = line.encode().split()
-        reply = machine.apply(2, NOON, ROUTES[request.param](args), [], [])[-1]
+        reply = machine.apply(CommittedBatch(2, NOON, ROUTES[request.param](args)))[-1]
         machine.commit({})
         [value] = machine.read([(0, [b"GET", args[1]])], NOON, NOON)
         return reply[-1] if isinstance(reply, list) else reply, value
@@ -88,5 +89,5 @@ def test_a_command_past_the_limit_is_undone(run):
 @pytest.mark.parametrize(("level", "text"), [(2, "internal error (AssertionError)"), (3, "unknown command")])
 def test_a_wrapper_cannot_name_another_user(machine, level, text):
     machine.use_level(level)
-    [reply] = machine.apply(2, NOON, [b"RAFT.IF absent 0 AS alice SET a 1".split()], [], [])
+    [reply] = machine.apply(CommittedBatch(2, NOON, [b"RAFT.IF absent 0 AS alice SET a 1".split()]))
     assert reply.text.startswith(text)

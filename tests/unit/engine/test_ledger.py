@@ -11,7 +11,7 @@ from respraft.keyspace.connection_records import GENERATION_MS, ROWS_PREFIX, rep
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.payload import Body, is_skipped, parse_commands, parse_spans
 from respraft.replica.stamp import RESUME, TRY, WRITES, Stamp
-from respraft.replica.state_machine import LongWrite, Verdict
+from respraft.replica.state_machine import CommittedBatch, LongWrite, Verdict
 from respraft.resp.replies import NULL_ARRAY, OK, encode
 from respraft.server.cluster.consistency_check import _add
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
@@ -34,8 +34,9 @@ class Log:
 
     def apply(self, *lines, spans=()):
         self.index += 1
-        self.machine.use_spans(spans)
-        replies = self.machine.apply(self.index, self.now_ms, [words(line) for line in lines], [], [])
+        replies = self.machine.apply(
+            CommittedBatch(self.index, self.now_ms, list(map(words, lines)), spans=spans)
+        )
         self.machine.expire(self.index, self.now_ms)
         self.machine.commit({})
         return replies

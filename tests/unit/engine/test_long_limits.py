@@ -13,7 +13,7 @@ from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.long.packed_effects import PackedEffects
 from respraft.engine.multi import decode_transaction, encode_transaction, first_arguments, is_larger
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.replica.state_machine import TooLong
+from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP3, encode
 from respraft.storage.state_memory import MemoryStateStore
@@ -55,7 +55,7 @@ class Node:
 
     def first_try(self, command):
         self.index += 1
-        [reply] = self.machine.apply(self.index, NOON, [command], [], [])
+        [reply] = self.machine.apply(CommittedBatch(self.index, NOON, [command]))
         self.effects = self.machine.commit({})
         return reply
 
@@ -145,7 +145,7 @@ def test_ordinary_heavy_traffic_needs_no_worker(node):
 
 def test_a_first_try_that_ends_fills_the_run(node):
     """Otherwise the first tries of many entries would run in one turn of the event loop."""
-    node.machine.apply(1, NOON, [TOO_MUCH["calls"][0]], [], [])
+    node.machine.apply(CommittedBatch(1, NOON, [TOO_MUCH["calls"][0]]))
     assert node.machine.run_is_full()
 
 
@@ -326,7 +326,7 @@ def test_a_worker_and_the_normal_path_agree_in_replies_and_rows(seed, monkeypatc
             if b"-1000000" in command[-1]:
                 continue
             time_ms = NOON + 10 * index
-            [expected] = normal.machine.apply(index, time_ms, [command], [], [])
+            [expected] = normal.machine.apply(CommittedBatch(index, time_ms, [command]))
             effects = normal.machine.commit({})
             kept = apply_long(long.machine, index, time_ms, command)
             assert encode(kept.reply, RESP3) == encode(expected, RESP3), command

@@ -20,7 +20,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.cache import STALE_BYTES_MAX
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.row_cache import EVICTED_AT_ONCE
-from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
+from respraft.replica.state_machine import CommittedBatch, Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.tally import check_tally, recount_changes
@@ -113,7 +113,7 @@ def test_the_first_try_leaves_no_trace(machine: KeyspaceMachine, caplog: pytest.
     machine.show_scripts(lambda _database, args: shown.append(args))
     runaway = script("redis.call('SET', 'k', 1) redis.pcall('LPOP', 'k') redis.log(3, 'hi') while 1 do end")
     commands = [[b"DEL", b"k"], transaction([b"INCRBY", b"k", b"x"], runaway), [b"UNLINK", b"k"]]
-    assert isinstance(machine.apply(1, NOON_MS, commands, [], ())[-1], TooLong)
+    assert isinstance(machine.apply(CommittedBatch(1, NOON_MS, commands))[-1], TooLong)
     assert (calls_of(machine), shown, caplog.messages) == ({"del": (1, 0)}, [], [])
 
 
@@ -150,7 +150,7 @@ def test_the_fingerprint_shows_other_rows_behind_the_same_reply() -> None:
     fingerprints = []
     for element in (b"a", b"a", b"b"):
         machine = new_machine()
-        machine.apply(1, NOON_MS, [[b"RPUSH", b"l", element]], [], ())
+        machine.apply(CommittedBatch(1, NOON_MS, [[b"RPUSH", b"l", element]]))
         machine.commit({})
         kept = keep(machine, [b"COPY", b"l", b"copy"])
         assert kept.reply == 1
@@ -160,7 +160,7 @@ def test_the_fingerprint_shows_other_rows_behind_the_same_reply() -> None:
 
 def test_the_node_keeps_its_lua_state_and_what_it_knows_of_scripts(machine: KeyspaceMachine) -> None:
     reader = script("return 1")
-    machine.apply(1, NOON_MS, [reader] * 10, [], ())
+    machine.apply(CommittedBatch(1, NOON_MS, [reader] * 10))
     machine.commit({})
     keep(machine, [b"SET", b"k", b"v"])
     assert machine.may_only_read(reader)
@@ -216,7 +216,7 @@ def test_the_records_that_it_has_not_changed_stay_cached(
 ) -> None:
     store = Asked()
     machine = new_machine(store)
-    machine.apply(1, NOON_MS, [b"MSET a a b b c c".split()], (), ())
+    machine.apply(CommittedBatch(1, NOON_MS, [b"MSET a a b b c c".split()]))
     machine.commit({})
     machine.flush()
     machine.restore(store)
@@ -236,10 +236,10 @@ def test_a_copy_gives_up_without_reading_a_row_only_if_reading_would_end_the_sam
 
     def add(numbers: range) -> None:
         words = [b"%d" % number for number in numbers for _ in range(2)]
-        machine.apply(next(index), NOON_MS, [[name, b"large", *words]], (), ())
+        machine.apply(CommittedBatch(next(index), NOON_MS, [[name, b"large", *words]]))
 
     def steps_of_a_copy() -> int:
-        [outcome] = machine.apply(next(index), NOON_MS, [[b"COPY", b"large", b"copy"]], (), ())
+        [outcome] = machine.apply(CommittedBatch(next(index), NOON_MS, [[b"COPY", b"large", b"copy"]]))
         assert isinstance(outcome, TooLong)
         return machine._keyspace.budget.steps
 
@@ -252,7 +252,7 @@ def test_a_copy_gives_up_without_reading_a_row_only_if_reading_would_end_the_sam
 
 def test_a_long_transaction_fetches_all_its_records_in_batches(monkeypatch) -> None:
     machine, keys = new_machine(), [b"%d" % number for number in range(100)]
-    machine.apply(1, NOON_MS, [[b"SET", key, b"1"] for key in keys], (), ())
+    machine.apply(CommittedBatch(1, NOON_MS, [[b"SET", key, b"1"] for key in keys]))
     machine.commit({})
     single, get = [], MemoryStateStore.get
     monkeypatch.setattr(calls, "PREFETCH_KEYS_MAX", 30)

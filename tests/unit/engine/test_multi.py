@@ -7,6 +7,7 @@ from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.lua.interpreter import DEFAULT_LIMITS, Limits
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.storage.state_memory import MemoryStateStore
@@ -34,7 +35,7 @@ class Session:
 
     def apply(self, args: list[bytes]) -> object:
         self.index += 1
-        [reply] = self.machine.apply(self.index, NOON, [args], [], ())
+        [reply] = self.machine.apply(CommittedBatch(self.index, NOON, [args]))
         self.machine.commit({})
         return reply
 

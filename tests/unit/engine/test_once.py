@@ -4,7 +4,7 @@ import pytest
 
 from respraft.engine.multi import encode_transaction
 from respraft.engine.once import DROPPED_REQUESTS_MAX
-from respraft.replica.state_machine import LongWrite, Verdict
+from respraft.replica.state_machine import CommittedBatch, LongWrite, Verdict
 from respraft.resp.replies import RESP2, encode
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 from tests.unit.engine.test_acl_users import set_user
@@ -35,7 +35,7 @@ def drop(keyspace, command, verdict=Verdict.KILLED):
 
 
 def send(keyspace, line):
-    [reply] = keyspace.machine.apply(1001, NOON_MS, [words(line)], [], [])
+    [reply] = keyspace.machine.apply(CommittedBatch(1001, NOON_MS, [words(line)]))
     keyspace.machine.commit({})
     return encode(reply, RESP2)
 

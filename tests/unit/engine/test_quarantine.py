@@ -10,7 +10,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.engine.multi import encode_transaction
 from respraft.engine.quarantine import WRITE_MS_MAX
 from respraft.replica.ruling import Blame
-from respraft.replica.state_machine import InWorker, LongWrite, TooLong, Verdict
+from respraft.replica.state_machine import CommittedBatch, InWorker, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK
 from tests.support.marks import MemoryMarks
 from tests.unit.commands.keyspace import Keyspace
@@ -39,7 +39,7 @@ def fail_in(keyspace, *lines):
 
     def apply(copy):
         copy.use_level(FEATURE_LEVEL)
-        copy.apply(100, keyspace.now_ms, list(map(command, lines)), [], ())
+        copy.apply(CommittedBatch(100, keyspace.now_ms, list(map(command, lines))))
         return copy.commit({})
 
     trace = MemoryMarks()
@@ -60,7 +60,7 @@ def drop(keyspace, line, verdict):
 
 
 def is_long(keyspace, *lines):
-    outcomes = keyspace.machine.apply(101, keyspace.now_ms, list(map(command, lines)), [], ())
+    outcomes = keyspace.machine.apply(CommittedBatch(101, keyspace.now_ms, list(map(command, lines))))
     keyspace.machine.commit({})
     return isinstance(outcomes[0], TooLong)
 
@@ -173,7 +173,7 @@ def test_a_read_in_a_worker_does_not_see_a_write_of_its_pipeline_that_was_refuse
     fail_in(keyspace, "INCR n; MGET k other")
     reads = [(position, 0, command("MGET k")) for position in (0, 1)]
     _, _, last, _ = keyspace.machine.apply(
-        101, keyspace.now_ms, list(map(command, ["SET k v", "INCR n"])), [], reads
+        CommittedBatch(101, keyspace.now_ms, list(map(command, ["SET k v", "INCR n"])), [], reads)
     )
     assert last.run.finish()[last.number] == [None]
 

@@ -10,6 +10,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.rows.ordered_map import ReadOnly
 from respraft.keyspace.rows.record import ELEMENTS, refer
 from respraft.keyspace.types.lists import List
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore
@@ -48,7 +49,9 @@ def machine(change):
     machine = KeyspaceMachine(
         MemoryStateStore(), lookup=lambda name: faulty if name == FAULTY[0] else lookup(name)
     )
-    machine.apply(1, NOON, [[b"RPUSH", b"list", bytes(5000)], [b"SETEX", b"string", b"9", b"1"]], (), ())
+    machine.apply(
+        CommittedBatch(1, NOON, [[b"RPUSH", b"list", bytes(5000)], [b"SETEX", b"string", b"9", b"1"]])
+    )
     machine.commit({})
     before = machine.digest()
     yield machine
@@ -70,7 +73,7 @@ def test_a_transaction_of_reads_cannot_write(machine):
 
 def test_a_read_between_the_writes_of_an_entry_cannot_write(machine):
     write = [b"RENAME", b"string", b"string"]
-    first, read, last = machine.apply(2, NOON, [write, write], (), [(1, 0, FAULTY)])
+    first, read, last = machine.apply(CommittedBatch(2, NOON, [write, write], (), [(1, 0, FAULTY)]))
     assert first == last == OK and is_refused(read)
 
 

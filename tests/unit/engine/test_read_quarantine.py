@@ -6,7 +6,7 @@ from respraft.commands.registry import KEYSPACE, lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.deaths import Deaths
-from respraft.replica.state_machine import FAILURES, InWorker, Verdict
+from respraft.replica.state_machine import FAILURES, CommittedBatch, InWorker, Verdict
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.watchdog.underway import LONG_READS, Underway
 from respraft.worker.processes import READS_MAX
@@ -46,7 +46,7 @@ class Node:
         return is_long
 
     def write(self, line):
-        [reply] = self.machine.apply(1, 1, [command(line)], [], ())
+        [reply] = self.machine.apply(CommittedBatch(1, 1, [command(line)]))
         self.machine.commit({})
         return reply
 

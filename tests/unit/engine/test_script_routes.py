@@ -8,6 +8,7 @@ from respraft.commands.functions import _encode, _Stored
 from respraft.engine.acl.rules import User
 from respraft.engine.outcomes import NeedsLog
 from respraft.engine.scripts import scripting
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, FlatMap
 from tests.unit.engine.test_multi import NOON, Session
@@ -96,7 +97,7 @@ def test_a_script_that_must_read_gets_new_random_numbers(
 def test_scripts_of_one_entry_or_transaction_get_different_random_numbers(session: Session) -> None:
     sha = session.run("SCRIPT", "LOAD", "return math.random(10)")
     in_transaction = session.transaction(*[f"EVALSHA {sha.decode()} 0"] * 200)
-    in_entry = session.machine.apply(9, NOON, [[b"EVALSHA", sha, b"0"]] * 200, [], [])
+    in_entry = session.machine.apply(CommittedBatch(9, NOON, [[b"EVALSHA", sha, b"0"]] * 200))
     assert set(in_transaction) == set(in_entry) == set(range(1, 11))
 
 

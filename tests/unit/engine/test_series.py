@@ -21,6 +21,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.rows.record import INLINE_BYTES_MAX
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.payload import Body, parse_commands
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import wrong_type
 from respraft.resp.replies import RESP3, Reply, encode
 from respraft.server.commands.table import COMMANDS
@@ -70,7 +71,7 @@ def run(
         databases = [database] * len(commands) if database else []
         decoded, databases = parse_commands(Body(commands, databases, 1 << 20).payload(1, 1))
         reads = [(1, database, [b"PING"])] if with_reads else []
-        answers = machine.apply(index, NOON_MS + 5 * index, decoded, databases, reads)
+        answers = machine.apply(CommittedBatch(index, NOON_MS + 5 * index, decoded, databases, reads))
         replies += answers[:1] + answers[2:] if with_reads else answers
         machine.commit({})
     return replies, machine.digest()
@@ -97,7 +98,9 @@ def test_a_transaction_does_not_depend_on_whether_its_commands_are_batched(
         happened: list[KeyEffect] = []
         for index, commands in enumerate(transactions, 1):
             whole = encode_transaction([*commands, *others], [database] * (len(commands) + len(others)))
-            [answers] = machine.apply(index, NOON_MS + 5 * index, [whole, [b"INCR", b"last"]], [], [])[:1]
+            [answers] = machine.apply(
+                CommittedBatch(index, NOON_MS + 5 * index, [whole, [b"INCR", b"last"]])
+            )[:1]
             assert isinstance(answers, list)
             replies += answers[: len(commands)]
             happened += machine.commit({})
@@ -119,10 +122,10 @@ def test_locks_in_a_batch_have_the_replies_charges_and_rows_of_single_calls(
         machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
         machine.use_level(level)
         machine.want_effects(STRING_EVENT | GENERIC_EVENT)
-        machine.apply(1, NOON_MS, [[b"SET", b"taken", b"v"]], [], [])
+        machine.apply(CommittedBatch(1, NOON_MS, [[b"SET", b"taken", b"v"]]))
         if b"expired" in keys:
-            machine.apply(2, NOON_MS, [[b"SET", b"expired", b"v", b"PX", b"1"]], [], [])
-        replies = machine.apply(3, NOON_MS + 5, commands, [], reads)
+            machine.apply(CommittedBatch(2, NOON_MS, [[b"SET", b"expired", b"v", b"PX", b"1"]]))
+        replies = machine.apply(CommittedBatch(3, NOON_MS + 5, commands, [], reads))
         del replies[1 : 1 + len(reads)]
         outcomes.append((replies, entry_left(machine._executor.budget), machine.commit({}), machine.digest()))
     assert outcomes[0] == outcomes[1]
@@ -144,7 +147,7 @@ def test_pipelines_of_one_command_do_what_each_command_does(family: str, data: s
         for index, commands in enumerate(pipelines, 1):
             writes = [args for args in commands if kind_of(args) is Kind.WRITE]
             batch = parse_commands(Body(writes, (), 1 << 20).payload(1, 1))[0] if columns else writes
-            replies += machine.apply(index, NOON_MS, batch, [], [])
+            replies += machine.apply(CommittedBatch(index, NOON_MS, batch))
             machine.commit({})
             reads = [(0, args) for args in commands if kind_of(args) is Kind.READ]
             for some in [reads] if columns else [[read] for read in reads]:

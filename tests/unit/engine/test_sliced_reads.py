@@ -17,7 +17,7 @@ from respraft.engine.scripts.observations import Observations
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.slots import slot_of
 from respraft.replica.columns import UNIFORM_MIN
-from respraft.replica.state_machine import ContinueLater, InWorker
+from respraft.replica.state_machine import CommittedBatch, ContinueLater, InWorker
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
 from respraft.storage.state_memory import MemoryStateStore
@@ -40,7 +40,7 @@ def machine() -> Iterator[KeyspaceMachine]:
 
 
 def write(machine: KeyspaceMachine, *commands: list[bytes]) -> None:
-    machine.apply(1, NOON, list(commands), [], [])
+    machine.apply(CommittedBatch(1, NOON, list(commands)))
     machine.commit({})
 
 
@@ -128,7 +128,7 @@ def test_a_read_whose_key_changes_all_the_time_moves_to_a_worker(machine, monkey
 
 
 def test_a_long_read_between_the_writes_of_an_entry_ends_at_once(machine: KeyspaceMachine) -> None:
-    replies = machine.apply(2, NOON, [], [], [(0, 0, [b"LRANGE", b"list", b"0", b"-1"])])
+    replies = machine.apply(CommittedBatch(2, NOON, [], [], [(0, 0, [b"LRANGE", b"list", b"0", b"-1"])]))
     assert encode_all(replies, RESP3) == encode(NUMBERS, RESP3)
 
 
@@ -153,7 +153,7 @@ def test_a_slice_that_meets_an_expiring_key_needs_a_log_entry_in_each_attempt(ma
     """The replica repeats a turn that has met such a key. A read that began anew then might never end."""
     write(machine, *[[b"SET", b"{tag}" + number, b"v"] for number in NUMBERS[:950]])
     commands = [[b"CLUSTER", b"COUNTKEYSINSLOT", b"0"]]
-    [(_, first_slice)] = machine.apply(2, NOON, [[b"SCAN", b"0", b"COUNT", b"100"]], [], [])
+    [(_, first_slice)] = machine.apply(CommittedBatch(2, NOON, [[b"SCAN", b"0", b"COUNT", b"100"]]))
     others = {b"{tag}" + number for number in NUMBERS[:950]} - set(first_slice)
     write(machine, *[[b"PEXPIRE", key, b"1"] for key in sorted(others)])
     assert turn(machine, commands) == []
@@ -170,13 +170,16 @@ def test_the_outcome_of_a_script_says_on_request_which_keys_it_has_read(machine:
     """Client-side caching asks this."""
     reader = [b"EVAL", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"]
     commands = [*[reader] * UNIFORM_MIN, [b"EVAL", b"return 7", b"1", b"list"]]
-    assert machine.apply(2, NOON, commands, [], []) == [*[1000] * UNIFORM_MIN, 7]
+    assert machine.apply(CommittedBatch(2, NOON, commands)) == [*[1000] * UNIFORM_MIN, 7]
     checksum = machine.checksum([1000], 0)
     machine.want_effects(KEY_READS)
     read = Observations()
     read.read([b"list"], 0)
     expected = [*[Observed(1000, read)] * UNIFORM_MIN, 7]
-    assert machine.apply(3, NOON, commands, [], [(0, 0, args) for args in commands]) == expected * 2
+    assert (
+        machine.apply(CommittedBatch(3, NOON, commands, [], [(0, 0, args) for args in commands]))
+        == expected * 2
+    )
     assert machine.checksum([Observed(1000, read)], 0) == checksum
     machine.commit({})
     assert turn(machine, commands) == expected
@@ -184,7 +187,9 @@ def test_the_outcome_of_a_script_says_on_request_which_keys_it_has_read(machine:
 
 def test_reads_between_the_writes_of_an_entry_share_a_limit(machine: KeyspaceMachine) -> None:
     count = ENTRY_READ_BYTES_MAX // READ_ELEMENT_BYTES // len(NUMBERS) + 2
-    *_, last = machine.apply(2, NOON, [], [], [(0, 0, [b"LRANGE", b"list", b"0", b"-1"])] * count)
+    *_, last = machine.apply(
+        CommittedBatch(2, NOON, [], [], [(0, 0, [b"LRANGE", b"list", b"0", b"-1"])] * count)
+    )
     assert str(last).startswith("BUSY the reads in this pipeline are too long together")
 
 

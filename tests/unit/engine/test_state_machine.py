@@ -19,7 +19,7 @@ from respraft.engine.state_machine import (
 )
 from respraft.keyspace.rows.ordered_map import MAP_BYTES, ROW_OVERHEAD_BYTES
 from respraft.replica.columns import Columns
-from respraft.replica.state_machine import Machine
+from respraft.replica.state_machine import CommittedBatch, Machine
 from respraft.resp.errors import ReplyError, too_big
 from respraft.resp.replies import OK, Reply
 from respraft.storage.interface import StorageFailed
@@ -80,7 +80,7 @@ class Node:
         self.index += 1
         attached = [(position, database, words(line)) for position, database, line in reads]
         commands = [words(line) for line in lines]
-        return self.machine.apply(self.index, self.time_ms, commands, databases, attached)
+        return self.machine.apply(CommittedBatch(self.index, self.time_ms, commands, databases, attached))
 
     def run(self, *lines: str, database: int = 0) -> list[Reply]:
         replies = self.apply(*lines, databases=[database] * len(lines))
@@ -211,7 +211,7 @@ def test_sets_in_a_batch_do_what_each_does_alone(form: str, count: int, amounts:
         node.run(*[f"SET key{place} old" for place in range(0, min(count, 250), 2)])
         node.run(*[f"SET key{place} old PX 100" for place in range(0, min(count, 250), 3)])
         reads = [(place, 0, words(f"PTTL key{place % 300}")) for place in (0, count // 2, count)]
-        replies = node.machine.apply(9, NOON, commands, databases, reads)
+        replies = node.machine.apply(CommittedBatch(9, NOON, commands, databases, reads))
         sizes = node.machine.sizes()
         node.machine.commit({})
         outcomes.append(([str(reply) for reply in replies], sizes, node.machine.digest()))
@@ -230,7 +230,7 @@ def test_sets_by_columns_that_are_not_all_of_a_kind(
     arguments: list[list[bytes]], replies: list[Reply], left_ms: list[int]
 ) -> None:
     node = Node(MemoryStateStore())
-    got = node.machine.apply(1, NOON, Columns(b"SET", arguments), [], ())
+    got = node.machine.apply(CommittedBatch(1, NOON, Columns(b"SET", arguments)))
     assert [str(reply) for reply in got] == [str(reply) for reply in replies]
     node.machine.commit({})
     assert node.read("PTTL a", "PTTL b") == left_ms
@@ -249,7 +249,7 @@ def test_commands_by_columns_do_what_they_do_one_by_one(name: bytes) -> None:
     outcomes = []
     for commands in (columns, rows):
         machine = Node(MemoryStateStore()).machine
-        replies = machine.apply(1, NOON, commands, [], reads)
+        replies = machine.apply(CommittedBatch(1, NOON, commands, [], reads))
         machine.commit({})
         outcomes.append(([str(reply) for reply in replies], machine.digest()))
     assert outcomes[0] == outcomes[1]
@@ -261,7 +261,7 @@ def test_subcommands_by_columns_may_differ(node: Node, user: list[bytes]) -> Non
     node.apply("XADD s 1-1 a b", "ACL SETUSER alice -@all on ~* +@all")
     rows = [[*user, *words(f"XGROUP {line}")] for line in ("CREATE s g 0", "SETID s g 1-1", "SETID s h 1-1")]
     columns = Columns(rows[0][0], [list(column) for column in zip(*rows, strict=True)][1:])
-    created, moved, refused = node.machine.apply(9, NOON, columns, [], ())
+    created, moved, refused = node.machine.apply(CommittedBatch(9, NOON, columns))
     node.machine.commit({})
     assert (created, moved, str(refused)[:7]) == (OK, OK, "NOGROUP")
 
@@ -269,7 +269,7 @@ def test_subcommands_by_columns_may_differ(node: Node, user: list[bytes]) -> Non
 def test_with_nodes_of_release_0_1_0_the_first_subcommand_counts_for_all(node: Node) -> None:
     node.apply("XADD s 1-1 a b")
     columns = Columns(b"XGROUP", [[b"CREATE", b"SETID"], [b"s", b"s"], [b"g", b"g"], [b"0", b"1-1"]])
-    created, refused = node.machine.apply(9, NOON, columns, [], ())
+    created, refused = node.machine.apply(CommittedBatch(9, NOON, columns))
     assert (created, str(refused)[:9]) == (OK, "BUSYGROUP")
     node.machine.commit({})
 
@@ -306,7 +306,7 @@ def test_runs_gather_before_they_are_written_and_are_lost_and_replayed_whole() -
     store = MemoryStateStore()
     machine = KeyspaceMachine(store, lookup=lookup, changed_bytes_max=2 * 3 * ROW_OVERHEAD_BYTES)
     for index in range(1, 4):
-        machine.apply(index, NOON, [[b"INCR", b"n%d" % index], [b"INCR", b"all"]], (), ())
+        machine.apply(CommittedBatch(index, NOON, [[b"INCR", b"n%d" % index], [b"INCR", b"all"]]))
         machine.commit({b"applied": b"%d" % index})
         assert machine.meta(b"applied") == b"%d" % index
     assert machine.read([(0, [b"GET", b"all"])], NOON, NOON) == [b"3"]
@@ -756,7 +756,7 @@ def test_nothing_waits_for_a_slow_store_and_no_more_is_taken_meanwhile() -> None
     taken = 0
     while machine.takes_more():
         taken += 1
-        machine.apply(taken, NOON, [[b"SET", b"k%d" % taken, bytes(100_000)]], [], ())
+        machine.apply(CommittedBatch(taken, NOON, [[b"SET", b"k%d" % taken, bytes(100_000)]]))
         machine.commit({})
     assert len(store.on_way) == 1 and 5 < taken < 30
     store.finish()

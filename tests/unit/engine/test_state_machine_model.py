@@ -24,6 +24,7 @@ from respraft.keyspace.rows.record import (
     index_key,
 )
 from respraft.replica.columns import Columns
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state_memory import MemoryStateStore
@@ -171,7 +172,7 @@ class Run:
         batch: Sequence[list[bytes]] = [args for _, args in commands]
         if index % 2 and not databases and len({(args[0], len(args)) for args in batch}) == 1:
             batch = Columns(batch[0][0], [list(column) for column in zip(*batch, strict=True)][1:])
-        self.machine.apply(index, now, batch, databases, ())
+        self.machine.apply(CommittedBatch(index, now, batch, databases))
         self.machine.expire(index, now)
 
     def commit(self) -> None:

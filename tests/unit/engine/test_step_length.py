@@ -5,6 +5,7 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
@@ -19,19 +20,21 @@ FUNCTION = b"redis.register_function('f%d', function() return 1 end)\n"
 def machine_at(level, *commands):
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
     machine.use_level(level)
-    machine.apply(1, NOON, [REFUSE_LONG_COMMANDS, *commands], [], [])
+    machine.apply(CommittedBatch(1, NOON, [REFUSE_LONG_COMMANDS, *commands]))
     machine.commit({})
     return machine
 
 
 def transaction(machine, commands):
-    [reply] = machine.apply(2, NOON, [encode_transaction(commands, [0] * len(commands), [])], [], [])
+    [reply] = machine.apply(CommittedBatch(2, NOON, [encode_transaction(commands, [0] * len(commands), [])]))
     return reply
 
 
 @pytest.mark.parametrize(("level", "count"), [(2, 5), (3, 1)])
 def test_loading_a_library_counts_as_work_of_the_entry(level, count):
-    replies = machine_at(level).apply(2, NOON, [[b"FUNCTION", b"LOAD", LIBRARY + ENDLESS]] * 5, [], [])
+    replies = machine_at(level).apply(
+        CommittedBatch(2, NOON, [[b"FUNCTION", b"LOAD", LIBRARY + ENDLESS]] * 5)
+    )
     assert ["FUNCTION LOAD timeout" in str(reply) for reply in replies] == [True] * count
 
 
@@ -44,7 +47,9 @@ def test_a_script_that_computes_much_ends_the_turn_of_reads():
 
 def test_scripts_that_read_between_the_writes_of_an_entry_share_a_limit():
     reads = [(0, 0, [b"EVAL_RO", ENDLESS, b"0"])] * 25
-    first, *_, last, written = machine_at(3).apply(2, NOON, [[b"SET", b"key", b"1"]], [], reads)
+    first, *_, last, written = machine_at(3).apply(
+        CommittedBatch(2, NOON, [[b"SET", b"key", b"1"]], [], reads)
+    )
     assert "too much work" in str(first)
     assert str(last).startswith("BUSY the reads in this pipeline are too long together")
     assert written is OK
@@ -52,7 +57,7 @@ def test_scripts_that_read_between_the_writes_of_an_entry_share_a_limit():
 
 def test_a_full_batch_of_ordinary_scripts_stays_within_that_limit():
     reads = [(0, 0, [b"EVAL_RO", COUNTING, b"0"])] * 4096
-    assert machine_at(3).apply(2, NOON, [], [], reads) == [2_001_000] * 4096
+    assert machine_at(3).apply(CommittedBatch(2, NOON, [], [], reads)) == [2_001_000] * 4096
 
 
 @pytest.mark.slow
@@ -73,7 +78,9 @@ def test_the_code_of_a_library_is_charged_each_time_it_is_decoded(command):
 def test_the_steps_of_reads_end_the_turn():
     machine = machine_at(4, [b"XGROUP", b"CREATE", b"s", b"g", b"0", b"MKSTREAM"])
     machine.apply(
-        2, NOON, [[b"XGROUP", b"CREATE", b"s", b"%d" % number, b"0"] for number in range(4000)], [], []
+        CommittedBatch(
+            2, NOON, [[b"XGROUP", b"CREATE", b"s", b"%d" % number, b"0"] for number in range(4000)]
+        )
     )
     machine.commit({})
     assert len(machine.read([(0, [b"XINFO", b"STREAM", b"s"]) for _ in range(30)], NOON, NOON)) < 20

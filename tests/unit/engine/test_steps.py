@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.engine.multi import encode_transaction
-from respraft.replica.state_machine import TooLong
+from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.resp.errors import ReplyError
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.unit.commands.keyspace import Keyspace
@@ -37,7 +37,7 @@ def repeating(call, times):
 
 
 def first_try(keyspace, args):
-    [reply] = keyspace.machine.apply(10_000, keyspace.now_ms, [args], [0], [])
+    [reply] = keyspace.machine.apply(CommittedBatch(10_000, keyspace.now_ms, [args], [0]))
     return reply
 
 
@@ -65,7 +65,9 @@ def test_without_long_commands_a_script_with_many_steps_is_refused_and_undone():
 def test_steps_end_an_entry():
     keyspace = keyspace_with(HOLES["groups of a stream"][0], 4)
     transaction = encode_transaction([[b"XINFO", b"STREAM", b"s"], [b"INCR", b"k"]], [0, 0])
-    replies = keyspace.machine.apply(10_000, keyspace.now_ms, [transaction] * 1000, [0] * 1000, [])
+    replies = keyspace.machine.apply(
+        CommittedBatch(10_000, keyspace.now_ms, [transaction] * 1000, [0] * 1000)
+    )
     assert 100 < len(replies) < 250
 
 

@@ -11,6 +11,7 @@ from respraft.engine.catalog.definition import FIRST, FLAG_NAMES, Definition, Ki
 from respraft.engine.catalog.documentation import published, published_at
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore
@@ -226,7 +227,7 @@ def test_below_its_feature_level_a_command_fails_on_each_route_as_in_a_release_w
         table = CommandTable(definitions)
         machine = KeyspaceMachine(MemoryStateStore(), lookup=lambda name: table.lookup(name) or lookup(name))
         machine.use_level(level)
-        return machine.apply(1, 1000, [[*route, *command]], [0], [])[0]
+        return machine.apply(CommittedBatch(1, 1000, [[*route, *command]], [0]))[0]
 
     newer = [define(b"NEW", 2, level=3), define(b"OLD", -2, level=3, earlier_arity=2)]
     refusal = reply([define(b"OLD", 2)], 2)

@@ -17,6 +17,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import keyspace
 from respraft.keyspace.rows import budget
 from respraft.keyspace.rows import ordered_map as rows
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP3, encode
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -106,7 +107,7 @@ class Twin:
             sizes = {name: rng.choice([0, 5000, 100_000]) for name in ("read_bytes_max", "changed_bytes_max")}
         self.machine = KeyspaceMachine(self.store, lookup=lookup, rng=random.Random(0), **sizes)
         self.machine.use_level(3)
-        self.machine.apply(0, NOON, [REFUSE_LONG_COMMANDS], [], [])
+        self.machine.apply(CommittedBatch(0, NOON, [REFUSE_LONG_COMMANDS]))
         self.machine.commit({})
 
     def apply(self, index, time_ms, commands, database):
@@ -118,7 +119,7 @@ class Twin:
             places = sorted(rng.randint(0, len(commands)) for _ in range(rng.choice([0, 0, 1, 9])))
             reads = [(place, database, draw_read(rng)) for place in places]
             commands = by_columns(commands) if rng.random() < 0.5 else commands
-        replies = machine.apply(index, time_ms, commands, [database] * len(commands), reads)
+        replies = machine.apply(CommittedBatch(index, time_ms, commands, [database] * len(commands), reads))
         of_reads = {place + before for before, (place, _, _) in enumerate(reads)}
         charges = entry_left(machine._executor.budget), machine._keyspace.written_bytes
         machine.expire(index, time_ms)

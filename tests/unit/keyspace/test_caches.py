@@ -9,6 +9,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.rows.ordered_map import end_of
 from respraft.keyspace.rows.record import ELEMENTS, ORDERS, VALUES
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
@@ -39,7 +40,7 @@ class Node:
 
     def apply(self, commands):
         self.index += 1
-        replies = self.machine.apply(self.index, NOON, commands, (), ())
+        replies = self.machine.apply(CommittedBatch(self.index, NOON, commands))
         self.machine.commit({})
         check_tally(self.keyspace)
         return replies

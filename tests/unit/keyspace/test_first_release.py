@@ -10,6 +10,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import first_release
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.rows.record import EXPIRY, RECORDS, VALUES, index_rows, reference_of
+from respraft.replica.state_machine import CommittedBatch
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
 from respraft.storage.state_memory import MemoryStateStore
@@ -43,7 +44,7 @@ class Watched(MemoryStateStore):
 
 
 def run(machine: KeyspaceMachine, *lines: bytes) -> list[Any]:
-    replies = machine.apply(1 << 20, 1, [line.split() for line in lines], [], ())
+    replies = machine.apply(CommittedBatch(1 << 20, 1, [line.split() for line in lines]))
     machine.commit({})
     return replies
 

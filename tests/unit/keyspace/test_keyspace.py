@@ -24,6 +24,7 @@ from respraft.keyspace.rows.record import (
     placed,
     prefix_of,
 )
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import QUIET_RESTS
@@ -57,7 +58,7 @@ class Layered:
 
     def run(self, *lines: str) -> None:
         self.index += 1
-        self.machine.apply(self.index, NOON, [line.encode().split() for line in lines], (), ())
+        self.machine.apply(CommittedBatch(self.index, NOON, [line.encode().split() for line in lines]))
         self.machine.commit({b"applied": b"%d" % self.index})
 
     def read(self, line: str) -> Any:
@@ -389,7 +390,7 @@ def test_what_has_arrived_stays_until_something_else_goes_whatever_database_that
     kept = []
     for number in range(DATABASES):
         layered.index += 1
-        layered.machine.apply(layered.index, NOON, [[b"SET", b"a", b"1"]], [number], ())
+        layered.machine.apply(CommittedBatch(layered.index, NOON, [[b"SET", b"a", b"1"]], [number]))
         layered.machine.commit({})
         layered.machine.flush()
         databases = layered.machine._keyspace.databases
@@ -452,7 +453,7 @@ def test_reads_are_right_while_threads_write_and_flush(rocks: bool, tmp_path: Pa
                 plain.pop(arguments[0], None)
             else:
                 plain[arguments[0]] = arguments[1]
-        machine.apply(index, NOON, commands, (), ())
+        machine.apply(CommittedBatch(index, NOON, commands))
         machine.commit({b"applied": b"%d" % index})
         if index % 20 == 0:
             flushes.append(threading.Thread(target=machine.begin_flush()))

@@ -8,6 +8,7 @@ from respraft.library.adapter import NotDeterministic, UserMachine, pieces_of
 from respraft.library.commands import command
 from respraft.library.errors import CommandError, SnapshotFailed
 from respraft.library.machine import Context, Machine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import PONG
 from respraft.storage.state_memory import MemoryStateStore
@@ -75,7 +76,7 @@ class Replicated:
         self, commands: list[list[bytes]], reads: Sequence[tuple[int, int, list[bytes]]] = ()
     ) -> list[object]:
         self.index += 1
-        replies = self.machine.apply(self.index, self.index * 1000, commands, [], reads)
+        replies = self.machine.apply(CommittedBatch(self.index, self.index * 1000, commands, [], reads))
         self.machine.expire(self.index, self.index * 1000)
         self.machine.commit({b"index": b"%d" % self.index})
         return replies

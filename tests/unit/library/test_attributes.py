@@ -22,6 +22,7 @@ from respraft.library.attributes import share_what_is_no_state
 from respraft.library.errors import SnapshotFailed
 from respraft.library.machine import Context, Machine
 from respraft.library.snapshot_store import SnapshotStore
+from respraft.replica.state_machine import CommittedBatch
 from respraft.storage.state_memory import MemoryStateStore
 
 
@@ -35,7 +36,7 @@ class Node:
         self.machine = UserMachine(self.store, user, fresh=list(pieces_of(user)))
 
     def write(self, *commands: bytes) -> list[Any]:
-        replies = self.machine.apply(1, 1, [[b"", command] for command in commands], [], ())
+        replies = self.machine.apply(CommittedBatch(1, 1, [[b"", command] for command in commands]))
         self.machine.commit({b"any": b""})
         return replies
 

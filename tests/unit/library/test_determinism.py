@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from respraft.library.adapter import UserMachine, pieces_of
 from respraft.library.errors import CommandError
 from respraft.library.machine import Context, Machine
+from respraft.replica.state_machine import CommittedBatch
 from respraft.storage.state_memory import MemoryStateStore
 
 
@@ -57,7 +58,7 @@ class Replica:
         while self.index < to:
             self.index += 1
             commands = [[b"", bytes([number])] for number in self.history[self.index - 1]]
-            replies = self.machine.apply(self.index, 1000 + self.index, commands, [], ())
+            replies = self.machine.apply(CommittedBatch(self.index, 1000 + self.index, commands))
             self.machine.commit({b"index": b"%d" % self.index})
             # A replay returns the same replies as the first execution.
             assert self.replies.setdefault(self.index, replies) == replies

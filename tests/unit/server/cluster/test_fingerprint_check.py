@@ -11,6 +11,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.lua.interpreter import Limits
 from respraft.replica import applier
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
+from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP3, encode
 from respraft.server.cluster import fingerprint_check
 from respraft.server.cluster.fingerprint_check import PATIENCE_S, FingerprintCheck
@@ -42,7 +43,7 @@ def newest(cluster):
 
 def falsify(node, *args):
     """Change the state of one node without a log entry."""
-    node.machine.apply(node.replica.applied_index, node.replica.log_time_ms, [list(args)], [], [])
+    node.machine.apply(CommittedBatch(node.replica.applied_index, node.replica.log_time_ms, [list(args)]))
     node.machine.commit({})
 
 
@@ -92,7 +93,9 @@ def test_reads_and_subscribers_of_one_node_do_not_change_its_fingerprint():
     assert len(set(newest(cluster))) == 1 and newest(cluster)[0]
     sums = set()
     for node in cluster.live():
-        replies = node.machine.apply(99, 0, [encode_transaction([[b"PUBLISH", b"a", b"b"]], [0])], [], [])
+        replies = node.machine.apply(
+            CommittedBatch(99, 0, [encode_transaction([[b"PUBLISH", b"a", b"b"]], [0])])
+        )
         sums.add(node.machine.checksum(replies, 0))
     assert len(sums) == 1
 

@@ -9,6 +9,7 @@ from respraft.engine.scripts.publishers import NAMES_MAX
 from respraft.engine.scripts.subscriber_counts import Counts
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.payload import Body, is_skipped, parse_counts, parse_foreign, parse_spans
+from respraft.replica.state_machine import CommittedBatch
 from respraft.server.pubsub.remote_subscribers import CHANNEL
 from respraft.server.pubsub.script_counts import LIKELY_BYTES_MAX, ScriptCounts
 from respraft.storage.state_memory import MemoryStateStore
@@ -64,8 +65,8 @@ def test_counts_follow_the_subscriptions():
 
 def test_counts_hold_only_for_their_entry():
     node = Node()
-    node.machine.use_counts(node.counts_for([PUBLISHER]))
-    assert [node.machine.apply(index, 1, [PUBLISHER], [], ()) for index in (1, 2)] == [[2], [0]]
+    assert node.machine.apply(CommittedBatch(1, 1, [PUBLISHER], counts=node.counts_for([PUBLISHER]))) == [2]
+    assert node.machine.apply(CommittedBatch(2, 1, [PUBLISHER])) == [0]
 
 
 def test_counts_have_limits():
