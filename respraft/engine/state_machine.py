@@ -10,13 +10,12 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
-from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from respraft.compat import NEW_CLUSTER, at_level
 from respraft.costs import STEPS_PER_ELEMENT
 from respraft.engine.acl.users import Users
-from respraft.engine.budget import FIRST_TRY_COMMANDS_MAX, SHORT_ENTRY_WORK_MAX
+from respraft.engine.budget import SHORT_ENTRY_WORK_MAX
 from respraft.engine.calls import by_columns, with_first_subcommand
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
@@ -26,28 +25,18 @@ from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_kinds, no_rec
 from respraft.engine.executor import Executor
 from respraft.engine.foresight import Foresight, RowFetch
 from respraft.engine.ledger import record_failure
-from respraft.engine.long.commands import WRITE, Stopwatch, blame_of_long, count_dropped, error_of, innermost
+from respraft.engine.long.commands import WRITE, Stopwatch, count_dropped, error_of
 from respraft.engine.long.reads import LongReadStarter
 from respraft.engine.long.suspect_entries import EntryResult, SuspectRun, Tracer
 from respraft.engine.long.upkeep import NAME as UPKEEP
-from respraft.engine.long.upkeep import drop_upkeep, timeout_of
 from respraft.engine.long.writes import ALL_KINDS, NO_LIMIT, LongWriteRun
 from respraft.engine.once import record_dropped
 from respraft.engine.outcomes import Outcome, replies_of
-from respraft.engine.quarantine import (
-    DOCUMENT,
-    META_QUARANTINE,
-    UNKNOWN,
-    WRITE_MS_MAX,
-    Quarantine,
-    barred,
-    blame_of,
-    digest_of_key,
-)
 from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.publishers import Publishers
 from respraft.engine.scripts.scripting import ScriptUsage
+from respraft.engine.write_quarantine import WriteQuarantine
 from respraft.keyspace.cache import CACHE_BYTES_MAX
 from respraft.keyspace.connection_records import ConnectionRecords
 from respraft.keyspace.first_release import prepare
@@ -73,7 +62,6 @@ from respraft.replica.state_machine import (
     Verdict,
 )
 from respraft.resp.replies import Reply, checksum
-from respraft.search.arguments import shown
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
@@ -160,9 +148,7 @@ class KeyspaceMachine:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter, self._read_quarantine)
         self._read_quarantine = self._executor.read_quarantine
-        self._quarantine = Quarantine(self._keyspace.settings, self._keyspace.flusher.meta(META_QUARANTINE))
-        self._has_new_failures = False  # The next commit stores the quarantine.
-        self._executor.use_quarantine(self._quarantine)
+        self._quarantine = WriteQuarantine(self._keyspace, self._executor, self._compat)
         self._long_reads = LongReadStarter(
             self._executor,
             workers=self._workers,
@@ -200,7 +186,7 @@ class KeyspaceMachine:
 
     def use_level(self, level: int) -> None:
         """Use the switches of this feature level from the next entry on."""
-        self._compat = at_level(level)
+        self._compat = self._quarantine.compat = at_level(level)
         self._executor.use_compat(self._compat)
 
     @property
@@ -289,7 +275,6 @@ class KeyspaceMachine:
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
         self._keyspace.flusher.begin_flush()
-        timeout_ms = timeout_of(self._keyspace, write.command)
         run = LongWriteRun(
             write,
             workers=self._workers,
@@ -297,7 +282,7 @@ class KeyspaceMachine:
             lookup=self._lookup,
             meter=self.meter,
             level=self._compat.level,
-            timeout_ms=min(timeout_ms, WRITE_MS_MAX) if self._in_quarantine(write) else timeout_ms,
+            timeout_ms=self._quarantine.timeout_ms(write),
             installed=self._reopen,
         )
         self._long_write = write.index, run.stopwatch
@@ -316,22 +301,10 @@ class KeyspaceMachine:
         begun = self._long_write
         took_us = begun[1].took_us if begun is not None and begun[0] == write.index else 0.0
         count_dropped(self.meter, WRITE, write.command, took_us, verdict)
-        found = self._in_quarantine(write)
-        if verdict is Verdict.ENDED_NODE and write.command[0] != UPKEEP:
-            if not self.bars(write):  # A refusal is no new failure.
-                blame = blame_of_long(self._executor, write.command)
-                self._note_failure(barred(blame.kind), UNKNOWN, write.time_ms, blame.keys)
-        elif verdict is Verdict.STARVED:  # The quarantine goes on, but no new call counts as a failure.
-            for each in found:
-                digest = each.digest if self._quarantine.has_failed(each) else UNKNOWN
-                self._note_failure(each.kind, digest, write.time_ms, each.keys)
-        else:
-            drop_upkeep(self._keyspace, write, verdict)
-            for each in found:
-                digest = each.digest if len(found) == 1 else UNKNOWN
-                self._note_failure(each.kind, digest, write.time_ms, each.keys)
+        was_shortened = self._quarantine.shortens(write)
+        self._quarantine.note_dropped(write, verdict)
         timeout_ms = self._keyspace.settings.long_command_timeout
-        error = error_of(write.command, verdict, timeout_ms, bool(found) and timeout_ms > WRITE_MS_MAX)
+        error = error_of(write.command, verdict, timeout_ms, was_shortened)
         if not self._compat.records_dropped_once:
             return error
         revision = self.revisions.for_writes(write.index, write.time_ms, 1)
@@ -340,39 +313,11 @@ class KeyspaceMachine:
 
     def bars(self, write: LongWrite) -> bool:
         """Tell whether a long write gets no worker (`Machine.bars`)."""
-        if not self._quarantine.kinds(write.time_ms):
-            return False
-        blames = [blame_of_long(self._executor, write.command), *self._in_quarantine(write)]
-        return any(self._quarantine.has_call(barred(each.kind), each.keys, write.time_ms) for each in blames)
-
-    def _in_quarantine(self, write: LongWrite) -> list[Blame]:
-        """Return the first two commands of a client's write that are in quarantine."""
-        kinds = [] if write.command[0] == UPKEEP else self._quarantine.kinds(write.time_ms)
-        found: list[Blame] = []
-        for args in islice(innermost(write.command), FIRST_TRY_COMMANDS_MAX if kinds else 0):
-            definition = self._executor.resolver.for_keys(args)
-            if len(found) < 2 and self._quarantine.has_command(definition, args, write.time_ms):
-                found.append(blame_of(definition, args))
-        return found
-
-    def _note_failure(self, kind: str, digest: int, time_ms: int, keys: Sequence[int] = ()) -> None:
-        self._keyspace.flusher.begin()
-        self._quarantine.add(kind, digest, time_ms, keys if self._compat.quarantines_by_key else ())
-        self._executor.use_quarantine(self._quarantine)
-        self._has_new_failures = True
+        return self._quarantine.bars(write)
 
     def avoid(self, blame: Blame, index: int, time_ms: int) -> None:
         """Put a command into quarantine, or end the upkeep that has failed (`Machine.avoid`)."""
-        if blame.is_upkeep and blame.database < self.databases:
-            work = f"indexing the key {shown(blame.key)}" if blame.key else "it"
-            reason = f"{work} has hung or crashed nodes in log entry {index}"
-            self.fail_upkeep(blame.database, blame.index, reason, time_ms)
-            if blame.key:
-                self._note_failure(DOCUMENT, digest_of_key(blame.key), time_ms)
-        elif blame.kind:
-            self._note_failure(blame.kind, blame.digest, time_ms, blame.keys)
-            if blame.is_fatal and self._compat.bars_fatal_writes:
-                self._note_failure(barred(blame.kind), UNKNOWN, time_ms, blame.keys)
+        self._quarantine.avoid(blame, index, time_ms)
 
     def quarantined(self, log_time_ms: int) -> list[str]:
         """Return the kinds of commands that are in quarantine."""
@@ -432,10 +377,6 @@ class KeyspaceMachine:
         due = self._keyspace.long_upkeep()
         return (due[0][0], [UPKEEP, due[0][1]]) if due else None
 
-    def fail_upkeep(self, database: int, name: bytes, reason: str, time_ms: int) -> None:
-        """Mark an index as failed, as a part of the present run. Without a name, pause active expiry."""
-        self._keyspace.fail_upkeep(database, name, reason, time_ms)
-
     def failed_indexes(self) -> list[tuple[int, bytes]]:
         """Return the database and the name of each search index whose upkeep has failed."""
         return self._keyspace.failed_indexes()
@@ -464,9 +405,8 @@ class KeyspaceMachine:
         self._waits.begin()
         if self._tracer is not None:
             self._tracer.other_work()
-        if self._has_new_failures:
-            self._has_new_failures = False
-            meta = {**meta, META_QUARANTINE: self._quarantine.encode()}
+        if self._quarantine.has_changed:
+            meta = {**meta, **self._quarantine.take_meta()}
         if self._has_old_rows and self._compat.converts_old_rows:
             effects = self._executor.context.effects.take()
             self._keyspace.flusher.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})

@@ -56,7 +56,7 @@ def begin_large_build(keyspace):
 
 
 def fail(keyspace, name):
-    keyspace.machine.fail_upkeep(0, name, "it hangs", keyspace.now_ms)
+    keyspace.machine._keyspace.fail_upkeep(0, name, "it hangs", keyspace.now_ms)
     keyspace.machine.commit({})
     keyspace.restart()
 
