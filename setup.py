@@ -5,7 +5,7 @@ The list has the modules that work for each command or batch. Their source is th
 modules cannot be compiled (tests/project/test_build.py checks that):
 
 * Modules that define msgspec structs, because mypyc ignores the options of such a class (tags, `array_like`).
-* Modules whose classes are the base of an interpreted class.
+* Modules whose classes are the base of an interpreted class, unless they allow that (`respraft/native.py`).
 
 A command must have the same result on compiled and on interpreted nodes, and mypyc has bugs: version 2.4
 raises SystemError for a slice of bytes that ends before it begins. So only the most used commands are
@@ -173,6 +173,7 @@ MODULES: Final = (
     "respraft/replica/sample.py",
     "respraft/replica/session.py",
     "respraft/replica/snapshots.py",
+    "respraft/replica/state_machine.py",
     "respraft/replica/suspects.py",
     "respraft/replica/wall_offset.py",
     "respraft/replica/window.py",

@@ -38,6 +38,7 @@ COMPILED: Final = (
     "tests/integration/test_consistency.py",
     "tests/integration/test_consistency_check.py",
     "tests/integration/test_failover.py",
+    "tests/integration/test_library.py::test_any_node_serves_writes_and_reads",
     "tests/integration/test_poison.py",
 )
 """Tests that CI runs on compiled modules. They get the marker `compiled` unless they have `interpreted`."""

@@ -81,7 +81,7 @@ Replay: TypeAlias = Callable[[Keyspace, int, int, Sequence[Args], Sequence[int]]
 _log: Final = logging.getLogger("respraft.commands")
 
 
-class KeyspaceMachine:
+class KeyspaceMachine(Machine):
     """All databases of the keyspace, in one store."""
 
     def __init__(

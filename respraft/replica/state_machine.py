@@ -1,7 +1,7 @@
-"""The protocol of a state machine, which has the replicated state and runs the commands of the log on it.
+"""The interface of a state machine, which has the replicated state and runs the commands of the log on it.
 
 The Redis keyspace is one state machine (`engine/state_machine.py`). The library makes state machines of its
-users' objects (`library/adapter.py`). The replica knows only this Protocol.
+users' objects (`library/adapter.py`). The replica knows only their base class.
 
 A state machine must ensure:
 
@@ -16,10 +16,12 @@ A state machine must ensure:
 """
 
 import enum
+from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence, Sized
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Any, Final, Protocol, TypeAlias
 
+from respraft.native import mypyc_attr
 from respraft.replica.ruling import Blame, Trace
 from respraft.replica.stamp import Span
 from respraft.watchdog.activity import Activity
@@ -85,6 +87,10 @@ class LongWrite:
     """Takes the continued checksum, and returns what to store with the changes, as `Machine.commit` does."""
     spans: Sequence[Span] = ()
     counts: bytes = b""
+
+    def __reduce__(self) -> tuple[type, tuple[object, ...]]:
+        """mypyc's own way of unpickling assigns to the fields, which are frozen."""
+        return LongWrite, tuple([getattr(self, each.name) for each in fields(self)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,26 +230,27 @@ class CommittedBatch:
         """The subscriber counts that PUBLISH returns in scripts."""
 
 
-class Machine(Protocol):
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Machine:
     """All methods are called on one thread."""
 
     @property
+    @abstractmethod
     def databases(self) -> int:
         """Return the number of databases. Their numbers begin at 0."""
-        ...
 
     @property
+    @abstractmethod
     def activity(self) -> Activity:
         """Return the record of what is running. The caller notes entries, and this class commands."""
-        ...
 
+    @abstractmethod
     def use_level(self, level: int) -> None:
         """Use the switches of this feature level (`compat.py`) from the next entry on.
 
         This is called at the start, after `restore`, and at the entry that raises the level. Before the first
         call, the level is 1. Nobody needs the replies of level 0.
         """
-        ...
 
     @property
     def wall_offset_ms(self) -> int | None:
@@ -258,6 +265,7 @@ class Machine(Protocol):
         """Tell clients that what they have seen up to this time may be lost. It is a part of the run."""
         return
 
+    @abstractmethod
     def apply(self, batch: CommittedBatch) -> list[Reply]:
         """Run one committed batch.
 
@@ -267,7 +275,6 @@ class Machine(Protocol):
             into a later batch. At least one write runs, unless the last item is `TooLong` in place of a
             reply: that write needs a long entry. A read may have `InWorker` or `RunLater` as its reply.
         """
-        ...
 
     def wants_read_ahead(self) -> bool:
         """Return whether to call `read_ahead` now. This is asked once in each turn."""
@@ -324,31 +331,32 @@ class Machine(Protocol):
         """Tell whether `apply` may refuse a write that its client must send again, perhaps elsewhere."""
         return False
 
+    @abstractmethod
     def checksum(self, replies: list[Reply], value: int) -> int:
         """Continue the checksum `value` with what the writes of the last `apply` have produced.
 
         `replies` are those of the writes. The result must be the same on every node whose state is right.
         """
-        ...
 
+    @abstractmethod
     def expire(self, index: int, time_ms: int) -> int:
         """Delete a limited number of expired keys, and return how many.
 
         This is called once for every log entry, after its commands.
         """
-        ...
 
     def long_upkeep(self) -> DatabaseCommand | None:
         """Return a write for the leader to propose, because `expire` has left work that needs a worker."""
         return None
 
+    @abstractmethod
     def run_is_full(self) -> bool:
         """Return whether the entries since the last `commit` have used up the memory or time of a run.
 
         This may differ between nodes.
         """
-        ...
 
+    @abstractmethod
     def commit(self, meta: Mapping[bytes, bytes]) -> Sequence[Effect]:
         """End a run: all changes since the last commit, and `meta`, belong together.
 
@@ -356,35 +364,35 @@ class Machine(Protocol):
             The effects of the run in the order of the log, the same on every node. Commands that failed and
             reads have none. Only the kinds that `want_effects` has named are returned.
         """
-        ...
 
+    @abstractmethod
     def want_effects(self, kinds: int) -> None:
         """Have `commit` return effects of these kinds from now on, and no others.
 
         Args:
             kinds: A sum of constants that the state machine defines; 0 as long as this was not called.
         """
-        ...
 
+    @abstractmethod
     def takes_more(self) -> bool:
         """Return whether entries can be applied now. False: the store is busy.
 
         The caller asks again in a few milliseconds. This must not wait for the store, because the node has to
         send heartbeats.
         """
-        ...
 
+    @abstractmethod
     def has_background_work(self) -> bool:
         """Return whether `takes_more` has steps of work left, for which an idle node must take turns."""
-        ...
 
+    @abstractmethod
     def meta(self, key: bytes) -> bytes | None:
         """Return the newest `meta` value of `key`; None: there is none.
 
         Its store key is `META_PREFIX` and `key`, so that the values of a snapshot can be read without a
         state machine."""
-        ...
 
+    @abstractmethod
     def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply] | None:
         """Run reads on the committed state, at the time `now_ms`.
 
@@ -396,17 +404,17 @@ class Machine(Protocol):
             None: a key has expired at `now_ms`, but not at the log's time `log_time_ms`. Then the reads need
             a log entry, so that all nodes agree on the key.
         """
-        ...
 
+    @abstractmethod
     def next_upkeep(self) -> int | None:
         """Return the log time at which upkeep, such as expiry, needs an entry, or an earlier one. None:
         never."""
-        ...
 
+    @abstractmethod
     def flush(self) -> None:
         """Write all committed changes to disk."""
-        ...
 
+    @abstractmethod
     def begin_flush(self) -> Callable[[], None] | None:
         """Begin to write all committed changes to disk.
 
@@ -415,16 +423,15 @@ class Machine(Protocol):
             state machine is in use. None: a flush is not possible now, for a reason that was logged. Nothing
             is lost, but the log cannot be compacted.
         """
-        ...
 
+    @abstractmethod
     def restore(self, state: Any) -> None:
         """Replace the state by a snapshot of another node.
 
         Args:
             state: The opened snapshot: a store of the same kind as the state machine was created with.
         """
-        ...
 
+    @abstractmethod
     def digest(self) -> bytes:
         """Return a hash of the committed state, for tests and the simulator."""
-        ...

@@ -31,6 +31,11 @@ def classes_of(name: str) -> Iterator[ast.ClassDef]:
             yield node
 
 
+def is_open(module: str, name: str) -> bool:
+    decorators = [each for node in classes_of(module) if node.name == name for each in node.decorator_list]
+    return any("allow_interpreted_subclasses=True" in ast.unparse(each) for each in decorators)
+
+
 def bases_of(node: ast.ClassDef) -> set[str]:
     return {ast.unparse(base).partition("[")[0] for base in node.bases}
 
@@ -62,7 +67,9 @@ def test_no_interpreted_class_has_a_compiled_base(name: str) -> None:
         for alias in node.names
     }
     for node in classes_of(name):
-        wrong = [base for base in bases_of(node) if homes.get(base) in COMPILED]
+        wrong = [
+            base for base in bases_of(node) if homes.get(base) in COMPILED and not is_open(homes[base], base)
+        ]
         assert not wrong, (
             f"{node.name} cannot be made from {wrong}: setup.py has that module compiled, not this"
         )

@@ -17,6 +17,7 @@ TESTS: Final = sorted(
 
 LAYERS: Final = (
     "version",
+    "native",
     "manual",
     "compat",
     "costs",
