@@ -141,6 +141,7 @@ MODULES: Final = (
     "respraft/raft/progress.py",
     "respraft/raft/quorum.py",
     "respraft/raft/read_index.py",
+    "respraft/raft/ready.py",
     "respraft/raft/silence.py",
     "respraft/raft/state.py",
     "respraft/raft/transfer.py",

@@ -42,8 +42,7 @@ if TYPE_CHECKING:
     from respraft.library.inspection import Entry, Status
     from respraft.library.machine import Context, Machine
     from respraft.raft.message import Entry as RaftEntry
-    from respraft.raft.message import Index, SnapshotPoint, Term
-    from respraft.raft.ready import HardState
+    from respraft.raft.message import HardState, Index, SnapshotPoint, Term
     from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StartRefused, StorageFailed
     from respraft.storage.log_head import Head, after_append, after_cut, after_install
     from respraft.storage.log_memory import MemoryLog
@@ -114,7 +113,7 @@ _MODULES: Final = {
     "Index": "raft.message",
     "SnapshotPoint": "raft.message",
     "Term": "raft.message",
-    "HardState": "raft.ready",
+    "HardState": "raft.message",
     "LogStatus": "storage.interface",
     "LogStore": "storage.interface",
     "NodeIdentity": "storage.interface",

@@ -22,8 +22,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
-from respraft.raft.message import KIND_NORMAL, Entry, SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import KIND_NORMAL, Entry, HardState, SnapshotPoint
 from respraft.storage.interface import LogStore, NodeIdentity
 
 STARTS_MAX: Final = 6

@@ -23,8 +23,7 @@ from respraft.config import Config, ConfigError, MemberConfig, is_wildcard
 from respraft.keyspace.revision_clock import META_REVISIONS, RevisionClock
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import HardState, SnapshotPoint
 from respraft.replica.abandonment import META_ABANDONS_UNTIL, OPEN_END
 from respraft.replica.applier import (
     META_APPLIED,

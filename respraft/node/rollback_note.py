@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from respraft.raft.ready import Rollback
+from respraft.raft.message import Rollback
 from respraft.replica.membership import Membership
 from respraft.storage.directory import new_file
 from respraft.storage.interface import StartRefused

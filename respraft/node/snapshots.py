@@ -34,7 +34,8 @@ from respraft.peer.network import PeerNetwork
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotOwner, SnapshotTarget
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint, Term
-from respraft.raft.ready import RaftStatus, Role
+from respraft.raft.ready import Role
+from respraft.raft.status import RaftStatus
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, META_LEVEL, decode_applied
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.replica import Replica

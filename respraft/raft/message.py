@@ -1,4 +1,4 @@
-"""The messages between Raft nodes, and the entries of their logs.
+"""The messages between Raft nodes, and what a node stores: log entries and the hard state.
 
 Each kind of message is a class, and the class defines the wire format: an array-like msgspec struct whose
 first element is its tag. `peer/` puts frames around messages and does not look inside.
@@ -83,6 +83,23 @@ class SnapshotPoint(msgspec.Struct, array_like=True, frozen=True):
     index: Index = 0  # Its position in the log.
     term: Term = 0  # Its term.
     time_ms: TimeMs = 0  # Its log time, as Unix time.
+
+
+class HardState(msgspec.Struct, array_like=True, frozen=True):
+    """What must survive a crash, apart from the log."""
+
+    term: Term = 0  # The highest term that this node has seen.
+    vote: NodeId = 0  # The node that got this node's vote in `term`. 0: none yet.
+    commit: Index = 0  # A lower bound of the commit index. It is written only along with other changes.
+    promise_ms: int = 0  # For leases: how long this node elects nobody after a start (`raft/lease.py`).
+
+
+class Rollback(msgspec.Struct, frozen=True):
+    """The proof that this node has lost entries which it had confirmed (`rollback.py`)."""
+
+    leader: NodeId  # Whose heartbeat has proved it.
+    term: Term  # The term of that heartbeat.
+    index: Index  # The entry that it named.
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True):

@@ -36,8 +36,9 @@ from respraft.raft.message import (
     VoteRequest,
     VoteResponse,
 )
-from respraft.raft.ready import AlreadyStarted, NotLeader, PeerStatus, RaftStatus, Ready, Role
+from respraft.raft.ready import AlreadyStarted, NotLeader, Ready, Role
 from respraft.raft.state import RaftState
+from respraft.raft.status import PeerStatus, RaftStatus
 
 COMMITTED_BYTES_MAX: Final = 256 << 10
 """Limit for the payload bytes in one `Ready.committed`. A larger entry is handed out alone."""

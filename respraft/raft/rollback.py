@@ -20,8 +20,14 @@ The driver keeps `RaftState.rollback` on disk, so that a restart does not bring 
 there is no protection: a new leader does not know what the node has confirmed to earlier ones.
 """
 
-from respraft.raft.message import AppendRequest, HeartbeatRequest, Index, PreVoteRequest, VoteRequest
-from respraft.raft.ready import Rollback
+from respraft.raft.message import (
+    AppendRequest,
+    HeartbeatRequest,
+    Index,
+    PreVoteRequest,
+    Rollback,
+    VoteRequest,
+)
 from respraft.raft.state import RaftState
 
 

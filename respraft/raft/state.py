@@ -35,17 +35,19 @@ from respraft.raft.message import (
     NOBODY,
     AppendResponse,
     Entry,
+    HardState,
     Index,
     InstallSnapshot,
     Message,
     NodeId,
     ReadIndexResponse,
+    Rollback,
     Term,
 )
 from respraft.raft.progress import Progress
 from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
-from respraft.raft.ready import HardState, LogWrite, Role, Rollback
+from respraft.raft.ready import LogWrite, Role
 from respraft.raft.silence import LARGE_BYTES, Silence
 
 SHORT_TIMEOUT_TICKS: Final = 5

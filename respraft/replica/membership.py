@@ -34,11 +34,12 @@ from respraft.raft.message import (
     NodeId,
     PreVoteRequest,
     ReadIndexResponse,
+    Rollback,
     TimeoutNow,
     VoteRequest,
 )
 from respraft.raft.node import RaftNode
-from respraft.raft.ready import Role, Rollback
+from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check_peer
 from respraft.replica.bundle import Client

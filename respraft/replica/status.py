@@ -9,7 +9,8 @@ import msgspec
 from respraft.compat import FEATURE_LEVEL
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index, Message, NodeId, SnapshotPoint
-from respraft.raft.ready import LogWrite, RaftStatus
+from respraft.raft.ready import LogWrite
+from respraft.raft.status import RaftStatus
 from respraft.replica.answer import Answer
 from respraft.replica.message import (
     AdminRequest,

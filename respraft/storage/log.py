@@ -35,8 +35,7 @@ from typing import Final, NoReturn
 import msgspec
 from rocksdict import Rdict, WriteBatch
 
-from respraft.raft.message import Entry, Index, SnapshotPoint, Term
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState, Index, SnapshotPoint, Term
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, make_directory, sync_directory
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StorageFailed

@@ -9,8 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from respraft.raft.message import Entry, Index, SnapshotPoint, Term
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState, Index, SnapshotPoint, Term
 from respraft.storage.interface import LogStore, NodeIdentity, WrongDirectory
 
 INCARNATION_BITS: Final = 63

@@ -6,8 +6,7 @@ not come back under the same id.
 
 from threading import Lock
 
-from respraft.raft.message import Entry, Index, SnapshotPoint, Term
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState, Index, SnapshotPoint, Term
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity
 from respraft.storage.log_head import Head, after_append, after_cut, after_install
 

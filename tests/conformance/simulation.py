@@ -5,8 +5,8 @@ from functools import partial
 from typing import Any, Final
 
 from respraft.raft.membership import ChangeRefused
-from respraft.raft.message import Message, NodeId
-from respraft.raft.ready import AlreadyStarted, HardState, LogWrite, NotLeader, Ready, TransferRefused
+from respraft.raft.message import HardState, Message, NodeId
+from respraft.raft.ready import AlreadyStarted, LogWrite, NotLeader, Ready, TransferRefused
 from respraft.raft.violations import Violation
 from respraft.replica.status import ReplicaMessage
 from tests.conformance.recorder import Recorder, Step

@@ -67,7 +67,8 @@ from respraft.raft.message import (
     VoteRequest,
     VoteResponse,
 )
-from respraft.raft.ready import LogWrite, NotLeader, PeerStatus, Ready, Role, TransferRefused
+from respraft.raft.ready import LogWrite, NotLeader, Ready, Role, TransferRefused
+from respraft.raft.status import PeerStatus
 from tests.unit.raft.cluster import Cluster, Envelope, Host, configuration_of
 
 

@@ -30,6 +30,7 @@ from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
     Entry,
+    HardState,
     HeartbeatRequest,
     Index,
     NodeId,
@@ -37,7 +38,7 @@ from respraft.raft.message import (
     VoteRequest,
     VoteResponse,
 )
-from respraft.raft.ready import HardState, LogWrite, Role
+from respraft.raft.ready import LogWrite, Role
 from respraft.replica.compaction import ENTRY_BYTES
 from respraft.replica.payload import (
     KIND_LONG,

@@ -23,8 +23,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from respraft.raft.message import Entry, Index, SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState, Index, SnapshotPoint
 from respraft.storage.interface import DirectoryInUse, LogDamaged, NodeIdentity, StorageFailed
 from respraft.storage.log_head import after_append, after_cut, after_install, identity_at_start
 from respraft.storage.log_memory import MemoryLog

@@ -25,6 +25,7 @@ from respraft.raft.message import (
     KIND_NORMAL,
     AppendRequest,
     Entry,
+    HardState,
     HeardTime,
     Index,
     InstallSnapshot,
@@ -35,7 +36,7 @@ from respraft.raft.message import (
 from respraft.raft.progress import Progress
 from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
-from respraft.raft.ready import HardState, Role
+from respraft.raft.ready import Role
 from respraft.raft.state import RaftState
 from respraft.replica import bootstrap, conf_change
 from respraft.replica import membership as replica_membership

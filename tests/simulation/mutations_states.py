@@ -17,7 +17,7 @@ from respraft.peer.snapshot_transfer import Chunk, Offer, SnapshotMessage, Snaps
 from respraft.raft.log import RaftLog
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint
 from respraft.raft.progress import Progress
-from respraft.raft.ready import RaftStatus
+from respraft.raft.status import RaftStatus
 from respraft.replica.answer import Answer
 from respraft.replica.proposer import Proposer
 from respraft.replica.resignation import Resignation

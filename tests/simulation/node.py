@@ -19,9 +19,9 @@ from respraft.node.driver import Driver
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
 from respraft.raft.log import RaftLog
-from respraft.raft.message import NOBODY, Entry, Index, Message, NodeId
+from respraft.raft.message import NOBODY, Entry, HardState, Index, Message, NodeId
 from respraft.raft.node import RaftNode
-from respraft.raft.ready import HardState, LogWrite, Ready
+from respraft.raft.ready import LogWrite, Ready
 from respraft.replica.answer import Answer
 from respraft.replica.applier import META_CONFIGURATION, load_applied
 from respraft.replica.bootstrap import PeerIdentity
@@ -183,9 +183,7 @@ class WatchedCore(RaftNode):
         messages = super().take_messages()
         if messages is not None:
             ready = super().take_ready(write_allowed=self.write_in_flight is None)
-            assert ready == Ready([], None, [], [], [], [], more=False), (
-                f"this turn should not have been skipped: {ready}"
-            )
+            assert not any(vars(ready).values()), f"this turn should not have been skipped: {ready}"
         return messages
 
 

@@ -44,8 +44,7 @@ from respraft.keyspace.shard_map import (
     SlotRange,
 )
 from respraft.keyspace.slots import META_SLOTS, Slots, by_slot, slot_at, slot_of, stored_slots
-from respraft.raft.message import KIND_NORMAL, Entry, Index, NodeId
-from respraft.raft.ready import HardState
+from respraft.raft.message import KIND_NORMAL, Entry, HardState, Index, NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.payload import UnknownPayload, has_commands, parse_commands

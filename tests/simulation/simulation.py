@@ -42,6 +42,7 @@ from respraft.raft.message import (
     KIND_CONFIGURATION,
     NOBODY,
     Entry,
+    HardState,
     Index,
     NodeId,
     Term,
@@ -49,7 +50,7 @@ from respraft.raft.message import (
     VoteRequest,
     VoteResponse,
 )
-from respraft.raft.ready import HardState, LogWrite, Ready, Role
+from respraft.raft.ready import LogWrite, Ready, Role
 from respraft.replica.answer import Answer
 from respraft.replica.health import RECOVERY_MS
 from respraft.replica.message import ForwardRequest

@@ -10,8 +10,8 @@ from typing import Any, Final
 import pytest
 
 from respraft.config import TICK_MS
-from respraft.raft.message import NodeId
-from respraft.raft.ready import HardState, Role, Rollback
+from respraft.raft.message import HardState, NodeId, Rollback
+from respraft.raft.ready import Role
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.node import DiskCopy, SimulatedNode
 from tests.simulation.simulation import Simulation

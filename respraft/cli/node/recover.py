@@ -24,8 +24,7 @@ from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry
-from respraft.raft.ready import HardState
+from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX

@@ -22,7 +22,8 @@ from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import Index, NodeId, Term
-from respraft.raft.ready import RaftStatus, Role
+from respraft.raft.ready import Role
+from respraft.raft.status import RaftStatus
 from respraft.replica.conf_change import next_id, outcome_of
 from respraft.replica.health import UNREADY
 from respraft.replica.replica import Replica

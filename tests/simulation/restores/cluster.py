@@ -16,8 +16,8 @@ from respraft.config import Config, RaftConfig
 from respraft.config.schema import BackupConfig
 from respraft.node.driver import REST_TICKS_MAX
 from respraft.raft.configuration import Configuration
-from respraft.raft.message import KIND_CONFIGURATION, Index, NodeId
-from respraft.raft.ready import HardState, Ready
+from respraft.raft.message import KIND_CONFIGURATION, HardState, Index, NodeId
+from respraft.raft.ready import Ready
 from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import LongWrite, Verdict

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from respraft.node.log_writer import AT_ONCE_S, SKIP_MAX, SLOW_WRITE_S, AtOnce, StoreWriter
-from respraft.raft.message import Entry, InstallSnapshot, SnapshotPoint
-from respraft.raft.ready import HardState, LogWrite
+from respraft.raft.message import Entry, HardState, InstallSnapshot, SnapshotPoint
+from respraft.raft.ready import LogWrite
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
 from respraft.testing import content, entries

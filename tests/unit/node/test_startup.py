@@ -9,8 +9,7 @@ from respraft.commands.registry import lookup
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.startup import STATE_FORMAT, check_format, start_replica
-from respraft.raft.message import KIND_NORMAL, Entry
-from respraft.raft.ready import HardState
+from respraft.raft.message import KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_LEVEL, Applier
 from respraft.replica.proposer import Proposer
 from respraft.replica.status import ReplicaCounters, Samples

@@ -17,6 +17,7 @@ from respraft.raft.message import (
     KIND_CONFIGURATION,
     KIND_NORMAL,
     Entry,
+    HardState,
     Index,
     InstallSnapshot,
     Message,
@@ -28,7 +29,7 @@ from respraft.raft.message import (
     VoteResponse,
 )
 from respraft.raft.node import RaftNode
-from respraft.raft.ready import HardState, LogWrite, Ready, Role
+from respraft.raft.ready import LogWrite, Ready, Role
 from tests.unit.raft.invariants import check_node
 
 TICK_MS = 10

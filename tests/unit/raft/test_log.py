@@ -5,8 +5,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from respraft.raft.log import ENTRY_OVERHEAD_BYTES, RaftLog
-from respraft.raft.message import KIND_NORMAL, Entry
-from respraft.raft.ready import HardState, LogWrite
+from respraft.raft.message import KIND_NORMAL, Entry, HardState
+from respraft.raft.ready import LogWrite
 from tests.unit.raft.cluster import Disk, entries_of
 from tests.unit.raft.invariants import check_log
 

@@ -14,12 +14,13 @@ from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
     Entry,
+    HardState,
     HeartbeatRequest,
     NodeId,
     VoteRequest,
     VoteResponse,
 )
-from respraft.raft.ready import HardState, Role
+from respraft.raft.ready import Role
 from tests.unit.raft.cluster import WALL_START_MS as WALL
 from tests.unit.raft.cluster import Cluster, Disk, Host, configuration_of, first_entry
 

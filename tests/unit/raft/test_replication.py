@@ -8,6 +8,7 @@ from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
     Entry,
+    HardState,
     HeartbeatRequest,
     HeartbeatResponse,
     ReadIndexRequest,
@@ -15,7 +16,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.node import COMMITTED_BYTES_MAX
 from respraft.raft.progress import Progress
-from respraft.raft.ready import HardState, NotLeader, Role
+from respraft.raft.ready import NotLeader, Role
 from tests.unit.raft.cluster import Cluster, Disk, Host, entries_of
 
 CONFIG = RaftConfig()

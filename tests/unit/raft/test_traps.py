@@ -11,6 +11,7 @@ from respraft.raft.lease import CLOCK_DRIFT_MAX, Lease
 from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
+    HardState,
     HeartbeatRequest,
     HeartbeatResponse,
     Message,
@@ -19,7 +20,7 @@ from respraft.raft.message import (
     VoteRequest,
     VoteResponse,
 )
-from respraft.raft.ready import HardState, NotLeader, Role
+from respraft.raft.ready import NotLeader, Role
 from respraft.raft.state import SHORT_TIMEOUT_TICKS
 from tests.unit.raft.cluster import WALL_START_MS as WALL
 from tests.unit.raft.cluster import Cluster, Disk, configuration_of, entries_of, first_entry

@@ -7,8 +7,7 @@ from respraft.backup.new_cluster import Founder, refound
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, RaftConfig
 from respraft.raft.configuration import Configuration
-from respraft.raft.message import KIND_CONFIGURATION, Entry
-from respraft.raft.ready import HardState
+from respraft.raft.message import KIND_CONFIGURATION, Entry, HardState
 from respraft.replica import gate
 from respraft.replica.answer import Refusal
 from respraft.replica.gate import FOLLOWERS_MS_MIN

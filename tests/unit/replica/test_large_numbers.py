@@ -5,8 +5,7 @@ import pytest
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.keyspace.keyspace import META_NUMBER
-from respraft.raft.message import COUNT_MAX, SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import COUNT_MAX, HardState, SnapshotPoint
 from respraft.replica.applier import META_APPLIED, encode_applied
 from respraft.replica.state_machine import META_PREFIX
 from respraft.resp.replies import OK

@@ -5,8 +5,8 @@ from concurrent.futures import Future
 import pytest
 
 from respraft.keyspace.rows.record import RECORDS, placed, prefix_of
-from respraft.raft.message import KIND_NORMAL, Entry
-from respraft.raft.ready import HardState, LogWrite
+from respraft.raft.message import KIND_NORMAL, Entry, HardState
+from respraft.raft.ready import LogWrite
 from respraft.replica.bundle import Bundle
 from respraft.replica.lookahead import DECODED_BYTES_MAX, Lookahead
 from respraft.replica.payload import PACKED_BYTES_MAX, Body

@@ -6,8 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from respraft.raft.message import Entry
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState
 from respraft.storage.interface import LogStore
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.log_memory import MemoryLog

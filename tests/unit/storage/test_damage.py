@@ -12,8 +12,7 @@ from typing import Final
 
 import pytest
 
-from respraft.raft.message import Entry
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState
 from respraft.storage.interface import LogDamaged
 from respraft.storage.log import open_log
 from respraft.storage.log_mark import Mark, read_mark

@@ -15,8 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from rocksdict import Rdict
 
-from respraft.raft.message import SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import HardState, SnapshotPoint
 from respraft.storage import log_options, log_record
 from respraft.storage.interface import DirectoryInUse, WrongDirectory
 from respraft.storage.log import RECENT_NS, open_log, usual_ns

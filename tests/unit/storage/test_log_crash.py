@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from respraft.raft.ready import HardState
+from respraft.raft.message import HardState
 from respraft.storage.log import open_log
 from respraft.testing import content, entry
 from tests.unit.storage.log_samples import CLUSTER, NODE

@@ -2,8 +2,7 @@
 
 import pytest
 
-from respraft.raft.message import SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import HardState, SnapshotPoint
 from respraft.storage.interface import LogDamaged, StorageFailed
 from respraft.testing import content, entries
 from tests.simulation.log_disk import DiskLog, LogDisk, open_disk_log

@@ -4,8 +4,7 @@ from typing import Final
 
 import pytest
 
-from respraft.raft.message import Entry, SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState, SnapshotPoint
 from respraft.storage.interface import NodeIdentity, WrongDirectory
 from respraft.storage.log_head import Head, after_append, after_cut, after_install, identity_at_start
 from respraft.testing import entry

@@ -11,8 +11,7 @@ from typing import Final
 
 import pytest
 
-from respraft.raft.message import Entry, SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState, SnapshotPoint
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogDamaged, LogStore, StorageFailed
 from respraft.storage.log import RocksLog, open_log

@@ -10,8 +10,7 @@ from typing import Final, NamedTuple
 
 import pytest
 
-from respraft.raft.message import Entry
-from respraft.raft.ready import HardState
+from respraft.raft.message import Entry, HardState
 from respraft.storage.directory import DataDirectory
 from respraft.storage.log import open_log
 from respraft.storage.log_check import check_log

@@ -11,8 +11,7 @@ from respraft.config import Config
 from respraft.config.loader import parse
 from respraft.exit_codes import EXIT_WRONG
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import SnapshotPoint
-from respraft.raft.ready import HardState
+from respraft.raft.message import HardState, SnapshotPoint
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import DirectoryInUse, LogDamaged, StartRefused, StorageFailed
