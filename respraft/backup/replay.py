@@ -29,8 +29,8 @@ from respraft.replica.payload import (
 )
 from respraft.replica.ruling import Ruling
 from respraft.replica.state_machine import Machine, Verdict
-from respraft.replica.status import Samples
 from respraft.replica.suspects import lone_applier
+from respraft.replica.turn import Samples
 
 RUN_ENTRIES: Final = 256
 """Entries that the applier gets at a time."""

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from respraft.raft.message import Index, InstallSnapshot, NodeId
 from respraft.raft.ready import LogWrite
+from respraft.replica.answer import Answer
 from respraft.replica.state_machine import Effect
 from respraft.replica.status import ReplicaMessage
 
@@ -146,6 +147,18 @@ class SystemClocks(Clocks):
 
     monotonic_s = staticmethod(time.monotonic)
     wall_ns = staticmethod(time.time_ns)
+
+
+class NodeClient(Protocol):
+    """Gives commands to a node and gets the answers. It waits for one bundle of commands at a time."""
+
+    def answer(self, answer: Answer) -> None:
+        """Take the replies to the bundle, or its refusal."""
+        ...
+
+    def abort(self) -> None:
+        """Close the client: `answer` has raised an exception. The node continues."""
+        ...
 
 
 class BusReceiver(Protocol):

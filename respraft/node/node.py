@@ -35,9 +35,9 @@ from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
 from respraft.node.housekeeping import Housekeeping, as_buffered
-from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
+from respraft.node.interface import BusReceiver, EffectReceiver, NodeClient, SystemClocks
 from respraft.node.log_writer import StoreWriter
-from respraft.node.replies import NodeClient, give
+from respraft.node.replies import give
 from respraft.node.retention_log import RetentionLog
 from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread

@@ -2,23 +2,12 @@
 
 import logging
 from collections.abc import Iterable
-from typing import Final, Protocol
+from typing import Final
 
+from respraft.node.interface import NodeClient
 from respraft.replica.answer import Answer
 
 _log: Final = logging.getLogger("respraft.node")
-
-
-class NodeClient(Protocol):
-    """Gives commands to a node and gets the answers. It waits for one bundle of commands at a time."""
-
-    def answer(self, answer: Answer) -> None:
-        """Take the replies to the bundle, or its refusal."""
-        ...
-
-    def abort(self) -> None:
-        """Close the client: `answer` has raised an exception. The node continues."""
-        ...
 
 
 def give(answers: Iterable[Answer]) -> None:

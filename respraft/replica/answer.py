@@ -3,8 +3,6 @@
 import enum
 from collections.abc import Iterable, Sequence
 
-import msgspec
-
 from respraft.raft.message import Index
 from respraft.replica.bundle import Bundle, Client
 from respraft.replica.state_machine import Command, Reply
@@ -37,16 +35,35 @@ class Refusal(enum.Enum):
     """The wanted node did not become leader in time."""
 
 
-class Answer(msgspec.Struct, frozen=True, gc=False):
+class Answer:
     """The replies to a client's bundle of commands, in order, or its refusal."""
 
-    client: Client
-    count: int  # Number of commands; the same as len(replies) unless refused.
-    replies: Sequence[Reply]  # If refused: to the commands that had run before, which are the first ones.
-    refusal: Refusal | None = None
-    unrun: Sequence[Command] = ()  # Reads that did not fit into the turn. The client submits them again.
-    index: Index = 0  # The log entry with the bundle's writes; 0 if it has none.
-    position: int = 0  # The position of the first write in that entry.
+    def __init__(
+        self,
+        client: Client,
+        count: int,
+        replies: Sequence[Reply],
+        refusal: Refusal | None = None,
+        unrun: Sequence[Command] = (),
+        index: Index = 0,
+        position: int = 0,
+    ) -> None:
+        self.client = client
+        self.count = count
+        """Number of commands; the same as len(replies) unless refused."""
+        self.replies = replies
+        """If refused: to the commands that had run before, which are the first ones."""
+        self.refusal = refusal
+        self.unrun = unrun
+        """Reads that did not fit into the turn. The client submits them again."""
+        self.index = index
+        """The log entry with the bundle's writes; 0 if it has none."""
+        self.position = position
+        """The position of the first write in that entry."""
+
+    def with_replies(self, count: int, replies: Sequence[Reply], unrun: Sequence[Command]) -> "Answer":
+        """Return a copy in which these three fields differ."""
+        return Answer(self.client, count, replies, self.refusal, unrun, self.index, self.position)
 
     def check(self, commands: int) -> None:
         """Raise AssertionError unless each of so many commands has a reply, is refused, or is `unrun`.

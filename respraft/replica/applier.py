@@ -60,7 +60,7 @@ from respraft.replica.state_machine import (
     TooLong,
     Verdict,
 )
-from respraft.replica.status import ReplicaCounters, Samples
+from respraft.replica.turn import ReplicaCounters, Samples
 from respraft.storage.interface import StorageFailed
 from respraft.version import VERSION
 

@@ -14,7 +14,8 @@ from respraft.raft.node import RaftNode
 from respraft.replica.leader import Leader
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.proposer import Proposer
-from respraft.replica.status import ReplicaCounters, ReplicaMessage
+from respraft.replica.status import ReplicaMessage
+from respraft.replica.turn import ReplicaCounters
 
 _log: Final = logging.getLogger("respraft.replica")
 

@@ -9,8 +9,6 @@ This module has no I/O. It looks at the workers once a turn.
 
 from collections.abc import Callable, Sequence
 
-import msgspec
-
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.bundle import Bundle, Client
 from respraft.replica.state_machine import FAILURES, Command, InWorker, ReadRun, Reply, RunLater, Verdict
@@ -158,14 +156,7 @@ class LongReads:
                     return self._run_at_entry(held.bundle, replies)
                 reply = results[reply.number]  # noqa: PLW2901
             replies.append(reply)
-        return [
-            msgspec.structs.replace(
-                answer,
-                count=answer.count - len(held.later),
-                replies=replies,
-                unrun=held.later or answer.unrun,
-            )
-        ]
+        return [answer.with_replies(answer.count - len(held.later), replies, held.later or answer.unrun)]
 
     def _run_at_entry(self, bundle: Bundle, earlier: list[Reply]) -> list[Answer]:
         """Submit a bundle of reads again from its long read on, which has met a key that is expiring."""

@@ -24,7 +24,8 @@ from respraft.replica.long_reads import LongReads
 from respraft.replica.lookahead import ColdReads
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.state_machine import ContinueLater, InWorker, Machine, Reply
-from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
+from respraft.replica.status import ReplicaMessage
+from respraft.replica.turn import ReplicaCounters, Samples
 
 
 class Reads:

@@ -79,17 +79,9 @@ from respraft.replica.resignation import Resignation
 from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import Command, Effect, Machine
-from respraft.replica.status import (
-    Applied,
-    Identity,
-    Outgoing,
-    Output,
-    ReplicaCounters,
-    ReplicaMessage,
-    ReplicaStatus,
-    Samples,
-)
+from respraft.replica.status import Identity, Outgoing, ReplicaMessage, ReplicaStatus
 from respraft.replica.suspects import Suspects
+from respraft.replica.turn import Applied, Output, ReplicaCounters, Samples
 from respraft.replica.wall_offset import WallOffset
 
 LOADING_ENTRIES: Final = 5_000

@@ -22,7 +22,7 @@ from respraft.replica.compaction import Compaction
 from respraft.replica.payload import COMPARE_PAYLOAD, CONTINUE_PREFIX
 from respraft.replica.retention import Disk, Retention
 from respraft.replica.state_machine import Machine
-from respraft.replica.status import ReplicaCounters
+from respraft.replica.turn import ReplicaCounters
 
 _log: Final = logging.getLogger("respraft.replica")
 

@@ -1,6 +1,6 @@
-"""The inputs and outputs of a replica: its identity, what a turn returns, counters and status."""
+"""The identity of a replica, the kinds of its messages, and its status."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -9,9 +9,7 @@ import msgspec
 from respraft.compat import FEATURE_LEVEL
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index, Message, NodeId, SnapshotPoint
-from respraft.raft.ready import LogWrite
 from respraft.raft.status import RaftStatus
-from respraft.replica.answer import Answer
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
@@ -24,7 +22,7 @@ from respraft.replica.message import (
     WorkerReport,
 )
 from respraft.replica.ruling import Ruling
-from respraft.replica.state_machine import Command, Effect
+from respraft.replica.state_machine import Command
 
 ReplicaMessage = (
     Message
@@ -49,59 +47,6 @@ class Identity(msgspec.Struct, frozen=True):
     start_counter: int  # Of the process in that directory.
     nonce: int  # Identifies this process's session (`rollback_check.py`).
     level: int = FEATURE_LEVEL  # The feature level that this process supports.
-
-
-class Output(msgspec.Struct):
-    """The first result of a turn. It does not depend on what is applied, and other nodes wait for it."""
-
-    messages: list[Outgoing]  # Send these now.
-    write: LogWrite | None  # Start this now. No other write is in flight.
-
-
-class Applied(msgspec.Struct):
-    """The second result of a turn, after committed entries have been applied."""
-
-    answers: list[Answer]
-    applied: int  # Number of applied entries.
-    effects: Sequence[Effect]  # Of these entries. Deliver them after `answers`.
-    effects_missed: bool  # A snapshot has replaced the state, so effects of some entries are unknown.
-    again: bool  # Take another turn soon, even without new input.
-    hold_ms: float  # Commands wait (`window.py`, `lookahead.py`). Take a turn after this time. 0: none wait.
-    flush: Callable[[], None] | None = None  # Call this on another thread, then `Snapshots.flushed`.
-    snapshots: list[NodeId] = []  # Send each of them a snapshot, then call `Snapshots.ended`.
-    peers: dict[NodeId, str] | None = None  # Connect to exactly these nodes from now on; None: no change.
-
-
-class ReplicaCounters(msgspec.Struct):
-    """Totals since the start, for metrics."""
-
-    commands_applied: int = 0
-    own_batches: int = 0
-    own_commands: int = 0  # Writes of this node's clients that were applied.
-    batches_skipped: int = 0
-    forwards_sent: int = 0
-    forwards_refused: int = 0
-    barriers_asked: int = 0
-    reads_answered: int = 0
-    reads_stale: int = 0  # Included in `reads_answered`.
-    reads_at_entry: int = 0  # Reads that needed a log entry because a key had expired.
-    flushes: int = 0  # Completed flushes of the state.
-    snapshots_installed: int = 0
-    replies_lost: int = 0  # Bundles of this node's clients that a snapshot contained.
-
-
-class Samples(msgspec.Struct):
-    """Measurements for histograms since the last `take`."""
-
-    batch_ms: list[float]  # From the oldest command of each own batch to its answer.
-    batch_commands: list[int]  # Writes in each of them.
-    barrier_ms: list[float]  # From asking for each read barrier to its confirmation.
-
-    def take(self) -> "Samples":
-        """Return the measurements and begin new ones."""
-        taken = Samples(self.batch_ms, self.batch_commands, self.barrier_ms)
-        self.batch_ms, self.batch_commands, self.barrier_ms = [], [], []
-        return taken
 
 
 class LongWriteStatus(msgspec.Struct, frozen=True):

@@ -58,8 +58,9 @@ from respraft.replica.proposer import Proposer
 from respraft.replica.ruling import Blame, Mark, MarkStore, Ruling, Trace
 from respraft.replica.ruling_log import RulingLog
 from respraft.replica.state_machine import Effect, EntryRun, Machine
-from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples, SuspectStatus
+from respraft.replica.status import ReplicaMessage, SuspectStatus
 from respraft.replica.supervisor import ATTEMPTS_MAX, Supervisor
+from respraft.replica.turn import ReplicaCounters, Samples
 from respraft.watchdog.activity import RunningStep
 from respraft.watchdog.process import SLOW_STEP_FACTOR
 from respraft.worker.interface import TaskState

@@ -15,8 +15,6 @@ from enum import Enum, auto
 from functools import partial
 from typing import Any, Final, Protocol
 
-from msgspec import structs
-
 from respraft.commands.registry import KEYSPACE
 from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
@@ -272,7 +270,7 @@ class Client:
             return  # The client has closed the connection.
         if bundle.earlier:
             replies = [*bundle.earlier, *answer.replies]
-            answer = structs.replace(answer, count=len(bundle.earlier) + answer.count, replies=replies)
+            answer = answer.with_replies(len(bundle.earlier) + answer.count, replies, answer.unrun)
         if answer.unrun:  # The last reads, behind a long one. The server submits them again, too.
             bundle.earlier, node = answer.replies, self._nodes[bundle.node_id]
             self._world.schedule.after(0, lambda: node.give(lambda: self._submit(node, bundle)))

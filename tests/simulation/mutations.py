@@ -12,8 +12,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from msgspec import structs
-
 from respraft.config import RaftConfig
 from respraft.engine.executor import Executor
 from respraft.engine.state_machine import KeyspaceMachine
@@ -49,7 +47,7 @@ from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import CommittedBatch
-from respraft.replica.status import Applied, Output
+from respraft.replica.turn import Applied, Output
 from respraft.storage.log_memory import MemoryLog
 from tests.simulation.faults import WITHOUT_NEWER
 from tests.simulation.simulation import Result, Run, Simulation, run_seed
@@ -537,7 +535,9 @@ def _state_and_index_in_two_writes() -> Sequence[Replacement]:
 def _effects_without_answers_are_dropped() -> Sequence[Replacement]:
     def finish_turn(self: Replica) -> Applied:
         outcome = original(self)
-        return outcome if outcome.answers else structs.replace(outcome, effects=())
+        if not outcome.answers:
+            outcome.effects = ()
+        return outcome
 
     original = Replica.finish_turn
     return [(Replica, "finish_turn", finish_turn)]

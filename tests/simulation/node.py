@@ -29,7 +29,8 @@ from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
 from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import LongWrite, Verdict
-from respraft.replica.status import Applied, Identity, ReplicaMessage
+from respraft.replica.status import Identity, ReplicaMessage
+from respraft.replica.turn import Applied
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore

@@ -23,9 +23,8 @@ from respraft.engine.catalog.definition import INTERNAL, Args, Definition, Kind
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED
 from respraft.keyspace.shard_map import FIRST_GROUP, NO_ORIGIN, Card, GroupNode, Phase, ShardMap
 from respraft.keyspace.slots import Slots
-from respraft.node.interface import EffectReceiver
+from respraft.node.interface import EffectReceiver, NodeClient
 from respraft.node.node import ConsensusNode
-from respraft.node.replies import NodeClient
 from respraft.peer.group_link import GroupLink
 from respraft.peer.network import refuse_group
 from respraft.peer.task_link import LinkLost

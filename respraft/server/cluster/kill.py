@@ -12,8 +12,8 @@ from typing import Any, Final, Protocol
 
 from respraft.engine.catalog.definition import Args
 from respraft.engine.long.commands import Code, busy_with, code_in
+from respraft.node.interface import NodeClient
 from respraft.node.node import ConsensusNode
-from respraft.node.replies import NodeClient
 from respraft.replica.answer import Answer
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError

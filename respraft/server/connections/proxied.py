@@ -581,7 +581,7 @@ class ProxiedConnection(ClientConnection):
             return
         if ran < len(writes) and pending.ask is None:
             unrun = [*writes[ran:], *[args for _, args in pending.reads]]
-            answer = msgspec.structs.replace(answer, count=ran, replies=replies[:ran], unrun=unrun)
+            answer = answer.with_replies(ran, replies[:ran], unrun)
         super()._bundle_answered(pending, answer)
 
     def _wait_ended(self, ask: Ask | None, answer: Answer) -> None:

@@ -12,7 +12,7 @@ from respraft.node.startup import STATE_FORMAT, check_format, start_replica
 from respraft.raft.message import KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_LEVEL, Applier
 from respraft.replica.proposer import Proposer
-from respraft.replica.status import ReplicaCounters, Samples
+from respraft.replica.turn import ReplicaCounters, Samples
 from respraft.storage.interface import StartRefused
 from respraft.storage.state_memory import MemoryStateStore
 from tests.simulation.log_disk import LogDisk, open_disk_log

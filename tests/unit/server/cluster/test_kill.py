@@ -7,7 +7,7 @@ import pytest
 from respraft.engine.catalog.definition import Args
 from respraft.engine.long.commands import Code
 from respraft.engine.multi import encode_transaction
-from respraft.node.replies import NodeClient
+from respraft.node.interface import NodeClient
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
