@@ -196,6 +196,7 @@ MODULES: Final = (
     "respraft/server/connections/proxied.py",
     "respraft/server/connections/registry.py",
     "respraft/server/connections/socket.py",
+    "respraft/server/connections/upstream.py",
     "respraft/server/runtime/deferred.py",
     "respraft/server/runtime/effect_queue.py",
     "respraft/server/runtime/hangs.py",

@@ -82,6 +82,7 @@ from respraft.server.commands.standalone import standalone_table
 from respraft.server.commands.views import ClientView, ScheduleView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
+from respraft.server.connections.upstream import Upstream
 from respraft.server.overrides import Overrides
 from respraft.server.password_file import PasswordFile
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
@@ -113,7 +114,7 @@ _SERVING: Final = Standing.SERVING
 NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
 
-class Server:
+class Server(Upstream):
     def __init__(
         self,
         node: ConsensusNode[Any],
@@ -573,6 +574,10 @@ class Server:
     def now_ms(self) -> float:
         """See `Driver.now_ms`."""
         return self._driver.now_ms
+
+    @property
+    def is_congested(self) -> bool:
+        return self.replica.congested
 
     def submit(self, commands: Bundle, /) -> Refusal | None:
         """Give a client's commands to the node."""

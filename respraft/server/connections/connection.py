@@ -88,10 +88,10 @@ class ClientConnection(ClientSocket):
             client_id: A number that no other client of this process has had.
             limits: Limits for requests.
         """
-        parser = RequestParser(limits)
+        parser, upstream = RequestParser(limits), server.upstream
         most = server.config.client.group_commands_max
         queue = RequestQueue(
-            server.table, parser, most, server.stats.meter, server.may_only_read, lambda: server.slots
+            server.table, parser, most, server.stats.meter, server.may_only_read, lambda: upstream.slots
         )
         super().__init__(server, registry, parser, queue)
         self.id = client_id
@@ -236,7 +236,7 @@ class ClientConnection(ClientSocket):
         self._effects.deliver_early()
         if self._closing or (self._head is not None and self._greets(self._head + data)):
             return
-        self.last_active_ms = self._server.now_ms
+        self.last_active_ms = self._upstream.now_ms
         self.input_bytes += len(data)
         if self._switchover.watches_input and not self._queue.is_proxied:
             self._switchover.before_input(self)
@@ -252,7 +252,7 @@ class ClientConnection(ClientSocket):
             self.advance()
         elif self._registry.overlaps_reads:
             self._reserve_barrier()
-        if self._reading and (queue.full or self._registry.congested(self)):
+        if self._reading and (queue.full or self._throttle()):
             self._pause_reading()
         elif self._scheduler.exhausted and not self._waits:
             # Otherwise the event loop could read up to 8 MB from this socket before it does anything else.
@@ -391,7 +391,7 @@ class ClientConnection(ClientSocket):
             return False
         age_s = input_age_s(connection)
         if age_s is None:
-            age_s = (self._server.now_ms - self.created_ms) / 1000
+            age_s = (self._upstream.now_ms - self.created_ms) / 1000
         if not self._hangs.precedes_waking(age_s):
             return False
         self._has_departed, self._hangs_seen = True, _ALL_HANGS
@@ -483,7 +483,7 @@ class ClientConnection(ClientSocket):
             taken += count
             if isinstance(following, Bundle):
                 self.driver.is_opening = False
-                may_be_held = bool(following.reads) or self._server.slots is not None
+                may_be_held = bool(following.reads) or self._upstream.slots is not None
                 sent = commands[taken - count : taken] if may_be_held else None
                 refusal = self._submit(following, count, sent, None)
                 if refusal is None:
@@ -532,7 +532,7 @@ class ClientConnection(ClientSocket):
         return None
 
     def _propose(self, bundle: Bundle) -> Refusal | None:
-        return self._server.submit(bundle)
+        return self._upstream.submit(bundle)
 
     def _encode(self, replies: Sequence[Reply], ran: int | None = None) -> bytes:
         """Return the bytes for replies, as CLIENT REPLY and MULTI have it.
@@ -647,7 +647,7 @@ class ClientConnection(ClientSocket):
             self._run_again(pending.commands)
 
     def _bundle_answered(self, pending: Submitted, answer: Answer) -> None:
-        server, bundle = self._server, pending.bundle
+        server, upstream, bundle = self._server, self._upstream, pending.bundle
         if self.tracking is not None:
             server.tracking.answered(self, answer)
         if self._slow_log.without_client:
@@ -659,7 +659,7 @@ class ClientConnection(ClientSocket):
         error = None if answer.refusal is None else server.refusal_error(answer.refusal)
         if error is not None:
             server.accounts.audit.note_unanswered(self, bundle.writes, error)
-        may_be_held = server.slots is not None or (pending.sent is not None and server.has_indexes())
+        may_be_held = upstream.slots is not None or (pending.sent is not None and upstream.has_indexes())
         if error is None and may_be_held and self._holds(pending, replies):
             return
         if pending.ask is not None:

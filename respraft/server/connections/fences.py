@@ -26,7 +26,7 @@ class Fences:
     def submit(self) -> None:
         bundle = Bundle(self, 0, [[b"PING"]], [], sum(map(len, self._keys)))
         bundle.stamps = [Stamp(key, NUMBER_MAX, 0, NUMBER_MAX, RESP2, RESUME) for key in self._keys]
-        if self._server.submit(bundle) is not None:
+        if self._server.upstream.submit(bundle) is not None:
             self.abort()
 
     def answer(self, _answer: Answer) -> None:

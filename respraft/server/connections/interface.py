@@ -6,7 +6,7 @@ from typing import Protocol
 
 from respraft.net.limited_log import LimitedLog
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bundle import Bundle, Client
+from respraft.replica.bundle import Client
 from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
@@ -16,6 +16,7 @@ from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.commands.views import ServerView
+from respraft.server.connections.upstream import Upstream
 from respraft.server.runtime.hangs import Hangs
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.scheduler import Scheduler
@@ -39,7 +40,8 @@ class Owner(ServerView, Protocol):
         """Tells whether a script should be tried without a log entry."""
         ...
 
-    def submit(self, commands: Bundle, /) -> Refusal | None: ...
+    @property
+    def upstream(self) -> Upstream: ...
 
     def withdraw(self, client: Client) -> bool: ...
 
@@ -76,7 +78,7 @@ class Registry(Protocol):
 
     def disconnected(self, client: Client) -> None: ...
 
-    def congested(self, client: Client) -> bool: ...
+    def throttle(self, client: Client) -> None: ...
 
     def long_read_ms(self, client: Client) -> float: ...
 

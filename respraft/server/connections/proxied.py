@@ -100,7 +100,7 @@ class ProxiedConnection(ClientConnection):
         if link.hello is _NO_HELLO and kind == wire.PROBE:
             if link.phase is Phase.GREETED:
                 link.enter(Phase.PROBE)
-            self.name, self.last_active_ms = b"respraft-proxy", self._server.now_ms
+            self.name, self.last_active_ms = b"respraft-proxy", self._upstream.now_ms
             self._proxies.add(self, body[:16], is_probe=True)
             self._send_status(wire.SERVED)
         elif kind == wire.HELLO and link.phase is Phase.GREETED:
@@ -125,7 +125,7 @@ class ProxiedConnection(ClientConnection):
             if self._parked is not None and not self._must_park(self._parked_writes):
                 self._unpark()
             if kind == wire.END:
-                self._has_gone |= link.is_held and self._server.now_ms - self.last_active_ms >= GIVEN_UP_MS
+                self._has_gone |= link.is_held and self._upstream.now_ms - self.last_active_ms >= GIVEN_UP_MS
                 if not ClientConnection.eof_received(self):
                     self._end_link(Cause.CLIENT, True)
             elif kind == wire.DRAIN:
@@ -495,10 +495,10 @@ class ProxiedConnection(ClientConnection):
         if self._continuity.administers:
             if len(bundle.writes) == 1:  # Several could go into different entries, which needs a record.
                 bundle.stamps = [self.stamp(UNRECORDED)]
-            return self._server.submit(bundle)
+            return self._upstream.submit(bundle)
         if bundle.writes:
             bundle.stamps = [self.stamp(WRITES)]
-        if self._server.submit(bundle) is not None:
+        if self._upstream.submit(bundle) is not None:
             self._end_link(Cause.NODE, False)
         return None
 

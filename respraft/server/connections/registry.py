@@ -291,12 +291,9 @@ class ConnectionRegistry:
         """Return how long a client has waited for the worker of a long read."""
         return self._replica.long_reads.waited_ms(client)
 
-    def congested(self, client: ClientConnection) -> bool:
-        """Tell whether a client's socket must not be read now. `resume_reading` continues later."""
-        if self._replica.congested:
-            self._throttled[client.id] = client
-            return True
-        return False
+    def throttle(self, client: ClientConnection) -> None:
+        """Note that a client's socket is not read, because too many writes wait."""
+        self._throttled[client.id] = client
 
     def resume_reading(self) -> None:
         """Read the throttled sockets again, unless too many writes still wait for their commit."""

@@ -82,7 +82,7 @@ class Resumption:
         self._end(Cause.NODE, False)
 
     def _submit(self, bundle: Bundle) -> None:
-        if self._server.submit(bundle) is not None:
+        if self._server.upstream.submit(bundle) is not None:
             self.abort()
 
     def _log_in(self) -> None:

@@ -84,6 +84,7 @@ class ClientSocket(asyncio.Protocol):
         self.lingers = False
         """Closing ends only this node's side at first. See `LINGER_S`."""
         self._server = server
+        self._upstream = server.upstream
         self._registry = registry
         self._parser = parser
         self._queue = queue
@@ -190,10 +191,17 @@ class ClientSocket(asyncio.Protocol):
             and not self._queue.full
             and not self._closing
             and self._transport is not None
-            and not self._registry.congested(self)
+            and not self._throttle()
         ):
             self._reading = True
             self._set_reading(self._transport, True)
+
+    def _throttle(self) -> bool:
+        """Tell whether too many writes wait. If so, the registry calls `resume_reading` later."""
+        if not self._upstream.is_congested:
+            return False
+        self._registry.throttle(self)
+        return True
 
     def _pause_reading(self) -> None:
         if self._reading and not self._closing and self._transport is not None:

@@ -44,6 +44,7 @@ from respraft.server.commands.client import run_for_peer
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.table import COMMANDS
 from respraft.server.commands.views import Ask, LocalReply, NoReply
+from respraft.server.connections.upstream import Upstream
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
@@ -343,12 +344,13 @@ class FakeStats(Stats):
         )
 
 
-class FakeServer:
+class FakeServer(Upstream):
     """One node with the clients 1, 2 and 3. Commands come from client 1 unless a test says otherwise."""
 
     now_ms = 90_500.0
     compat = CURRENT
     slots = None
+    is_congested = False
 
     def is_standalone(self, _client: object) -> bool:
         return self.config.client.standalone

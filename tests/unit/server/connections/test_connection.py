@@ -171,8 +171,8 @@ class FakeOwner(FakeServer):
     def authenticated(self, client: ClientConnection) -> None:
         self.welcome = client.id
 
-    def congested(self, client: ClientConnection) -> bool:
-        return self.is_congested
+    def throttle(self, client: ClientConnection) -> None:
+        pass
 
     def long_read_ms(self, client: ClientConnection) -> float:
         return self.waited_ms
