@@ -32,6 +32,7 @@ COMPILED: Final = (
     "tests/unit/engine/",
     "tests/unit/keyspace/test_machine_integers.py",
     "tests/unit/lua/",
+    "tests/unit/resp/test_requests.py",
     "tests/integration/proxy/test_departures.py",
     "tests/integration/proxy/test_resuming.py",
     "tests/integration/proxy/test_tracking.py",

@@ -10,7 +10,7 @@ There are two parsers, which return the same commands (a test compares them):
 * **The fast parser** splits the received bytes at line ends, and compares all announced lengths with the real
   ones. It handles complete commands as client libraries write them, which is nearly everything. If anything
   is unusual, for example a line end within a value, it returns nothing and leaves the bytes to the other
-  parser.
+  parser. Bytes that look like a single command are split at the announced lengths instead.
 * **The exact parser** works step by step. It handles everything else, and a command whose end has not
   arrived. It detects invalid requests, and reports them with the texts of Redis 7.0. A large value is copied
   twice, into the buffer and out of it, however many pieces it arrives in.
@@ -23,9 +23,12 @@ Memory is used only for bytes that have arrived, and not for an announced length
 
 import re
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from respraft.resp.errors import ReplyError
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 _SPLIT_ARGUMENTS_MAX: Final = 1024
 """Commands with more arguments are left to the exact parser."""
@@ -38,9 +41,15 @@ _LARGE_BYTES: Final = 2048
 ends would be a noticeable part of the work for such a SET.
 """
 
-_HEADER_END_MAX: Final = len(b"*1024\r")
+_SHORT_BYTES: Final = 512
+_SHORT_HEADER_BYTES: Final = 2
+"""So few received bytes that begin with so short a header (`*9`) are usually one command."""
 
-_ARRAY: Final = ord("*")
+_ARRAY: Final = 0x2A  # *
+_BULK: Final = 0x24  # $
+_ZERO: Final = 0x30
+_CR: Final = 0x0D
+_LF: Final = 0x0A
 
 _CANONICAL_INTEGER: Final = re.compile(rb"-?[1-9][0-9]{0,18}|0")
 _INT64_MIN: Final = -(1 << 63)
@@ -200,9 +209,11 @@ class RequestParser:
             return [], data
         size = len(data)
         # Without another line end near the last one, this is one command with a large value.
-        if size >= _LARGE_BYTES and data.rfind(b"\r\n", size - _LARGE_BYTES // 2, size - 2) < 0:
+        is_large = size >= _LARGE_BYTES and data.rfind(b"\r\n", size - _LARGE_BYTES // 2, size - 2) < 0
+        if is_large or (size <= _SHORT_BYTES and _ends_line(data, _SHORT_HEADER_BYTES)):
             command = _split_one(data)
             if command is not None:
+                self.steps += 2 * (len(command) + 1) // _PARTS_A_STEP
                 return [command], b""
         parts = data.split(b"\r\n")
         self.steps += len(parts) // _PARTS_A_STEP
@@ -379,18 +390,42 @@ def split_inline(line: bytes) -> list[bytes] | None:
 
 
 def _split_one(data: bytes) -> list[bytes] | None:
-    """Return the command if `data` is exactly one, or None. The last value is not searched for line ends."""
-    end = data.find(b"\r", 0, _HEADER_END_MAX)
-    lines = _PARTS_BY_HEADER.get(data[:end], 0) if end > 0 else 0
-    if not lines:
+    """Return the command if `data` is exactly one, or None. Its values are not searched for line ends."""
+    count, start = _header_at(data, 0, _ARRAY)
+    if not 0 < count <= _SPLIT_ARGUMENTS_MAX:
         return None
-    parts = data.split(b"\r\n", lines - 1)
-    last = parts[-1]
-    if len(parts) != lines or not last.endswith(b"\r\n"):
-        return None
-    parts[-1] = last[:-2]
-    values = parts[2::2]
-    return values if _lengths_agree(parts[1::2], values) else None
+    values: list[bytes] = []
+    for _ in range(count):
+        length, start = _header_at(data, start, _BULK)
+        end = start + length
+        if length < 0 or end + 2 > len(data):
+            return None
+        values.append(data[start:end])
+        start = end + 2
+    return values if start == len(data) else None
+
+
+def _header_at(data: bytes, start: "i64", kind: "i64") -> tuple["i64", "i64"]:
+    """Return the number in a header, and the position behind the header. -1: anything is unusual."""
+    size: i64 = len(data)
+    if start >= size or data[start] != kind:
+        return -1, start
+    number: i64 = 0
+    end = start + 1
+    while end < size:
+        digit: i64 = data[end] - _ZERO
+        if not 0 <= digit <= 9:
+            break
+        number, end = 10 * number + digit, end + 1
+        if not 0 < number < size:  # No digit may follow a leading zero.
+            break
+    if end == start + 1 or not _ends_line(data, end):
+        return -1, start
+    return number, end + 2
+
+
+def _ends_line(data: bytes, position: "i64") -> bool:
+    return position + 1 < len(data) and data[position] == _CR and data[position + 1] == _LF
 
 
 def _split_mixed(parts: list[bytes]) -> tuple[list[list[bytes]], int]:

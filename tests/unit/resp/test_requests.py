@@ -263,6 +263,15 @@ def test_no_input_raises(stream: bytes) -> None:
     assert parse([b"*" + stream]) == parse([b"*", stream])
 
 
+def test_both_parsers_agree_on_each_small_change_of_a_single_command() -> None:
+    whole = request(b"SET", b"", b"0123\r\n6789")
+    for position in range(len(whole) + 1):
+        for new in (b"", b"9" * 30, *[bytes([byte]) for byte in b"*$-/019:\r\n\xff"]):
+            for rest in (b"", whole[position:], whole[position + 1 :]):
+                pieces = [whole[:position] + new + rest, request(b"PING")]
+                assert parse(pieces) == parse(pieces, STEP_BY_STEP), pieces
+
+
 def pieces_of(stream: bytes, cuts: list[int]) -> list[bytes]:
     edges = [0, *sorted(min(cut, len(stream)) for cut in cuts), len(stream)]
     return [stream[start:end] for start, end in pairwise(edges)]
