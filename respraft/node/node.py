@@ -407,7 +407,7 @@ class ConsensusNode(Generic[M]):
         """See `Receiver`."""
         if self.failure is not None:
             return
-        if isinstance(message, BusMessage):
+        if type(message) is BusMessage:
             self._take_bus_message(sender, incarnation, message)
             return
         try:

@@ -94,7 +94,7 @@ class RaftNode(RaftState):
         violations.check(self, message)
         if message.sender == self.silence.suspect:
             self.silence.hear_suspect(self.clock.monotonic_ms)
-        if isinstance(message, HeartbeatRequest):
+        if type(message) is HeartbeatRequest:
             rollback.look_for_proof(self, message)
         if message.term != self.term and not _is_hypothetical(message):
             if message.term < self.term:

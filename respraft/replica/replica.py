@@ -25,7 +25,7 @@ The replica guarantees:
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Final, cast
+from typing import Final, cast, get_args
 
 import msgspec
 
@@ -62,7 +62,6 @@ from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
-    BusMessage,
     ForwardRefusal,
     ForwardRequest,
     HealthReport,
@@ -89,6 +88,9 @@ LOADING_ENTRIES: Final = 5_000
 
 KEEPALIVE_MS_MAX: Final = 30_000
 """A node that has taken no input for so long no longer prevents an election."""
+
+_OF_CORE: Final = frozenset(get_args(Message))
+"""An `isinstance` that fails is slow for structs, because they have a metaclass."""
 
 _log: Final = logging.getLogger("respraft.replica")
 
@@ -383,8 +385,9 @@ class Replica:
         """
         if not self.membership.heeds(sender, incarnation, message):
             return  # The sender is not a member. `check_peer` has told it why.
-        assert not isinstance(message, BusMessage), "the node gives bus messages to the server"
-        if isinstance(message, ForwardRequest):
+        if type(message) in _OF_CORE:
+            self._step(cast(Message, message))
+        elif isinstance(message, ForwardRequest):
             self._forwarding.on_request(message)
         elif isinstance(message, ForwardRefusal):
             if message.session:
@@ -404,10 +407,8 @@ class Replica:
             self.snapshots.retention.on_report(message)
         elif isinstance(message, SuspectReport):
             self.suspects.on_report(message, self._now_ms)
-        elif not (self.snapshots.is_cramped and self._comes_too_early(message)):
-            self._core.step(message)
-            if isinstance(message, ReadIndexResponse):
-                self._reads.on_response(message, self._now_ms)
+        else:
+            raise AssertionError("the node gives bus messages to the server")
 
     def persisted(self, number: int) -> list[Outgoing]:
         """Note that log write `number` is durable. Return the messages that can be sent now."""
@@ -713,6 +714,12 @@ class Replica:
     def _deliver(self, session: Index, payloads: list[bytes]) -> None:
         # `Forwarding` needs the proposer, so it is created later.
         self._forwarding.deliver(session, payloads)
+
+    def _step(self, message: Message) -> None:
+        if not (self.snapshots.is_cramped and self._comes_too_early(message)):
+            self._core.step(message)
+            if type(message) is ReadIndexResponse:
+                self._reads.on_response(message, self._now_ms)
 
     def _comes_too_early(self, message: Message) -> bool:
         """Tell whether to drop entries that would fill a short disk, because older ones are not applied yet.
