@@ -210,6 +210,7 @@ MODULES: Final = (
     "respraft/storage/log_head.py",
     "respraft/storage/log_mark.py",
     "respraft/storage/log_record.py",
+    "respraft/storage/read_ahead.py",
     "respraft/storage/state.py",
     "respraft/storage/state_thread.py",
     "respraft/storage/state_walk.py",

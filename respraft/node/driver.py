@@ -125,7 +125,7 @@ class Driver:
         self._links = links
         self._states = states
         self._installing: InstallSnapshot | None = None  # Part of the log write in progress.
-        self._deliver = deliver
+        self.deliver = deliver
         self._report = report
         self._die = die
         self.turns = 0
@@ -311,7 +311,7 @@ class Driver:
             self._links.set_peers(outcome.peers)
         if outcome.answers or outcome.applied or outcome.effects_missed or self._replica.gate.is_closed:
             self._worked_ms = self._now_ms
-            self._deliver(outcome.answers)
+            self.deliver(outcome.answers)
         if outcome.effects or outcome.effects_missed:  # After the answers: an effect must not overtake them.
             self._report(outcome.effects, outcome.effects_missed)
         if outcome.flush is not None:

@@ -126,7 +126,6 @@ class ConsensusNode(Generic[M]):
         self.config = config
         self.certificates = certificates_of(config)
         """For all ports of the node."""
-        self._give: Callable[[Iterable[Answer]], None] = give
         self._effects: EffectReceiver | None = None
         self._bus: BusReceiver | None = None
         self._serve_group: Callable[[GroupLink], None] = refuse_group
@@ -202,7 +201,7 @@ class ConsensusNode(Generic[M]):
             ),
             links=self.network,
             states=self.states,
-            deliver=self._deliver,
+            deliver=give,
             report=self._report,
             die=die_in_doubt if self._failed is None else self._fail_on_loop,
         )
@@ -233,7 +232,7 @@ class ConsensusNode(Generic[M]):
             unready: See `Readiness.start`.
             needs_login: Tells whether clients need a password.
         """
-        self._give = give
+        self.driver.deliver = give
         self._effects = effects
         self._bus = bus
         self._serve_group = serve_group
@@ -541,9 +540,6 @@ class ConsensusNode(Generic[M]):
 
     def _state_replaced(self, store: StateStore) -> None:
         self._store = store
-
-    def _deliver(self, answers: Iterable[Answer]) -> None:
-        self._give(answers)
 
     def _take_group_link(self, link: GroupLink) -> None:
         self._serve_group(link)

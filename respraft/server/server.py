@@ -706,7 +706,8 @@ class Server(Upstream):
 
     def _unready(self) -> str:
         standing = self.standing()
-        return standing.value if standing.has_left else self._joining() or self.history_fetch.unready
+        has_left = standing is not _SERVING and standing.has_left
+        return standing.value if has_left else self._joining() or self.history_fetch.unready
 
     def _needs_login(self) -> bool:
         """The users of a redis.conf count before they are stored."""

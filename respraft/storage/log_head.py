@@ -14,6 +14,9 @@ from respraft.storage.interface import LogStore, NodeIdentity, WrongDirectory
 
 INCARNATION_BITS: Final = 63
 
+_new_tuple: Final = tuple.__new__
+"""The constructor of a named tuple and its `_replace` are interpreted."""
+
 
 class Head(NamedTuple):
     """Where the log begins and ends, and the hard state. The defaults describe a new log."""
@@ -65,7 +68,7 @@ def after_append(head: Head, hard_state: HardState, entries: list[Entry], state_
         f"state {state_number} is not newer than {head.state_number}"
     )
     assert hard_state.commit <= last_index, f"commit index {hard_state.commit} is past entry {last_index}"
-    return Head(  # `_replace` takes three times as long.
+    fields = (
         head.first_index,
         last_index,
         last_term,
@@ -77,6 +80,7 @@ def after_append(head: Head, hard_state: HardState, entries: list[Entry], state_
         state_number or head.state_number,
         hard_state.promise_ms,
     )
+    return _new_tuple(Head, fields)
 
 
 def after_cut(head: Head, base: SnapshotPoint) -> Head:
