@@ -255,7 +255,7 @@ class SendingLink(Link, Generic[M]):
     ) -> None:
         """Create a link without a connection. `traffic` has the counters of the peer."""
         super().__init__(handshake=handshake, owner=owner, config=config)
-        self._encode = codec.encode
+        self._codec = codec
         self._traffic = traffic
         self._queue = SendQueue(fragment_bytes=config.fragment_bytes, bytes_max=config.queue_bytes_max)
         self._reader = FrameReader(HANDSHAKE_FRAME_BYTES_MAX)
@@ -269,7 +269,7 @@ class SendingLink(Link, Generic[M]):
 
     def send(self, message: M) -> bool:
         """Queue a message for the next `flush`. Return False if it was dropped."""
-        body = self._encode(message)
+        body = self._codec.encode(message)
         size_max = self._config.message_bytes_max
         if len(body) > size_max:
             _LOG.error("dropped a message of %d bytes: peer.message_bytes_max is %d", len(body), size_max)
@@ -287,7 +287,8 @@ class SendingLink(Link, Generic[M]):
             return
         parts = self._queue.take()
         assert self._transport is not None
-        self._traffic.bytes_sent += sum(map(len, parts))
+        for part in parts:
+            self._traffic.bytes_sent += len(part)
         if len(parts) == 1:
             self._transport.write(parts[0])
         else:
@@ -338,7 +339,7 @@ class ReceivingLink(Link, Generic[M]):
         super().__init__(handshake=handshake, owner=owner, config=config)
         self.traffic = Traffic()
         """The counters of the peer. The owner sets them when the link is up."""
-        self._decode = codec.decode
+        self._codec = codec
         self._deliver = deliver
         self._reader = FrameReader(config.frame_bytes_max)
         self._reassembly = Reassembly(config.message_bytes_max)
@@ -349,12 +350,12 @@ class ReceivingLink(Link, Generic[M]):
         self.traffic.bytes_received += len(data)
         for kind, _group, body in self._reader.feed(data):
             if kind == MESSAGE:
-                message = self._decode(body)
+                message = self._codec.decode(body)
             elif kind == FRAGMENT:
                 whole = self._reassembly.add(body)
                 if whole is None:
                     continue
-                message = self._decode(whole)
+                message = self._codec.decode(whole)
             elif kind == HANDSHAKE:
                 self._on_late_refusal(body)
                 return

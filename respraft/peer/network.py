@@ -214,10 +214,10 @@ class PeerNetwork(Generic[M]):
         peer = self._peers.get(to)
         if peer is None:
             return False
-        if peer.dialer is None or peer.dialer.up is None:
+        if peer.dialer is None or (link := peer.dialer.up) is None:
             peer.traffic.messages_dropped += 1
             return False
-        return peer.dialer.up.send(message)
+        return link.send(message)
 
     async def send_snapshot(
         self,
@@ -259,8 +259,8 @@ class PeerNetwork(Generic[M]):
     def flush(self) -> None:
         """Send queued messages, with one write per link. Call it once per turn."""
         for peer in self._peers.values():
-            if peer.dialer is not None and peer.dialer.up is not None:
-                peer.dialer.up.flush()
+            if peer.dialer is not None and (link := peer.dialer.up) is not None:
+                link.flush()
 
     def ended_by_peer(self, peer: NodeId) -> bool:
         """Return whether there were links in both directions, and the peer has closed both.

@@ -323,7 +323,9 @@ class LogClock:
         """Return what the wall clocks of this node and of the voters that it has heard show now, sorted."""
         now_ms = self.monotonic_ms
         walls = [now_ms + ahead for ahead, at in self._readings.values() if now_ms - at <= READING_LASTS_MS]
-        return sorted([float(self.wall_ms), *walls])
+        walls.append(float(self.wall_ms))
+        walls.sort()
+        return walls
 
     def _forget_old_rounds(self) -> None:
         while self._rounds and self.monotonic_ms - self._rounds[0][1] > ECHO_MS_MAX:

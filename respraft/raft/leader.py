@@ -297,7 +297,9 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
         asked = list(state.peers)
     elif state.reads.under_way:
         asked = [peer_id for peer_id, peer in state.peers.items() if peer.in_fast_majority]
-        slowest_ms = max([0.0, *[state.peers[peer_id].answer_ms(now_ms) for peer_id in asked]])
+        slowest_ms = 0.0
+        for peer_id in asked:
+            slowest_ms = max(slowest_ms, state.peers[peer_id].answer_ms(now_ms))
         # A peer that has never answered may be down. Then the next tick asks all peers.
         state.echo_due_ms = now_ms + (ECHO_TIMEOUT_FACTOR * slowest_ms if slowest_ms < inf else 0.0)
     else:

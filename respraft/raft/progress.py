@@ -137,7 +137,8 @@ class Progress:
 
     def answer_ms(self, now_ms: float) -> float:
         """How long this peer takes to answer. The slower kind of answer counts."""
-        return max(self.echoes.last_ms, self.acks.last_ms, self.missing_ms(now_ms))
+        last_ms = max(self.echoes.last_ms, self.acks.last_ms)
+        return max(last_ms, self.missing_ms(now_ms))
 
     def missing_ms(self, now_ms: float) -> float:
         """How long an answer of this peer is missing."""

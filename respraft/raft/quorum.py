@@ -8,7 +8,7 @@ All counting of votes, confirmed entries and echoes goes through `Quorum`. It is
 configuration, because every turn uses it several times.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Container
 from typing import Final
 
 from respraft.raft.configuration import Configuration
@@ -44,7 +44,7 @@ class Quorum:
                 return False
         return True
 
-    def committed_index(self, match: Mapping[NodeId, Index]) -> Index:
+    def committed_index(self, match: dict[NodeId, Index]) -> Index:
         """Return the highest number that a majority has reached. In a joint configuration: of both groups.
 
         The numbers are log indexes or heartbeat rounds. A voter that is missing in `match` counts as 0.
@@ -54,7 +54,7 @@ class Quorum:
         return reached if len(groups) == 1 else min(reached, _reached(groups[1], match))
 
 
-def _reached(group: tuple[NodeId, ...], match: Mapping[NodeId, Index]) -> Index:
+def _reached(group: tuple[NodeId, ...], match: dict[NodeId, Index]) -> Index:
     """Return the highest number that a majority of `group` has reached.
 
     A majority of n voters is n // 2 + 1. In ascending order, it has reached the number at position (n - 1) //

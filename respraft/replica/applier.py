@@ -220,20 +220,21 @@ class Applier:
         activity = self.machine.activity
         try:
             for entry in entries:
-                activity.begin(entry.index, entry.term)
-                if entry.kind == KIND_CONFIGURATION:
+                index, is_configuration = entry.index, entry.kind == KIND_CONFIGURATION
+                activity.begin(index, entry.term)
+                if is_configuration:
                     meta[META_CONFIGURATION] = entry.payload
                     self._configure(entry.payload)
                 elif entry.payload:
                     answers += self._apply_payload(entry, now_ms, samples)
                 if self.abandonment.until:
                     meta.update(self.abandonment.step(entry))
-                if entry.index != self._dropping:
-                    self.machine.expire(entry.index, entry.time_ms)
+                if index != self._dropping:
+                    self.machine.expire(index, entry.time_ms)
                 self.fingerprints.entry_applied()
-                activity.show(entry.index)
+                activity.show(index)
                 last = entry
-                if self.machine.run_is_full() or (entry.kind == KIND_CONFIGURATION and self._is_removed()):
+                if self.machine.run_is_full() or (is_configuration and self._is_removed()):
                     break
         except (StorageFailed, UnknownPayload, UnsupportedLevel):  # The entry is not at fault.
             activity.end()
@@ -243,7 +244,8 @@ class Applier:
             if step is not None and step.command:
                 error.add_note(f"This happened in {step.place()}. {step.remedy()}")
             raise
-        meta[META_APPLIED] = encode_applied(last.index, last.term, last.time_ms)
+        term, time_ms = last.term, last.time_ms
+        meta[META_APPLIED] = encode_applied(index, term, time_ms)
         meta[META_SESSIONS] = self.sessions.encode()
         if self.level > level:
             activity.end()  # The commit may convert all rows.
@@ -259,7 +261,7 @@ class Applier:
             meta[META_FINGERPRINT] = self.fingerprints.encode()
         effects = self.machine.commit(meta)
         activity.end()
-        self.index, self.term, self.log_time_ms = last.index, last.term, last.time_ms
+        self.index, self.term, self.log_time_ms = index, term, time_ms
         return answers, effects
 
     def _is_removed(self) -> bool:

@@ -3,8 +3,6 @@
 The payload holds the writes only. The batch keeps the bundles, and with them the reads and the clients.
 """
 
-from collections.abc import Sequence
-
 from respraft.raft.message import Index
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.bundle import Bundle, Client
@@ -127,7 +125,7 @@ class Batch:
         rest[0].keep(begun)
         return rest[1:], rest[:1]
 
-    def answers(self, replies: Sequence[Reply], index: Index) -> list[Answer]:
+    def answers(self, replies: list[Reply], index: Index) -> list[Answer]:
         """Divide `replies`, in the order of execution, among the bundles. A refused batch has none left.
 
         Args:

@@ -74,14 +74,18 @@ _HEADER: Final = struct.Struct("<BQQ")
 _OFFSET: Final = struct.Struct("<BqQ")
 _BATCH_HEADER: Final = struct.Struct("<BQQB")
 _PACKED_HEADER: Final = struct.Struct("<BQQBL")
+_BODY_AT: Final = _BATCH_HEADER.size
+_PACKED_AT: Final = _PACKED_HEADER.size
+_unpack_header: Final = _HEADER.unpack_from
 _TRAILER_SIZE_BYTES: Final = 4
+_COPIED_BYTES_MAX: Final = 4096  # A copy of so many bytes is cheaper than a view.
 FORM_AT: Final = _HEADER.size
 """Position of the form in a payload."""
-_encode = msgspec.msgpack.Encoder().encode
-_decode_rows = msgspec.msgpack.Decoder(tuple[list[Command], list[int]]).decode
-_decode_columns = msgspec.msgpack.Decoder(tuple[bytes, list[list[bytes]]]).decode
-_decode_spans = msgspec.msgpack.Decoder(list[Span]).decode
-_decode_blame = msgspec.msgpack.Decoder(Blame | None).decode
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode_rows: Final = msgspec.msgpack.Decoder(tuple[list[Command], list[int]]).decode
+_decode_columns: Final = msgspec.msgpack.Decoder(tuple[bytes, list[list[bytes]]]).decode
+_decode_spans: Final = msgspec.msgpack.Decoder(list[Span]).decode
+_decode_blame: Final = msgspec.msgpack.Decoder(Blame | None).decode
 
 TIME_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 0, 0)
 """For an entry that only advances the log's time, so that keys expire when no commands come."""
@@ -165,7 +169,7 @@ def marked_as_skipped(payload: bytes) -> bytes:
     All releases read the same commands from the result.
     """
     kind, session, sequence, form = _BATCH_HEADER.unpack_from(payload)
-    body = payload[_BATCH_HEADER.size :]
+    body = payload[_BODY_AT:]
     packed: bytes = lz4.block.compress(body, store_size=False)
     assert len(packed) > len(body), "an emptied batch is too short to shrink"
     return _PACKED_HEADER.pack(kind, session, sequence, form + FORM_PACKED, len(body)) + packed
@@ -173,7 +177,7 @@ def marked_as_skipped(payload: bytes) -> bytes:
 
 def is_skipped(payload: bytes) -> bool:
     """Tell whether a batch is a result of `marked_as_skipped`."""
-    return size_of(payload) < len(payload) - _PACKED_HEADER.size and payload[FORM_AT] < FORM_STAMPED
+    return size_of(payload) < len(payload) - _PACKED_AT and payload[FORM_AT] < FORM_STAMPED
 
 
 def open_payload(node_id: int, nonce: int) -> bytes:
@@ -237,7 +241,7 @@ def read_header(payload: bytes) -> tuple[int, int, int]:
         UnknownPayload: The payload is too short for a header.
     """
     try:
-        header: tuple[int, int, int] = _HEADER.unpack_from(payload)
+        header: tuple[int, int, int] = _unpack_header(payload)
     except struct.error as error:
         raise UnknownPayload(f"a payload of {len(payload)} bytes has no header") from error
     return header
@@ -257,7 +261,7 @@ def parse_header(payload: bytes) -> tuple[int, int, int]:
 
 def size_of(payload: bytes) -> int:
     """Return the size of a payload before it was compressed."""
-    if len(payload) > _PACKED_HEADER.size and has_commands(payload[0]) and payload[FORM_AT] & FORM_PACKED:
+    if len(payload) > _PACKED_AT and has_commands(payload[0]) and payload[FORM_AT] & FORM_PACKED:
         size: int = _PACKED_HEADER.unpack_from(payload)[4]
         return size
     return len(payload)
@@ -276,7 +280,10 @@ def parse_commands(payload: bytes) -> tuple[Sequence[Command], list[int]]:
         if form >= FORM_STAMPED:
             form, payload = form % FORM_STAMPED, payload[: _spans_at(payload)]
         if form < FORM_PACKED:
-            return _decode(form, memoryview(payload)[_BATCH_HEADER.size :])
+            return _decode(
+                form,
+                payload[_BODY_AT:] if len(payload) <= _COPIED_BYTES_MAX else memoryview(payload)[_BODY_AT:],
+            )
         return _decode(form - FORM_PACKED, _unpacked(payload))
     except (IndexError, msgspec.DecodeError, lz4.block.LZ4BlockError, struct.error) as error:
         raise UnknownPayload(f"a batch cannot be decoded: {error}") from error
@@ -356,7 +363,7 @@ def _unpacked(payload: bytes) -> bytes:
     size: int = _PACKED_HEADER.unpack_from(payload)[4]
     if size > PACKED_BYTES_MAX:
         raise UnknownPayload(f"a compressed batch of {size} bytes; the limit is {PACKED_BYTES_MAX}")
-    body: bytes = lz4.block.decompress(memoryview(payload)[_PACKED_HEADER.size :], uncompressed_size=size)
+    body: bytes = lz4.block.decompress(memoryview(payload)[_PACKED_AT:], uncompressed_size=size)
     if len(body) != size:
         raise UnknownPayload(f"a compressed batch has {len(body)} bytes instead of {size}")
     return body

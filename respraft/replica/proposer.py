@@ -217,7 +217,8 @@ class Proposer:
         if not self._session:
             self._open_session(now_ms)
             return
-        payloads = [self._payload(batch) for batch in self._unsent()]
+        first, end = self._sent - self._applied, len(self._outstanding)
+        payloads = [self._payload(self._outstanding[place]) for place in range(first, end)]
         for batch in self._number(now_ms):
             payloads.append(self._payload(batch))
         if payloads:
@@ -434,10 +435,6 @@ class Proposer:
 
     def _payload(self, batch: Batch) -> bytes:
         return batch.payload(self._session, self._raft.pack_bytes_min, self.counts_for)
-
-    def _unsent(self) -> Iterator[Batch]:
-        first = self._sent - self._applied
-        return (self._outstanding[place] for place in range(first, len(self._outstanding)))
 
     def _portions(self, payloads: list[bytes]) -> Iterator[list[bytes]]:
         """Divide payloads into messages of about one full batch. Links limit the size of a message."""

@@ -10,7 +10,7 @@ this key need a log entry (`Proposer`). Otherwise one node could say that the ke
 returns it."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import cast
 
 from respraft.raft.message import Index, NodeId, ReadIndexRequest, ReadIndexResponse
@@ -180,7 +180,7 @@ class Reads:
         index = self._applier.index
         for bundle in bundles:
             bundle.read_index = bundle.read_index or index
-        commands = [pair for bundle in bundles for pair in bundle.database_reads()]
+        commands = [(bundle.database, command) for bundle in bundles for _, command in bundle.reads]
         replies = self._machine.read(commands, log_time_ms, now_ms)
         if replies and isinstance(replies[-1], ContinueLater):
             later, place = replies.pop(), len(replies)
@@ -191,7 +191,7 @@ class Reads:
                 place -= bundle.count
         return replies
 
-    def _share(self, bundles: list[Bundle], replies: Sequence[Reply]) -> list[Answer]:
+    def _share(self, bundles: list[Bundle], replies: list[Reply]) -> list[Answer]:
         """Divide replies among the bundles. Bundles without replies run in the next turn.
 
         If the replies end within a bundle, its client gets those that there are, and submits the other reads

@@ -113,7 +113,7 @@ class RocksLog(LogStore):
         self._check_usable()
         head = self._head
         after = after_append(head, hard_state, entries, state_number)
-        batch = WriteBatch(raw_mode=True)
+        batch = WriteBatch(True)  # Raw mode. The keyword takes as long as a put.
         if first_index > head.first_index:
             after = after_cut(after, self._point(first_index - 1))
             batch.delete_range(log_record.entry_key(head.first_index), log_record.entry_key(first_index))

@@ -23,6 +23,8 @@ _MAGIC: Final = b"rspM"
 _FIELDS: Final = struct.Struct(">4sQ")
 _CRC: Final = struct.Struct(">I")
 MARK_BYTES: Final = _FIELDS.size + _CRC.size
+_pack_fields: Final = _FIELDS.pack
+_pack_crc: Final = _CRC.pack
 
 
 class MarkUnreadable(Exception):
@@ -69,8 +71,8 @@ class Mark:
 
     def write(self, counter: int) -> None:
         """Note that the write with this number is durable in the log. Raises OSError."""
-        fields = _FIELDS.pack(_MAGIC, counter)
-        os.pwrite(self._descriptor, fields + _CRC.pack(zlib.crc32(fields)), 0)
+        fields = _pack_fields(_MAGIC, counter)
+        os.pwrite(self._descriptor, fields + _pack_crc(zlib.crc32(fields)), 0)
 
     def sync(self) -> None:
         """Make the mark itself durable. Raises OSError."""

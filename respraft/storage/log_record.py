@@ -59,6 +59,10 @@ _COUNTER: Final = struct.Struct(">Q")
 _encode_entry: Final = msgspec.msgpack.Encoder().encode
 _decode_entry: Final = msgspec.msgpack.Decoder(Entry).decode
 _decode_identity: Final = msgspec.msgpack.Decoder(list[Any]).decode
+_pack_link: Final = _LINK.pack
+_pack_crc: Final = _CRC.pack
+_pack_head: Final = _HEAD.pack
+_pack_counter: Final = _COUNTER.pack
 
 
 class RecordDamaged(Exception):
@@ -110,8 +114,8 @@ def encode_entry(entry: Entry, previous_crc: int, place: Place | None = None) ->
         body = _encode_entry(entry)
     else:
         body = _PLACE.pack(_PLACED, *place) + _encode_entry(msgspec.structs.replace(entry, payload=b""))
-    crc = crc32(body, crc32(_CRC.pack(previous_crc)))
-    return _LINK.pack(crc, previous_crc) + body, crc
+    crc = crc32(body, crc32(_pack_crc(previous_crc)))
+    return _pack_link(crc, previous_crc) + body, crc
 
 
 def decode_entry(record: bytes, index: Index) -> Entry:
@@ -150,7 +154,7 @@ def record_crc(record: bytes) -> int:
 
 def encode_head(head: Head) -> bytes:
     """Return the value of a head."""
-    return _seal(_HEAD.pack(*head))
+    return _seal(_pack_head(*head))
 
 
 def decode_head(value: bytes) -> Head:
@@ -162,7 +166,7 @@ def decode_head(value: bytes) -> Head:
 
 def encode_counter(counter: int) -> bytes:
     """Return the value of the write counter."""
-    return _seal(_COUNTER.pack(counter))
+    return _seal(_pack_counter(counter))
 
 
 def decode_counter(value: bytes) -> int:
@@ -239,7 +243,7 @@ def _check_head(head: Head, last_term: Term) -> None:
 
 
 def _seal(body: bytes) -> bytes:
-    return body + _CRC.pack(crc32(body))
+    return body + _pack_crc(crc32(body))
 
 
 def _unseal(value: bytes, key: bytes, sizes: tuple[int, ...] = ()) -> bytes:

@@ -24,6 +24,9 @@ SHOWN: Final = struct.Struct("<Q")
 MAPPED_BYTES: Final = RECORD_BYTES + SHOWN.size
 
 _IDLE: Final = struct.Struct(f"{RECORD_BYTES}x")
+_write_record: Final = _RECORD.pack_into
+_write_idle: Final = _IDLE.pack_into
+_write_shown: Final = SHOWN.pack_into
 
 
 class RunningStep(NamedTuple):
@@ -94,7 +97,7 @@ class Activity:
         """Begin a log entry, or reads (0, 0)."""
         self._steps += 1
         self._command = self._called = b""
-        _RECORD.pack_into(self.record, 0, self._steps, entry, term, 0, b"", b"")
+        _write_record(self.record, 0, self._steps, entry, term, 0, b"", b"")
 
     def command(self, name: bytes) -> None:
         """Begin a command. `name` is that of its definition. Empty: the commands of the entry have run."""
@@ -112,13 +115,13 @@ class Activity:
 
     def end(self) -> None:
         """End the step."""
-        _IDLE.pack_into(self.record, 0)
+        _write_idle(self.record, 0)
 
     def show(self, entry: int) -> None:
         """Note that the results up to a log entry may reach clients and peers from now on."""
         if entry > self.shown:
             self.shown = entry
-            SHOWN.pack_into(self.record, RECORD_BYTES, entry)
+            _write_shown(self.record, RECORD_BYTES, entry)
 
     def _advance(self) -> None:
         self._progress = (self._progress + 1) & 0xFF

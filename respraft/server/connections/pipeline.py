@@ -392,7 +392,7 @@ class RequestQueue:
                     break
                 return HELD, 1
             if (
-                isinstance(definition, ReplyError)
+                not isinstance(definition, Definition)
                 or definition.kind is Kind.LOCAL
                 or (definition.waits is not None and definition.waits.may_wait(args))
             ):
@@ -539,8 +539,10 @@ class RequestQueue:
 
     def drop(self, count: int) -> None:
         """Remove the first `count` commands."""
-        del self.commands[:count]
-        if not self.commands:
+        if count < len(self.commands):
+            del self.commands[:count]
+        else:
+            self.commands.clear()
             self.bytes = 0
 
     def adapt(self, reply_bytes: int, count: int) -> None:
