@@ -32,10 +32,10 @@ LIMITER: Final = (
 )
 VALUE: Final = "x" * 100
 ROWS: Final = {
-    "GET 1 client": (1, 300, ["GET", "key:__rand_int__"]),
-    "SET 1 client": (1, 300, ["SET", "key:__rand_int__", VALUE]),
-    "HSET 1 client": (1, 300, ["HSET", "hash:__rand_int__", "field", VALUE]),
-    "SET 1 client of a follower": (1, 300, ["SET", "key:__rand_int__", VALUE]),
+    "GET 1 client": (1, 1000, ["GET", "key:__rand_int__"]),
+    "SET 1 client": (1, 1000, ["SET", "key:__rand_int__", VALUE]),
+    "HSET 1 client": (1, 1000, ["HSET", "hash:__rand_int__", "field", VALUE]),
+    "SET 1 client of a follower": (1, 1000, ["SET", "key:__rand_int__", VALUE]),
     "GET 50 clients": (50, 5000, ["GET", "key:__rand_int__"]),
     "SET 50 clients": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
     "HSET 50 clients": (50, 5000, ["HSET", "hash:__rand_int__", "field", VALUE]),
