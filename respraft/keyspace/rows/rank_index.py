@@ -20,10 +20,13 @@ The number of pages has no limit. With 100,000,000 elements, each change writes 
 import struct
 from collections.abc import Iterator
 from itertools import accumulate
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from respraft.keyspace.rows.byte_strings import BYTE, uint32_at
 from respraft.keyspace.rows.ordered_map import Rows
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 COUNT_MAX: Final = 255
 """The most elements that a part can have."""
@@ -88,18 +91,22 @@ class RankIndex:
 
         The sequence must have an element at that position.
         """
-        page = part = 0
-        for count in self._sums():
-            if position < count:
-                break
-            position -= count
+        pages = self._pages()
+        left: i64 = position
+        at: i64 = len(pages) // 2
+        page = 0
+        while left >= (elements := uint32_at(pages, at)):
+            left -= elements
+            at += 4
             page += 1
-        for count in self._page_row(b"c", page):
-            if position < count:
-                break
-            position -= count
+        counts = self._page_row(b"c", page)
+        part: i64 = 0
+        count: i64 = counts[0]
+        while left >= count:
+            left -= count
             part += 1
-        return page, part, position
+            count = counts[part]
+        return page, part, left
 
     def last(self) -> Place:
         """Return the place of the last part."""
@@ -119,11 +126,11 @@ class RankIndex:
         pages = self.pages()
         while 0 <= page < pages:
             number = self._number(page)
-            names = _names(self._row(b"n" + number))
+            names = self._row(b"n" + number)
             counts = self._row(b"c" + number)
-            start = start if start >= 0 else len(names) - 1
-            for part in range(start, -1, -1) if reverse else range(start, len(names)):
-                yield (page, part), names[part], counts[part]
+            start = start if start >= 0 else len(counts) - 1
+            for part in range(start, -1, -1) if reverse else range(start, len(counts)):
+                yield (page, part), _name(names, part), counts[part]
             page += -1 if reverse else 1
             start = -1 if reverse else 0
 

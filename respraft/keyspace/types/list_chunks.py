@@ -48,9 +48,24 @@ def unpack(chunk: bytes, start: int = 0) -> list[bytes]:
     return elements
 
 
-def offset(chunk: bytes, index: "i64") -> int:
-    """Return where an element begins, its length included; past the last element: where the chunk ends."""
-    at: i64 = 0
+def element_at(chunk: bytes, index: int, start: int = 0) -> bytes:
+    """Return one of the elements that begin at the offset `start`."""
+    at = offset(chunk, index, start) + LENGTH_BYTES
+    return chunk[at : at + uint32_at(chunk, at - LENGTH_BYTES)]
+
+
+def between(chunk: bytes, count: int, first: int, stop: int) -> list[bytes]:
+    """Return `unpack(chunk)[first:stop]` of a chunk with `count` elements."""
+    at = offset(chunk, first)
+    return unpack(chunk, at) if stop >= count else unpack(chunk[at : offset(chunk, stop - first, at)])
+
+
+def offset(chunk: bytes, index: "i64", start: int = 0) -> int:
+    """Return where an element begins, its length included; past the last element: where the chunk ends.
+
+    `index` counts from the element at the offset `start`.
+    """
+    at: i64 = start
     if len(chunk) <= _SHORT_MAX:
         for _passed in range(index):  # Compiled code would make an object for each `_`.
             high: i64 = chunk[at + 2]

@@ -159,9 +159,9 @@ class List(Value):
     def get(self, index: int) -> bytes:
         """Return the element at an index, which must be there. No index here is negative."""
         if not self.collection:
-            return list_chunks.unpack(self._content, 1)[index]
+            return list_chunks.element_at(self._content, index, 1)
         page, part, rest = self._counts.find_at(index)
-        return list_chunks.unpack(self._chunk(self._counts.name((page, part))))[rest]
+        return list_chunks.element_at(self._chunk(self._counts.name((page, part))), rest)
 
     def set(self, index: int, element: bytes) -> None:
         """Replace the element at an index, which must be there."""
@@ -182,7 +182,7 @@ class List(Value):
         if start >= stop:
             return ()
         if not self.collection:
-            return list_chunks.unpack(self._content, 1)[start:stop]
+            return list_chunks.between(self._content[1:], self._size, start, stop)
         return self._elements_of_chunks(start, stop)
 
     def _elements_of_chunks(self, start: int, stop: int) -> Iterator[bytes]:
@@ -191,7 +191,7 @@ class List(Value):
         for _, name, count in self._counts.walk((page, part)):
             chunk = self._chunk(name)
             self._database.budget.hold(len(chunk))
-            yield from list_chunks.unpack(chunk)[skipped : skipped + left]
+            yield from list_chunks.between(chunk, count, skipped, skipped + left)
             left -= count - skipped
             if left <= 0:
                 return
