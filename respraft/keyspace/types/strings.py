@@ -8,23 +8,22 @@ at a high offset is small.
 The record holds the length of the string, and the reference to its row or pieces.
 """
 
-import struct
 from collections.abc import Iterator
 from typing import Final
 
 from respraft.keyspace.database import Database
+from respraft.keyspace.rows.byte_strings import uint64_at
+from respraft.keyspace.rows.ordered_map import Rows
 from respraft.keyspace.rows.record import ELEMENTS, INLINE_BYTES_MAX, Record, encode_length, refer
 from respraft.storage.interface import StorageFailed
 
 PIECE_BYTES: Final = 4 << 10
 """Length of a piece. The last one may be shorter. RocksDB reads as much at once."""
 
-_piece_key: Final = struct.Struct(">I").pack
-
 
 def length_of(record: Record) -> int:
     """Return the length of a string."""
-    return int.from_bytes(record.value, "big") if record.reference else len(record.value)
+    return uint64_at(record.value, 0) if record.reference else len(record.value)
 
 
 def read(database: Database, record: Record, start: int = 0, end: int | None = None) -> bytes:
@@ -35,8 +34,8 @@ def read(database: Database, record: Record, start: int = 0, end: int | None = N
     end = length if end is None else min(end, length)
     if start >= end:
         return b""
-    if record.reference[:1] == ELEMENTS:
-        return _read_pieces(database, record, start, end)
+    if record.reference.startswith(ELEMENTS):
+        return _read_pieces(_pieces(database, record.reference), start, end)
     value = database.value_of(record.reference)
     if value is None:
         raise StorageFailed("state database: the value of a large string is missing")
@@ -51,11 +50,11 @@ def parts(database: Database, record: Record, start: int, end: int) -> Iterator[
     end = min(end, length_of(record))
     if start >= end:
         return
-    if record.reference[:1] != ELEMENTS:
+    if not record.reference.startswith(ELEMENTS):
         yield start, read(database, record, start, end)
         return
     low, high = _piece_key(start // PIECE_BYTES), _piece_key((end - 1) // PIECE_BYTES + 1)
-    for key, piece in database.rows(_number(record)).items(low, high, held=False):
+    for key, piece in _pieces(database, record.reference).items(low, high, held=False):
         base = int.from_bytes(key, "big") * PIECE_BYTES
         first = max(start - base, 0)
         part = piece[first : end - base]
@@ -78,38 +77,33 @@ def write(database: Database, record: Record, offset: int, data: bytes) -> tuple
     length = length_of(record)
     end = offset + len(data)
     if not record.reference and max(length, end) <= INLINE_BYTES_MAX:
-        old = record.value
-        return b"", b"".join((old[:offset].ljust(offset, b"\0"), data, old[end:]))
+        return b"", _overwritten(record.value, offset, data)
     reference = record.reference
-    if reference[:1] != ELEMENTS:
+    if not reference.startswith(ELEMENTS):
         reference = refer(ELEMENTS, database.create())
-        whole = Record(record.type, 0, 0, reference, encode_length(length))
         if length:
-            _write_pieces(database, whole, 0, read(database, record))
-    _write_pieces(database, Record(record.type, 0, 0, reference, encode_length(length)), offset, data)
+            _write_pieces(_pieces(database, reference), 0, read(database, record))
+    _write_pieces(_pieces(database, reference), offset, data)
     return reference, encode_length(max(length, end))
 
 
-def _read_pieces(database: Database, record: Record, start: int, end: int) -> bytes:
-    rows = database.rows(_number(record))
+def _read_pieces(rows: Rows, start: int, end: int) -> bytes:
     first, last = start // PIECE_BYTES, (end - 1) // PIECE_BYTES
-    length = length_of(record)
-    found = (
-        dict(rows.items(_piece_key(first), _piece_key(last + 1)))
-        if last - first > 1
-        else {key: rows.get(key) for key in (_piece_key(first), _piece_key(last))}
-    )
-    pieces = []
-    for number in range(first, last + 1):
-        size = min(PIECE_BYTES, length - number * PIECE_BYTES)
-        pieces.append((found.get(_piece_key(number)) or b"").ljust(size, b"\0"))
     base = first * PIECE_BYTES
-    whole = pieces[0] if len(pieces) == 1 else b"".join(pieces)
-    return whole[start - base : end - base]
+    if first == last:
+        rows.budget.step(1)  # A read pays for its first and its last piece.
+        whole = rows.get(_piece_key(first)) or b""
+    elif first + 1 == last:
+        whole = _padded(rows.get(_piece_key(first)) or b"", PIECE_BYTES) + (rows.get(_piece_key(last)) or b"")
+    else:
+        found = dict(rows.items(_piece_key(first), _piece_key(last + 1)))
+        whole = b"".join(
+            [_padded(found.get(_piece_key(number), b""), PIECE_BYTES) for number in range(first, last + 1)]
+        )
+    return _padded(whole[start - base : end - base], end - start)
 
 
-def _write_pieces(database: Database, record: Record, offset: int, data: bytes) -> None:
-    rows = database.rows(_number(record))
+def _write_pieces(rows: Rows, offset: int, data: bytes) -> None:
     end = offset + len(data)
     for number in range(offset // PIECE_BYTES, (end - 1) // PIECE_BYTES + 1):
         base = number * PIECE_BYTES
@@ -117,15 +111,26 @@ def _write_pieces(database: Database, record: Record, offset: int, data: bytes) 
         piece = data[start - offset : stop - offset]
         key = _piece_key(number)
         if stop - start < PIECE_BYTES:
-            old = rows.get(key) or b""
-            before = start - base
-            piece = b"".join((old[:before].ljust(before, b"\0"), piece, old[stop - base :]))
-        piece = piece.rstrip(b"\0")
+            piece = _overwritten(rows.get(key) or b"", start - base, piece)
+        if piece.endswith(b"\0"):
+            piece = piece.rstrip(b"\0")
         if piece:
             rows.put(key, piece)
         else:
             rows.delete(key)
 
 
-def _number(record: Record) -> int:
-    return int.from_bytes(record.reference[1:], "big")
+def _overwritten(old: bytes, offset: int, data: bytes) -> bytes:
+    return b"%b%b%b" % (_padded(old[:offset], offset), data, old[offset + len(data) :])
+
+
+def _padded(part: bytes, length: int) -> bytes:
+    return part if len(part) >= length else part.ljust(length, b"\0")
+
+
+def _pieces(database: Database, reference: bytes) -> Rows:
+    return database.rows(uint64_at(reference, 1))
+
+
+def _piece_key(number: int) -> bytes:
+    return number.to_bytes(4, "big")
