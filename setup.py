@@ -36,6 +36,7 @@ COMPILERS_MAX: Final = 16
 
 MODULES: Final = (
     "respraft/checksum.py",
+    "respraft/commands/bits.py",
     "respraft/commands/eval.py",
     "respraft/commands/expiry.py",
     "respraft/commands/hashes.py",

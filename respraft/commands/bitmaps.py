@@ -5,6 +5,7 @@ from functools import reduce
 from operator import and_, or_, xor
 from typing import Final, NamedTuple
 
+from respraft.commands.bits import parse_offset
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.costs import COUNTED_BITS_PER_ELEMENT
 from respraft.engine.catalog.definition import (
@@ -31,30 +32,6 @@ _FIRST_AND_OTHERS: Final[dict[bytes, Callable[[int, int], int]]] = {
     b"ANDOR": and_,
 }
 """The operators of BITOP that combine the first source with the union of the others."""
-
-
-@command("SETBIT", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, work=1)
-def setbit(ctx: Context, args: Args) -> int:
-    """Set a bit; return its old value."""
-    key, offset = args[1], _parse_offset(args[2])
-    if args[3] not in (b"0", b"1"):
-        raise ReplyError("ERR", "bit is not an integer or out of range")
-    position, mask = offset >> 3, 128 >> (offset & 7)
-    byte = ctx.string_part(key, position, position + 1)
-    old = byte[0] if byte else 0
-    new = old | mask if args[3] == b"1" else old & ~mask
-    if new != old or not byte:
-        ctx.write_string(key, position, bytes((new,)), STRING_BYTES_MAX)
-        ctx.notify(STRING_EVENT, "setbit", key)
-    return int(old & mask != 0)
-
-
-@command("GETBIT", arity=3, flags=READONLY | FAST, keys=FIRST, work=1)
-def getbit(ctx: Context, args: Args) -> int:
-    """Return a bit; 0 past the end."""
-    offset = _parse_offset(args[2])
-    byte = ctx.string_part(args[1], offset >> 3, (offset >> 3) + 1)
-    return int(byte != b"" and byte[0] & 128 >> (offset & 7) != 0)
 
 
 @command("BITCOUNT", arity=-2, flags=READONLY, keys=FIRST)
@@ -190,18 +167,6 @@ def bitfield_ro(ctx: Context, args: Args) -> list[int | None]:
     return [_read_field(ctx, args[1], field) for field in fields]
 
 
-def _parse_offset(text: bytes, field_bits: int = 0) -> int:
-    """Return the offset of a bit. If fields have `field_bits` bits, #2 is the start of the third field."""
-    counts_fields = field_bits > 0 and text.startswith(b"#")
-    try:
-        offset = parse_int64(text[1:]) * field_bits if counts_fields else parse_int64(text)
-    except ReplyError:
-        offset = -1
-    if not 0 <= offset >> 3 < STRING_BYTES_MAX:
-        raise ReplyError("ERR", "bit offset is not an integer or out of range")
-    return offset
-
-
 def _parse_counted(args: Args, *, checks_unit: bool = True) -> tuple[int, int, bool]:
     """Return the range of BITCOUNT, and whether it counts bits. `checks_unit`: also if it is empty."""
     if len(args) == 2:
@@ -283,7 +248,7 @@ def _parse_fields(args: Args) -> list[Field]:
         if not ((name == b"GET" and left >= 2) or (name in (b"SET", b"INCRBY") and left >= 3)):
             raise syntax_error()
         signed, bits = _parse_type(args[at + 1])
-        offset = _parse_offset(args[at + 2], bits)
+        offset = parse_offset(args[at + 2], bits)
         operand = 0 if name == b"GET" else parse_int64(args[at + 3])
         fields.append(Field(name, signed, bits, offset, operand, overflow))
         at += 3 if name == b"GET" else 4

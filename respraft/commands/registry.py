@@ -4,6 +4,7 @@ from typing import Final
 
 from respraft.commands import (
     bitmaps,
+    bits,
     cluster,
     connection,
     expiry,
@@ -54,6 +55,7 @@ KEYSPACE_COMMANDS: Final = defined_in(
     sorted_sets,
     sorted_set_ranges,
     sorted_set_algebra,
+    bits,
     bitmaps,
     hyperloglog,
     streams,
