@@ -16,6 +16,7 @@ from typing import Final, Protocol
 from respraft.keyspace.imports import Imports
 from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows.budget import SMALL_ROW_BYTES, RowBudget
+from respraft.keyspace.rows.byte_strings import total_length
 from respraft.keyspace.rows.ordered_map import Journal, Rows, Tally
 from respraft.keyspace.rows.record import (
     ELEMENTS,
@@ -339,7 +340,7 @@ class Database:
     ) -> None:
         """Set many strings, with the same result as `put` for each of them. This cannot be undone.
 
-        No key may be in a search index. It works by columns, in passes that are each one loop in C.
+        No key may be in a search index. It works by columns.
 
         Args:
             keys: One for each command.
@@ -350,11 +351,11 @@ class Database:
         self._tally.check_writable()
         mark = len(self._journal)
         records = encode_strings(revisions, values, expiries)
-        has_large = max(map(len, values)) > INLINE_BYTES_MAX
+        has_large = any(len(value) > INLINE_BYTES_MAX for value in values)
         if has_large:
             self._move_large_values(records, values, expiries, revisions)
-        self._tally.written_bytes += sum(map(len, records))
-        rows = dict(zip(keys, records, strict=True))  # If a key comes twice, the last command wins.
+        self._tally.written_bytes += total_length(records)
+        rows = {key: records[at] for at, key in enumerate(keys)}  # The last command on a key wins.
         if has_large and len(rows) < len(keys):
             self._drop_overwritten(keys, records, rows)
         before = self.records.replace_many(rows)

@@ -29,7 +29,6 @@ from respraft.keyspace.rows.record import (
     META,
     ORDERS,
     PLACES,
-    all_placed,
     count_key,
     encode_counts,
     place_of_key,
@@ -96,7 +95,7 @@ class Flusher:
         self._meta.update(meta)
         self._uncommitted = False
         tally, most = self._tally, self._changed_bytes_max
-        if tally.changed_bytes >= (BUFFERED_WHILE_BUSY * most if self._due else most):
+        if tally.changed_bytes >= most and (not self._due or self.is_overfull()):
             self._due = self._weighs_enough() or self._due
         self._full = self._due and self.is_overfull()
         self.takes_more()
@@ -278,7 +277,7 @@ def _blocks(
                 continue
         names, values = iter(changes.rows), iter(changes.rows.values())
         while keys := list(islice(names, ROWS_AT_ONCE)):
-            yield _stored_keys(prefix, keys, placed=changes.placed), list(islice(values, ROWS_AT_ONCE))
+            yield changes.stored_keys(prefix, keys), list(islice(values, ROWS_AT_ONCE))
 
 
 def _sorted_blocks(prefix: bytes, changes: WriteBuffer, bounds: list[bytes]) -> Iterator[Block]:
@@ -289,8 +288,10 @@ def _sorted_blocks(prefix: bytes, changes: WriteBuffer, bounds: list[bytes]) -> 
     count, placed = len(bounds) + 1, changes.placed
     keys: list[list[bytes]] = [[] for _ in range(count)]
     values: list[list[bytes | None]] = [[] for _ in range(count)]
-    for number, (key, value) in enumerate(changes.rows.items(), 1):
-        at = place_of_key(key) // (PLACES // count + 1) if placed else bisect_right(bounds, key)
+    number, places_each = 0, PLACES // count + 1
+    for key, value in changes.rows.items():
+        number += 1  # noqa: SIM113 - `enumerate` with a start is not compiled.
+        at = place_of_key(key) // places_each if placed else bisect_right(bounds, key)
         keys[at].append(key)
         values[at].append(value)
         if number % (4 * ROWS_AT_ONCE) == 0:
@@ -302,11 +303,7 @@ def _sorted_blocks(prefix: bytes, changes: WriteBuffer, bounds: list[bytes]) -> 
         names, rows = keys.pop(), values.pop()
         for start in range(0, len(names), SORTED_ROWS_MIN):
             end = start + SORTED_ROWS_MIN
-            yield in_order(_stored_keys(prefix, names[start:end], placed=placed), rows[start:end])
-
-
-def _stored_keys(prefix: bytes, keys: list[bytes], *, placed: bool) -> list[bytes]:
-    return all_placed(keys, prefix) if placed else [prefix + key for key in keys]
+            yield in_order(changes.stored_keys(prefix, names[start:end]), rows[start:end])
 
 
 def _mark(write: StoreWrite, future: "Future[Any]") -> None:

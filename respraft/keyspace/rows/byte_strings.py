@@ -3,6 +3,7 @@
 `bytes((number,))`, `struct` and `sum(map(len, ...))` stay calls of Python objects there. Indexing and loops
 become C, and `b"%b%b%b" % (...)` joins its parts with one allocation. An `int` is checked for
 overflow at each step. An `i64` is not, so it suits offsets and other numbers that are sure to be small.
+`map`, and `zip` with `strict`, call Python for each item too. `enumerate` without a start does not.
 """
 
 from typing import TYPE_CHECKING, Final

@@ -29,6 +29,7 @@ from zlib import crc32
 
 from respraft.costs import SEEK_STEPS, WRITE_STEPS
 from respraft.keyspace.rows.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
+from respraft.keyspace.rows.byte_strings import total_length
 from respraft.keyspace.rows.record import PLACE_BYTES, placed, without_place
 from respraft.keyspace.rows.row_cache import RowCache
 from respraft.keyspace.rows.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
@@ -303,8 +304,8 @@ class Rows:
         """
         if self._collection:
             self.budget.step(len(keys))
-        values = list(map(self._recent.rows.get, keys, repeat(UNKNOWN)))
-        missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
+        values = self._recent.get_many(keys)
+        missing = _unknown(keys, values)
         if not missing:
             return values
         keep = self._tally.read_bytes <= self._tally.read_bytes_max
@@ -328,7 +329,7 @@ class Rows:
         """Return the store's keys of those rows for which `get` would ask the store. This changes nothing."""
         recent = self._recent
         missing = [key for key in keys if key not in recent.rows and self._find_below(key) is UNKNOWN]
-        return [self.prefix + key for key in recent.in_order(missing)]
+        return recent.stored_keys(self.prefix, missing)
 
     def put(self, key: bytes, value: bytes | None, *, new: bool = False) -> None:
         """Create or overwrite a row.
@@ -414,7 +415,7 @@ class Rows:
         if not keys:
             return
         self.budget.step(len(keys))
-        self.budget.write(self.prefix, b"", sum(map(len, keys)) + sum(map(len, values)), new=True)
+        self.budget.write(self.prefix, b"", total_length(keys) + total_length(values), new=True)
         self._begin_changes(keys)
         self.create_many(keys, values)
 
@@ -434,22 +435,23 @@ class Rows:
         if not recent.rows:
             tally.changed[self] = None
         keys = list(rows)
-        before = list(map(recent.rows.get, keys, repeat(UNKNOWN)))
-        recent.size -= sum(map(len, filter(None, before)))
+        before = recent.get_many(keys)
+        for old in before:
+            if old is not None and old is not UNKNOWN:
+                recent.size -= len(old)
         if recent.is_sorted:
             new = [key for key, value in zip(keys, before, strict=True) if value is None or value is UNKNOWN]
             recent.sort_in(new, present=True)
-        if UNKNOWN in before:
-            coming = [key for key, value in zip(keys, before, strict=True) if value is UNKNOWN]
+        if coming := _unknown(keys, before):
             below = self._find_many_below(coming, keep=False, takes=True)
             before = _filled(before, below)
             if not all(below):
                 recent.created.update([coming[at] for at in range(len(coming)) if below[at] is None])
-            size = sum(map(len, coming))
-            recent.size += size + len(UNKNOWN) * len(coming)  # These had no value to subtract.
+            size = total_length(coming)
+            recent.size += size
             tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + size
         recent.rows.update(rows)
-        size = sum(map(len, rows.values()))
+        size = total_length(list(rows.values()))
         recent.size += size
         tally.changed_bytes += size
         return before
@@ -466,7 +468,7 @@ class Rows:
         if not recent.hides:
             recent.created.update(coming)
         recent.rows.update(zip(keys, values, strict=True))
-        size = sum(map(len, coming)) + sum(map(len, values))
+        size = total_length(coming) + total_length(values)
         recent.size += size
         tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + size
 
@@ -484,7 +486,7 @@ class Rows:
                 recent.set_row(key, None)
                 kept.append(key)
         self._drop_read(kept)
-        tally.changed_bytes += ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys))
+        tally.changed_bytes += ROW_OVERHEAD_BYTES * len(keys) + total_length(keys)
 
     def items(
         self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False, held: bool = True
@@ -576,14 +578,19 @@ class Rows:
         while self._retired and taken < rows_max:
             oldest = self._below[-1]
             oldest.ranges = []  # The store answers for the rows that leave.
-            rows = [oldest.rows.popitem() for _ in range(min(rows_max - taken, len(oldest.rows)))]
-            taken += len(rows)
+            count, take = min(rows_max - taken, len(oldest.rows)), oldest.rows.popitem
+            taken += count
             newer = [self._recent, *self._below[:-1]]
-            if keep and self._has_missed and not _has_ranges(newer):
-                for changes in newer:
-                    changed = changes.rows
-                    rows = [row for row in rows if row[1] is not None and row[0] not in changed]
-                self._keep([row[0] for row in rows], [row[1] for row in rows])
+            is_kept = keep and self._has_missed and not _has_ranges(newer)
+            keys: list[bytes] = []
+            values: list[bytes | None] = []
+            for _row in range(count):
+                key, value = take()
+                if is_kept and value is not None and not any(key in changes.rows for changes in newer):
+                    keys.append(key)
+                    values.append(value)
+            if is_kept:
+                self._keep(keys, values)
             if not oldest.rows:
                 self._below.pop()
                 self._retired -= 1
@@ -710,15 +717,14 @@ class Rows:
         else:
             values = self._read.get_many(keys)
         for changes in self._below:
-            missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
+            missing = _unknown(keys, values)
             if not missing:
                 return values
-            rest = None if changes.hides else UNKNOWN
-            values = _filled(values, list(map(changes.rows.get, missing, repeat(rest))))
-        missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
+            values = _filled(values, changes.get_many(missing, None if changes.hides else UNKNOWN))
+        missing = _unknown(keys, values)
         if missing:
-            prefix, self._has_missed = self.prefix, True
-            found = self._store.get_many([prefix + key for key in self._recent.in_order(missing)])
+            self._has_missed = True
+            found = self._store.get_many(self._recent.stored_keys(self.prefix, missing))
             if keep:
                 self._keep(missing, found)
             values = _filled(values, found)
@@ -821,6 +827,11 @@ def end_of(prefix: bytes) -> bytes:
     """Return the first key after all keys that begin with `prefix`."""
     short = prefix.rstrip(b"\xff")
     return short[:-1] + bytes((short[-1] + 1,))
+
+
+def _unknown(keys: list[bytes], values: list[bytes | None]) -> list[bytes]:
+    """Return the keys of the gaps in `values`."""
+    return [keys[at] for at, value in enumerate(values) if value is UNKNOWN]
 
 
 def _filled(values: list[bytes | None], found: list[bytes | None]) -> list[bytes | None]:

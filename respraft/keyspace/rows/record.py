@@ -27,8 +27,6 @@ Redis's keyspace has no other order either.
 
 import struct
 from collections.abc import Sequence
-from itertools import repeat
-from operator import add
 from typing import Final
 from zlib import crc32
 
@@ -114,7 +112,7 @@ _EXPIRY_END: Final = 17
 plain_header: Final = struct.Struct(">BQ").pack
 """Type and revision -> the header of a record without an expire time."""
 
-_expiring: Final = struct.Struct(">BQQ")
+_crc32: Final = crc32  # Compiled code looks up an imported name at each call.
 _two_longs: Final = struct.Struct(">QQ")
 
 
@@ -154,11 +152,10 @@ def encode_strings(revisions: Sequence[int], values: list[bytes], expiries: list
         values: The new values.
         expiries: One for each value, or NO_EXPIRE_TIME. None: no string has one.
     """
-    if expiries is None:
-        return list(map(add, map(plain_header, repeat(STRING), revisions), values))
-    if NO_EXPIRE_TIME in expiries:
-        return list(map(encode_record, repeat(STRING), expiries, revisions, values))
-    return list(map(add, map(_expiring.pack, repeat(STRING | HAS_TTL), revisions, expiries), values))
+    return [
+        encode_record(STRING, NO_EXPIRE_TIME if expiries is None else expiries[at], revision, values[at])
+        for at, revision in enumerate(revisions)
+    ]
 
 
 def decode_record(stored: bytes) -> Record:
@@ -241,12 +238,12 @@ def refer(kind: bytes, number: int) -> bytes:
 
 def placed(key: bytes) -> bytes:
     """Return a key with its place in front, as records are kept."""
-    return _place(crc32(key)) + key
+    return _place(_crc32(key)) + key
 
 
 def place_of_key(key: bytes) -> int:
     """Return the place that `placed` puts in front of a key."""
-    return crc32(key)
+    return _crc32(key)
 
 
 def without_place(placed_key: bytes) -> bytes:
@@ -256,7 +253,7 @@ def without_place(placed_key: bytes) -> bytes:
 
 def all_placed(keys: list[bytes], prefix: bytes = b"") -> list[bytes]:
     """Return `placed` of each key, behind a prefix. One call for many is quicker."""
-    return [b"%b%b%b" % (prefix, _place(crc32(key)), key) for key in keys]
+    return [b"%b%b%b" % (prefix, _place(_crc32(key)), key) for key in keys]
 
 
 def place_start(place: int) -> bytes:

@@ -55,23 +55,14 @@ class RowCache:
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return what `get` returns for each key."""
-        shards, mask = self._shards, self._mask
-        values: list[bytes | None] = (
-            [shards[hash(key) & mask].get(key) for key in keys] if mask else list(map(shards[0].get, keys))
-        )
-        if all(values):
-            return values
-        absent = self._absent
-        return [
-            UNKNOWN if value is None and key not in absent else value
-            for key, value in zip(keys, values, strict=True)
-        ]
+        return [self.get(key) for key in keys]
 
     def add_many(self, keys: list[bytes], values: list[bytes | None]) -> int:
         """Cache rows, or with None their absence. Return the change of `size`. A key may come twice."""
         shards, mask, absent, before = self._shards, self._mask, self._absent, self.size
         count, absent_before, size = 0, len(absent), 0
-        for key, value in zip(keys, values, strict=True):
+        for at, key in enumerate(keys):
+            value = values[at]
             if value is not None:
                 shard = shards[hash(key) & mask if mask else 0]
                 if key not in shard:

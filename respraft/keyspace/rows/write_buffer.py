@@ -85,6 +85,15 @@ class WriteBuffer:
         """Return keys in the form that decides their order, in the store and in iterations."""
         return all_placed(keys) if self.placed else keys
 
+    def stored_keys(self, prefix: bytes, keys: list[bytes]) -> list[bytes]:
+        """Return keys as the store has them, for the map with this prefix."""
+        return all_placed(keys, prefix) if self.placed else [prefix + key for key in keys]
+
+    def get_many(self, keys: list[bytes], unchanged: bytes | None = UNKNOWN) -> list[bytes | None]:
+        """Return the new value of each row, or `unchanged`."""
+        rows = self.rows
+        return [rows.get(key, unchanged) for key in keys] if rows else [unchanged] * len(keys)
+
     def covers(self, key: bytes) -> bool:
         """Tell whether a key lies in one of the deleted ranges."""
         return self.hidden.has(key) and any(low <= key < high for low, high in self.ranges)
