@@ -97,6 +97,7 @@ MODULES: Final = (
     "respraft/keyspace/script_cache.py",
     "respraft/keyspace/settings.py",
     "respraft/keyspace/slots.py",
+    "respraft/keyspace/system_tables.py",
     "respraft/keyspace/types/collection.py",
     "respraft/keyspace/types/hash_expiry.py",
     "respraft/keyspace/types/hashes.py",

@@ -7,7 +7,6 @@ many keys that they do not use.
 """
 
 from collections.abc import Callable, Sequence
-from operator import itemgetter
 from typing import Final
 
 from respraft.engine.acl.rules import User
@@ -39,8 +38,8 @@ class Calls:
         self.users: Final = users
         """Whose ACL rules hold for each command; None if there are none to check. Empty: None for all."""
         self._commands: Final = commands
-        self._rows: list[Args] = []
-        self._ends = [0] * len(definitions)  # For each command: the position after its series, or 0.
+        self._rows: list[Args] = commands if isinstance(commands, list) else []
+        self._ends = [0 for _definition in definitions]  # For each: the position after its series, or 0.
         self._single_until = 0
         self.fetched = len(definitions)
         """The position of the first command that the last `prefetch` has left out."""
@@ -57,11 +56,13 @@ class Calls:
         if type(commands) is Columns:
             return [column[start:end] for column in commands.arguments]
         rows = commands[start:end]
-        return [list(map(itemgetter(place), rows)) for place in range(1, len(rows[0]))]
+        return [[args[place] for args in rows] for place in range(1, len(rows[0]))]
 
     def form_series(self) -> None:
         """Find the series. Without this call, all commands run one by one."""
         definitions, databases, number = self.definitions, self.databases, len(self.definitions)
+        if number < UNIFORM_MIN:
+            return
         if self._is_uniform():
             if definitions[0].series is not None:
                 self._ends = [number] * number

@@ -15,10 +15,9 @@ A command may be undone and run again, in a worker. So what its nested commands 
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import accumulate
-from operator import itemgetter
 from typing import Final
 
 from respraft.engine.acl.users import AS, original
@@ -45,8 +44,6 @@ _HELD_ITEM_BYTES: Final = 200
 _HELD_ARGUMENT_BYTES: Final = 50
 
 _SCRIPTS: Final = (b"EVAL", b"EVALSHA", b"FCALL", b"EVAL_RO", b"EVALSHA_RO", b"FCALL_RO")
-
-_name_of: Final = itemgetter(0)
 
 _log: Final = logging.getLogger("respraft.commands")
 
@@ -157,11 +154,15 @@ class Meter:
             self._add(transaction, each_us)
         if took_us >= self.slow_us:
             self._tell(commands, took_us, each_us)
-        self.inside = []
+        if self.inside:
+            self.inside = []
         if self.heavy:
             self.heavy = []
 
     def _add(self, commands: Sequence[Args], each_us: float) -> None:
+        if len(commands) == 1:
+            self._of_call(original(commands[0])).count(1, each_us)
+            return
         containers: set[bytes] = set()
         for name, calls in _names_of(commands).items():
             definition = self.lookup(name)
@@ -172,7 +173,13 @@ class Meter:
         if containers:
             for args in map(original, commands):
                 if args[0] in containers:
-                    self.of(b"|".join(args[:2]).upper()).count(1, each_us)
+                    self._of_call(args).count(1, each_us)
+
+    def _of_call(self, args: Args) -> Usage:
+        definition = self.lookup(args[0])
+        if definition is None:
+            return self.of(args[0].upper())
+        return self.of(b"|".join(args[:2]).upper() if definition.subcommands else definition.name)
 
     def of(self, name: bytes) -> Usage:
         """Return the counters of a command by its upper-case name, such as `GET` or `CLIENT|LIST`."""
@@ -299,16 +306,13 @@ class Meter:
             self.on_slow(original(args), round(took_us))
 
 
-def _names_of(commands: Sequence[Args]) -> Mapping[bytes, int]:
+def _names_of(commands: Sequence[Args]) -> dict[bytes, int]:
     """Count the commands by name, as the clients have sent it."""
-    if isinstance(commands, Columns):
+    if type(commands) is Columns:
         if commands.name != AS:
             return {commands.name: len(commands)}
-        return Counter(commands.arguments[1])
-    if len(commands) == 1:
-        name = commands[0][0]
-        return {name if name != AS else commands[0][2]: 1}
-    names = list(map(_name_of, commands))
+        return dict(Counter(commands.arguments[1]))
+    names = [args[0] for args in commands]
     # A transaction may have no commands.
     if names and names[0] != AS and names.count(names[0]) == len(names):  # Without a hash of each name.
         return {names[0]: len(names)}

@@ -150,7 +150,8 @@ class Context:
     def allow_writes(self, *, allowed: bool) -> None:
         """Begin or end the writes of a log entry."""
         self.is_write, self.revision = allowed, 0
-        self.keyspace.upkeep.now_ms = self.now_ms
+        if allowed:
+            self.keyspace.upkeep.now_ms = self.now_ms
         self.keyspace.allow_writes(allowed=allowed)
 
     def undo(self, mark: int) -> None:

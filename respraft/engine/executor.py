@@ -76,7 +76,7 @@ from respraft.replica.stamp import Span
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.errors import Held, ReplyError, not_allowed_inside
-from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
+from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, is_error
 from respraft.storage.disk_waits import SliceEnded
 from respraft.storage.interface import StorageFailed
 
@@ -352,7 +352,7 @@ class Executor(CommandRunner):
         counted = self.resolver.named(args) if definition is NO_ROOM else definition
         if caller is _CLIENT:
             self._keyspace.journal.clear()
-            if isinstance(reply, Held):  # Its connection sends it again, or counts its refusal.
+            if is_error(reply) and isinstance(reply, Held):  # Its connection resends or counts it.
                 meter.take_back(counted)
             else:
                 meter.count_failure(counted, reply)

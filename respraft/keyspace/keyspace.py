@@ -343,7 +343,7 @@ class Keyspace:
         else:
             first = NEVER
             for database in self.databases:
-                if database.first_entry:  # Otherwise it has NEVER, which is slow to compare.
+                if len(database.first_entry):  # Otherwise it has NEVER, which is slow to compare.
                     first = min(first, database.first_expiry)
         return None if first == NEVER else first
 

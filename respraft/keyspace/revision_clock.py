@@ -77,7 +77,7 @@ class RevisionClock:
             self._since = self.repair_gap = index
             self._offset_us = wall_us
         time_us = time_ms * 1000
-        offset_us = min(max(self._offset_us, wall_us), REVISION_MAX - time_us)
+        offset_us = min(time_us + max(self._offset_us, wall_us), REVISION_MAX) - time_us
         first = max(self.last + 1, time_us + offset_us)
         self.last = first + count  # One more, for a provisional revision (`engine/revisions.py`).
         self._offset_us = max(offset_us, self.last - LEAD_US_MAX - time_us)

@@ -10,11 +10,11 @@ from respraft.keyspace.database import Database
 from respraft.keyspace.rows.record import (
     INLINE_BYTES_MAX,
     NO_EXPIRE_TIME,
-    PLACE_BYTES,
     STRING,
     decode_record,
     encode_length,
     encode_record,
+    without_place,
 )
 from respraft.keyspace.types import strings
 
@@ -66,4 +66,4 @@ class SystemTable:
 
     def names(self) -> Iterator[bytes]:
         """Yield all names, in an order that is the same on every node."""
-        return (key[PLACE_BYTES:] for key in self._data.keys_from(0))
+        return map(without_place, self._data.keys_from(0))
