@@ -240,6 +240,8 @@ class Compat:
         """There are EVENTS KEEP and DROP (`server/pubsub/event_lease.py`)."""
         self.names_branches: Final = level >= 7
         """The card of a group can have `Card.branch`."""
+        self.unpacks_directly: Final = level >= 7
+        """`struct.unpack` reads the usual formats with fewer instructions (`lua/libraries/struct.lua`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -2,17 +2,29 @@
 
 The instructions and the bytes of these files count against the limits of a script. So a released feature
 level must load exactly the code that it had. What a later level adds stands in sections, between the lines
-`-- <charges_lua_operands>` and `-- </charges_lua_operands>`. A section can replace local functions.
+`-- <switch>` and `-- </switch>`, with the name of its switch in `compat.py`. A section can replace local
+functions.
 """
 
 import re
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-_SECTION: Final = re.compile(rb"\n-- <(charges_lua_operands)>\n.*?\n-- </\1>\n", re.DOTALL)
+_SECTION: Final = re.compile(rb"\n-- <(\w+)>\n.*?\n-- </\1>\n", re.DOTALL)
 
 
-def read_source(path: Path, charges_operands: bool) -> bytes:
-    """Return the code of a file, with or without the sections of `Compat.charges_lua_operands`."""
-    source = path.read_bytes()
-    return source if charges_operands else _SECTION.sub(b"", source)
+class Sections(NamedTuple):
+    """Which sections a Lua state loads."""
+
+    charges_lua_operands: bool = False
+    unpacks_directly: bool = False
+
+
+NO_SECTIONS: Final = Sections()
+
+
+def read_source(path: Path, sections: Sections) -> bytes:
+    """Return the code of a file with these sections, and without the others."""
+    return _SECTION.sub(
+        lambda found: found[0] if getattr(sections, found[1].decode()) else b"", path.read_bytes()
+    )

@@ -22,7 +22,7 @@ from respraft.lua.bytecode import TooComplex, limit_instructions, strip
 from respraft.lua.documents import Documents
 from respraft.lua.libraries import install
 from respraft.lua.patterns import bound
-from respraft.lua.sources import read_source
+from respraft.lua.sources import Sections, read_source
 from respraft.lua.strings import FREE_DIGITS, LONG_BYTES, WORKER_SAMPLE_STEP, Strings, has_long_number
 from respraft.lua.values import ELEMENT_BYTES, RESP3, error_line, strings_in, to_lua
 from respraft.resp.doubles import format_double
@@ -244,6 +244,7 @@ class State:
             "unlimited": self._is_unlimited,
             "redis_7_4": self._compat.redis_7_4,
         }
+        sections = Sections(self._charges_operands, self._compat.unpacks_directly)
         load = runtime.eval(b"loadstring")
         for name in FILES:
             if name == "environment":
@@ -253,10 +254,10 @@ class State:
                     core[b"made"],
                     core[b"object_keys"],
                     core[b"bulk"],
-                    charges_operands=self._charges_operands,
+                    sections=sections,
                 )
             if is_wanted.get(name, True):
-                load(_compiled_files(self._charges_operands)[name])(core)
+                load(_compiled_files(sections)[name])(core)
         _set_switches(core, self._compat)
         return core
 
@@ -595,7 +596,7 @@ def _refuse_attribute(*_: object) -> NoReturn:
 
 
 @cache
-def _compiled_files(charges_operands: bool) -> dict[str, bytes]:
+def _compiled_files(sections: Sections) -> dict[str, bytes]:
     """Compile the files of the sandbox once.
 
     Their code has no lines, so that errors have the line of the script.
@@ -605,6 +606,5 @@ def _compiled_files(charges_operands: bool) -> dict[str, bytes]:
         b"function(source, name) return string.dump(assert(loadstring(source, name))) end"
     )
     return {
-        name: strip(compile_file(read_source(FOLDER / f"{name}.lua", charges_operands), CHUNK_NAME))
-        for name in FILES
+        name: strip(compile_file(read_source(FOLDER / f"{name}.lua", sections), CHUNK_NAME)) for name in FILES
     }

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from lupa import lua51
 
-from respraft.lua.sources import read_source
+from respraft.lua.sources import NO_SECTIONS, Sections, read_source
 
 FOLDER: Final = Path(__file__).parent
 CHUNK_NAME: Final = "@respraft/libraries/%s.lua"
@@ -28,7 +28,7 @@ def install(
     object_keys: Any = None,
     bulk: Any = None,
     *,
-    charges_operands: bool = False,
+    sections: Sections = NO_SECTIONS,
 ) -> Any:
     """Load the libraries into a new Lua state. Return a table with them, and with `reset`.
 
@@ -42,23 +42,21 @@ def install(
             Or its function `stand_in` returns what to use in place of such a key. With `are_ordered`, tables
             with such keys can be packed.
         bulk: The table of `lua/sandbox/bulk.lua`. With it, the result has the function `use_bulk_codecs`.
-        charges_operands: As for `read_source`.
+        sections: As for `read_source`.
     """
-    files = _compiled_files(charges_operands)
+    files = _compiled_files(sections)
     load = runtime.execute(b"return loadstring(...)", files[b"libraries"])
     return load(runtime.table_from(files), charge, made, object_keys or runtime.table(), bulk)
 
 
 @cache
-def _compiled_files(charges_operands: bool) -> dict[bytes, bytes]:
+def _compiled_files(sections: Sections) -> dict[bytes, bytes]:
     """Compile each file once. Lua loads the result faster than the source."""
     runtime = lua51.LuaRuntime(encoding=None, register_eval=False, register_builtins=False)
     compile_file = runtime.execute(
         b"return function(source, name) return string.dump(assert(loadstring(source, name))) end"
     )
     return {
-        path.stem.encode(): compile_file(
-            read_source(path, charges_operands), (CHUNK_NAME % path.stem).encode()
-        )
+        path.stem.encode(): compile_file(read_source(path, sections), (CHUNK_NAME % path.stem).encode())
         for path in sorted(FOLDER.glob("*.lua"))
     }

@@ -193,8 +193,63 @@ local function length_to_zero(data, start)
     return zero - start - 1
 end
 
+-- <unpacks_directly>
+
+-- Drivers keep records as a few numbers and counted strings, such as 'Bc0Lc0' and 'dLc0', and unpack one for each
+-- element of a list. The general code takes longer for that than the command that has read it.
+
+local type, words_to_double = type, numbers.words_to_double
+local FORMAT_BYTES_MAX = 16
+local BYTE, INT, LONG, DOUBLE, CHARACTERS, ZERO = byte('BILdc0', 1, 6)
+
+-- Read the fields of a format that has only B, I, L and d, each perhaps with c0 behind it. Return them and the next
+-- position in a table. Return nothing for other formats, and if the data does not fit.
+local function read_usual(format, data)
+    local options, length = { byte(format, 1, -1) }, #data
+    local values, count, at, place = { nil, nil, nil, nil }, 1, 1, 1
+    local option = options[1]
+    while option do
+        local value
+        if option == BYTE and at <= length then
+            value, at = byte(data, at), at + 1
+        elseif (option == LONG or option == DOUBLE) and at + 7 <= length then
+            local a, b, c, d, e, f, g, h = byte(data, at, at + 7)
+            local high, low = ((h * 256 + g) * 256 + f) * 256 + e, ((d * 256 + c) * 256 + b) * 256 + a
+            value, at = option == LONG and high * 2 ^ 32 + low or words_to_double(high, low), at + 8
+        elseif option == INT and at + 3 <= length then
+            local a, b, c, d = byte(data, at, at + 3)
+            value, at = ((d * 256 + c) * 256 + b) * 256 + a, at + 4
+        else
+            return
+        end
+        if options[place + 1] == CHARACTERS then
+            local last = at + value - 1
+            if options[place + 2] ~= ZERO or option == DOUBLE or last > length then
+                return
+            end
+            value, at, place = made(sub(data, at, last)), last + 1, place + 2
+        end
+        values[count] = value
+        count, place = count + 1, place + 1
+        option = options[place]
+    end
+    values[count] = at
+    return values, count
+end
+
+-- </unpacks_directly>
+
 local function unpack_fields(...)
     local format, data, offset = ...
+
+-- <unpacks_directly>
+    if offset == nil and type(format) == 'string' and type(data) == 'string' and #format <= FORMAT_BYTES_MAX then
+        local values, count = read_usual(format, data)
+        if values then
+            return unpack(values, 1, count)
+        end
+    end
+-- </unpacks_directly>
     local argument_count = select('#', ...)
     local layout = new_layout(as_string(1, format, argument_count))
     data = as_string(2, data, argument_count)
