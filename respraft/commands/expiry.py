@@ -5,7 +5,7 @@ command's time, and a Unix time is converted. A key has expired once its expire 
 """
 
 from collections.abc import Collection
-from typing import Final, Protocol
+from typing import Final
 
 from respraft.engine.catalog.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
@@ -13,7 +13,7 @@ from respraft.engine.effects import GENERIC_EVENT
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.rows.record import NO_EXPIRE_TIME
 from respraft.keyspace.types.intset import is_int64
-from respraft.keyspace.unix_time import UnixTime
+from respraft.keyspace.unix_time import Moment
 from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error
 
 NO_KEY: Final = -2
@@ -23,16 +23,6 @@ NO_EXPIRY: Final = -1
 
 _SECOND_MS: Final = 1000
 _HALF_SECOND_MS: Final = 500
-
-
-class Moment(Protocol):
-    """When a command runs: a part of `Context`."""
-
-    @property
-    def now_ms(self) -> int: ...
-
-    @property
-    def unix_time(self) -> UnixTime: ...
 
 
 class TimeUnit:

@@ -42,6 +42,7 @@ from respraft.keyspace.rows.record import (
     reference_of,
 )
 from respraft.keyspace.types import strings
+from respraft.keyspace.unix_time import Moment
 from respraft.resp.errors import ReplyError
 
 _ENTRY_BYTES_MAX: Final = 256 << 20
@@ -67,7 +68,7 @@ class _Entry:
     def __init__(self, keyspace: Keyspace, now_ms: int) -> None:
         self.databases = keyspace.databases
         self.now_ms = now_ms
-        self.unix_time = keyspace.unix_time
+        self.moment = Moment(now_ms, keyspace.unix_time)
         self.database = 0
         self.revision = 0
         self.written = [0] * DATABASES
@@ -148,7 +149,7 @@ def _only_sets(name: bytes, args: Args) -> bool:
 def _set(entry: _Entry, args: Args) -> None:
     key = args[1]
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
-    expire_at = NO_EXPIRE_TIME if options.unit is None else options.expire_at(entry, "set")
+    expire_at = NO_EXPIRE_TIME if options.unit is None else options.expire_at(entry.moment, "set")
     if b"GET" in options.flags:
         entry.find(key)
     if (b"NX" in options.flags and entry.find(key)) or (b"XX" in options.flags and not entry.find(key)):
@@ -160,7 +161,7 @@ def _set(entry: _Entry, args: Args) -> None:
 
 
 def _setex(unit: bytes, entry: _Entry, args: Args) -> None:
-    entry.put(args[1], _String(args[3], expiry_of_option(entry, args[2], TIME_UNITS[unit], "set")))
+    entry.put(args[1], _String(args[3], expiry_of_option(entry.moment, args[2], TIME_UNITS[unit], "set")))
 
 
 def _getset(entry: _Entry, args: Args) -> None:
@@ -177,7 +178,7 @@ def _getex(entry: _Entry, args: Args) -> None:
     options = parse_options(args, 2, (b"PERSIST",))
     _require(entry.find(args[1]))
     if options.unit is not None:
-        entry.set_expiry(args[1], options.expire_at(entry, "getex"))
+        entry.set_expiry(args[1], options.expire_at(entry.moment, "getex"))
     elif options.flags:
         entry.set_expiry(args[1], NO_EXPIRE_TIME)
 

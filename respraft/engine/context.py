@@ -59,6 +59,7 @@ from respraft.keyspace.types.lists import List
 from respraft.keyspace.types.sets import Set
 from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.keyspace.types.streams import Stream
+from respraft.keyspace.unix_time import Moment
 from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
 
@@ -97,7 +98,7 @@ def _opened(kind: type[_Value], data: Database, number: int, value: bytes) -> _V
     return cast(_Value, opened)
 
 
-class Context:
+class Context(Moment):
     def __init__(
         self,
         keyspace: Keyspace,
@@ -106,14 +107,11 @@ class Context:
         lookups: Lookups | None = None,
     ) -> None:
         """Begin as a read in database 0, without limits."""
+        super().__init__(0, keyspace.unix_time)
         self.keyspace: Final = keyspace
         """For the tables of users, scripts and the like. Keys go through the methods here."""
         self.budget: Final = Budget(keyspace)
         self.compat = NEW_CLUSTER
-        self.now_ms = 0
-        """The time for this command, in the log's time."""
-        self.unix_time: Final = keyspace.unix_time
-        """Converts each absolute time that a client sends or gets."""
         self.imports: Final = keyspace.imports
         self.log_time_ms = 0
         self.database = 0

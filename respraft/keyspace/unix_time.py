@@ -32,6 +32,16 @@ class UnixTime:
         return shifted(time_ms, self.offset_ms)
 
 
+class Moment:
+    """When a command runs."""
+
+    def __init__(self, now_ms: int, unix_time: UnixTime) -> None:
+        self.now_ms = now_ms
+        """The time for this command, in the log's time."""
+        self.unix_time: Final = unix_time
+        """Converts each absolute time that a client sends or gets."""
+
+
 def shifted(time_ms: int, by_ms: int) -> int:
     """Add to a time. It stays positive and within 63 bits. Other numbers stay: they may mean "no time"."""
     return min(max(time_ms + by_ms, 1), _LATEST) if by_ms and 0 < time_ms < _LATEST else time_ms

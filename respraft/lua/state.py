@@ -8,12 +8,13 @@ would hang or end. So the memory limit holds only while Lua code runs. Each valu
 it, made while the limit is lifted, and checked afterwards.
 """
 
+from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from hashlib import sha1
 from pathlib import Path
-from typing import Any, Final, NoReturn, Protocol
+from typing import Any, Final, NoReturn
 
 from lupa import lua51
 
@@ -25,6 +26,7 @@ from respraft.lua.patterns import bound
 from respraft.lua.sources import Sections, read_source
 from respraft.lua.strings import FREE_DIGITS, LONG_BYTES, WORKER_SAMPLE_STEP, Strings, has_long_number
 from respraft.lua.values import ELEMENT_BYTES, RESP3, error_line, strings_in, to_lua
+from respraft.native import mypyc_attr
 from respraft.resp.doubles import format_double
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
@@ -108,27 +110,28 @@ LIST_AT: Final = 3
 """Where the list begins in a result that is a table."""
 
 
-class Host(Protocol):
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Host:
     """What a run may use from outside."""
 
+    @abstractmethod
     def call(self, args: list[bytes]) -> Reply:
         """Execute a command of the script. A refusal is returned as a ReplyError, or raised.
 
         Any other exception stops the script, and is raised again by the function that runs it.
         """
-        ...
 
+    @abstractmethod
     def undo(self) -> None:
         """Take back all that the run has changed. It begins again."""
-        ...
 
+    @abstractmethod
     def log(self, level: int, text: bytes) -> None:
         """Write to the log. `level` is 0 (debug) to 3 (warning). A run that begins again logs again."""
-        ...
 
+    @abstractmethod
     def is_allowed(self, args: list[bytes]) -> bool | None:
         """Tell whether the user may execute a command. None: there is no such command."""
-        ...
 
 
 class OutOfMemory(Exception):

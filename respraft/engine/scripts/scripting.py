@@ -58,7 +58,7 @@ from respraft.lua.interpreter import (
     too_much_work,
 )
 from respraft.lua.shebang import script_flags
-from respraft.lua.state import NO_SEED
+from respraft.lua.state import NO_SEED, Host
 from respraft.lua.strings import TOO_MANY_UNITS
 from respraft.resp.errors import ReplyError, not_allowed_inside, quoted
 from respraft.resp.replies import Reply
@@ -158,7 +158,7 @@ class CommandRunner:
         raise NotImplementedError
 
 
-class Scripting:
+class Scripting(Host):
     """One for each keyspace. Scripts use it one after the other."""
 
     def __init__(
