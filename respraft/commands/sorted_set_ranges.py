@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice, takewhile
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from respraft.commands.sorted_sets import store
 from respraft.costs import COMPARED_MEMBERS_PER_STEP, SEEK_STEPS
@@ -45,18 +45,21 @@ SCORE: Final = b"BYSCORE"
 MEMBER: Final = b"BYLEX"
 
 
-class _Range(NamedTuple):
+class _Range:
     """The parsed arguments of a range command."""
 
-    by: bytes
-    """RANK, SCORE or MEMBER."""
-    low: bytes
-    high: bytes
-    reverse: bool
-    offset: int
-    most: int
-    """Negative: no limit."""
-    with_scores: bool
+    def __init__(
+        self, by: bytes, low: bytes, high: bytes, reverse: bool, offset: int, most: int, with_scores: bool
+    ) -> None:
+        self.by: Final = by
+        """RANK, SCORE or MEMBER."""
+        self.low: Final = low
+        self.high: Final = high
+        self.reverse: Final = reverse
+        self.offset: Final = offset
+        self.most: Final = most
+        """Negative: no limit."""
+        self.with_scores: Final = with_scores
 
 
 @command("ZRANGE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=3)
@@ -189,7 +192,7 @@ def _parse_range(
         )
     if with_scores and kind == MEMBER:
         raise ReplyError("ERR", "syntax error, WITHSCORES not supported in combination with BYLEX")
-    low, high = args[:2]
+    low, high = args[0], args[1]
     if reverse and kind != RANK:
         low, high = high, low
     return _Range(kind, low, high, bool(reverse), offset, count, with_scores)
@@ -238,7 +241,8 @@ def _find(
         most = len(found) if wanted.most < 0 else min(wanted.most, len(found))
         if most <= SLICE_ELEMENTS:
             spend_on_ranks(ctx, found, 1)
-            entries = found.entries(*interval, reverse=wanted.reverse, skipped=wanted.offset)
+            low, high = interval
+            entries = found.entries(low, high, reverse=wanted.reverse, skipped=wanted.offset)
             taken = list(islice(entries, most))
             spend_on_elements(ctx, found, len(taken))
             return shape(taken)

@@ -6,8 +6,7 @@ XREAD and XREADGROUP are in `stream_reads.py`, consumer groups in `stream_groups
 
 import struct
 from collections.abc import Iterable
-from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
 
 from xxhash import xxh3_128_intdigest
 
@@ -54,43 +53,49 @@ TRIMMED_WITHOUT_NODES_MAX: Final = 10_000
 """The same if `stream-node-max-entries` sets no limit for nodes."""
 
 
-_SHORT_START: Final = 9
-"""The options of an XADD are cached if they end before this argument."""
-
-_SHORT_START_BYTES: Final = 100
-
 _IDEMPOTENT: Final = {b"IDMP": 2, b"IDMPAUTO": 1}
 """These options of XADD, and how many values each has."""
 
 
-class _Trimming(NamedTuple):
+class _Trimming:
     """The trimming options of XTRIM and XADD."""
 
-    length: int | None
-    """MAXLEN. None: `first` decides."""
-    first: bytes
-    """MINID"""
-    approximate: bool
-    """~"""
-    most: int | None
-    """LIMIT. 0: no limit. None: the settings decide."""
+    def __init__(self, length: int | None, first: bytes, approximate: bool, most: int | None) -> None:
+        self.length: Final = length
+        """MAXLEN. None: `first` decides."""
+        self.first: Final = first
+        """MINID"""
+        self.approximate: Final = approximate
+        """~"""
+        self.most: Final = most
+        """LIMIT. 0: no limit. None: the settings decide."""
 
 
-class _Options(NamedTuple):
+class _Options:
     """The options of XADD or XTRIM."""
 
-    creates: bool
-    """False: NOMKSTREAM."""
-    trimming: _Trimming | None
-    given_id: bytes
-    """What XADD says about the id: nothing, the milliseconds (8 bytes), or all of it (16 bytes)."""
-    end: int
-    """Where the id is, or would be."""
-    policy: bytes = KEEPREF
-    producer: bytes = b""
-    """Of IDMP or IDMPAUTO."""
-    iid: bytes = b""
-    """The idempotent id of IDMP."""
+    def __init__(
+        self,
+        creates: bool,
+        trimming: _Trimming | None,
+        given_id: bytes,
+        end: int,
+        policy: bytes = KEEPREF,
+        producer: bytes = b"",
+        iid: bytes = b"",
+    ) -> None:
+        self.creates: Final = creates
+        """False: NOMKSTREAM."""
+        self.trimming: Final = trimming
+        self.given_id: Final = given_id
+        """What XADD says about the id: nothing, the milliseconds (8 bytes), or all of it (16 bytes)."""
+        self.end: Final = end
+        """Where the id is, or would be."""
+        self.policy: Final = policy
+        self.producer: Final = producer
+        """Of IDMP or IDMPAUTO."""
+        self.iid: Final = iid
+        """The idempotent id of IDMP."""
 
 
 _PLAIN: Final = _Options(creates=True, trimming=None, given_id=b"", end=2)
@@ -118,7 +123,7 @@ def take_entries(
     for entry in entries:
         fields = entry[1]
         ctx.budget.spend(len(fields) // 2)
-        ctx.budget.touch(sum(map(len, fields)))
+        ctx.budget.touch(total_length(fields))
         found.append(entry)
         if len(found) == count:
             break
@@ -161,7 +166,7 @@ def iid_of(fields: list[bytes]) -> bytes:
 def xadd(ctx: Context, args: Args) -> bytes | None:
     """Add an entry, and trim the stream if the options say so; return the id of the entry."""
     key = args[1]
-    options = _PLAIN if args[2] == b"*" else _options_of_xadd(args, is_new=ctx.compat.stream_options)
+    options = _PLAIN if args[2] == b"*" else _parse_options(args, adds=True, is_new=ctx.compat.stream_options)
     fields = args[options.end + 1 :]
     if not fields or len(fields) % 2:
         raise wrong_arity("xadd")
@@ -339,26 +344,6 @@ def _usual_limit(ctx: Context) -> int:
     return min(entries or TRIMMED_WITHOUT_NODES_MAX, TRIMMED_MAX)
 
 
-def _options_of_xadd(args: Args, *, is_new: bool) -> _Options:
-    """Parse the options of XADD, with a cache: most entries of a stream are added with the same options."""
-    start = args[2:_SHORT_START]
-    if b"*" in start:
-        start = start[: start.index(b"*") + 1]
-        if total_length(start) <= _SHORT_START_BYTES:
-            options = _parse_start(is_new, *start)
-            if options is not None:
-                return options
-    return _parse_options(args, adds=True, is_new=is_new)
-
-
-@lru_cache(maxsize=1000)
-def _parse_start(is_new: bool, *start: bytes) -> _Options | None:
-    """Read the options up to the first `*`. None: it may be no id, but a producer or an idempotent id."""
-    if any(word.upper() in _IDEMPOTENT for word in start):
-        return None
-    return _parse_options([b"XADD", b"", *start], adds=True, is_new=is_new)
-
-
 def _parse_options(args: Args, *, adds: bool, is_new: bool) -> _Options:
     """Read the options of XTRIM, or those of XADD up to the id. `is_new`: see `Compat.stream_options`."""
     creates = True
@@ -401,7 +386,8 @@ def _parse_options(args: Args, *, adds: bool, is_new: bool) -> _Options:
             raise syntax_error()
         at += 1
     trimming = _limited(trimming, limit, adds=adds)
-    return _Options(creates, trimming, given_id, at, policy or KEEPREF, *idempotent)
+    producer, iid = idempotent[0] if idempotent else b"", idempotent[1] if len(idempotent) > 1 else b""
+    return _Options(creates, trimming, given_id, at, policy or KEEPREF, producer, iid)
 
 
 def _checked_idempotent(option: bytes, values: list[bytes]) -> list[bytes]:
@@ -432,7 +418,9 @@ def _limited(trimming: _Trimming | None, limit: int | None, *, adds: bool) -> _T
         raise ReplyError("ERR", "syntax error, XTRIM must be called with a trimming strategy")
     if limit is not None and (trimming is None or not trimming.approximate):
         raise ReplyError("ERR", "syntax error, LIMIT cannot be used without the special ~ option")
-    return trimming if trimming is None or limit is None else trimming._replace(most=limit)
+    if trimming is None or limit is None:
+        return trimming
+    return _Trimming(trimming.length, trimming.first, trimming.approximate, limit)
 
 
 def _parse_given_id(text: bytes) -> bytes:
