@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from respraft.keyspace.imports import Imports
 from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows.budget import SMALL_ROW_BYTES, RowBudget
-from respraft.keyspace.rows.byte_strings import total_length
+from respraft.keyspace.rows.byte_strings import BYTE, longest_length, total_length
 from respraft.keyspace.rows.ordered_map import Journal, Rows, Tally
 from respraft.keyspace.rows.record import (
     ELEMENTS,
@@ -304,7 +304,7 @@ class Database:
             self.removals.note(self.number, key, revision_in(old))
         else:
             if record[0] & EXPIRES and self.imports.is_writing:
-                record = bytes((record[0] | IMPORTED,)) + record[1:]
+                record = BYTE[record[0] | IMPORTED] + record[1:]
             self.records.put(key, record)
             self._tally.written_bytes += len(record)
         if self.on_put is not None:
@@ -351,7 +351,7 @@ class Database:
         self._tally.check_writable()
         mark = len(self._journal)
         records = encode_strings(revisions, values, expiries)
-        has_large = any(len(value) > INLINE_BYTES_MAX for value in values)
+        has_large = longest_length(values) > INLINE_BYTES_MAX
         if has_large:
             self._move_large_values(records, values, expiries, revisions)
         self._tally.written_bytes += total_length(records)
@@ -517,7 +517,7 @@ class Database:
             self.values.delete(reference[1:])
             return
         for kind in (ELEMENTS, ORDERS):
-            prefix = kind + bytes((self.number,)) + reference[1:]
+            prefix = kind + BYTE[self.number] + reference[1:]
             if prefix not in self.dropped:
                 self.dropped[prefix] = None
                 self._journal.append(_Dropped(self, prefix, self._close_collection(prefix)))

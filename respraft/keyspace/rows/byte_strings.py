@@ -26,6 +26,14 @@ def uint64_at(row: bytes, at: "i64") -> int:
     return uint32_at(row, at) << 32 | uint32_at(row, at + 4)
 
 
+def longest_length(strings: list[bytes]) -> int:
+    """Return the bytes of the longest string; 0 if there is none."""
+    longest = 0
+    for string in strings:
+        longest = max(longest, len(string))
+    return longest
+
+
 def total_length(strings: list[bytes]) -> int:
     """Return the bytes of all strings."""
     size: i64 = 0

@@ -277,12 +277,11 @@ def index_rows(placed_key: bytes, record: bytes | None) -> dict[bytes, bytes]:
     rows: dict[bytes, bytes] = {}
     if record is None or not record[0] & EXPIRES:
         return rows
+    mark = IMPORT_MARK + record[1:VALUE_AT] if record[0] & IMPORTED else b""
     if record[0] & HAS_TTL:
-        rows[record[VALUE_AT:_EXPIRY_END] + placed_key] = reference_of(record)
+        rows[record[VALUE_AT:_EXPIRY_END] + placed_key] = mark + reference_of(record)
     if record[0] & PARTS_EXPIRE and parts_expiry_of(record) < (expiry_of(record) or NEVER):
-        rows[index_key(parts_expiry_of(record), placed_key)] = PARTS
-    if record[0] & IMPORTED:
-        return {entry: IMPORT_MARK + record[1:VALUE_AT] + value for entry, value in rows.items()}
+        rows[index_key(parts_expiry_of(record), placed_key)] = mark + PARTS
     return rows
 
 
@@ -321,7 +320,7 @@ def index_name(entry: bytes) -> bytes:
 
 def prefix_of(kind: bytes, database: int, number: int | None = None) -> bytes:
     """Return what the store keys of one kind and database begin with, and of one collection."""
-    prefix = kind + bytes((database,))
+    prefix = kind + BYTE[database]
     return prefix if number is None else prefix + _long(number)
 
 

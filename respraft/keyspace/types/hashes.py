@@ -23,7 +23,7 @@ from functools import partial
 from typing import ClassVar, Final
 
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import BYTE
+from respraft.keyspace.rows.byte_strings import BYTE, longest_length
 from respraft.keyspace.rows.ranks import are_many
 from respraft.keyspace.rows.record import (
     ELEMENTS,
@@ -213,8 +213,8 @@ class Hash(Value):
 
     def fill(self, flat: list[bytes]) -> None:
         """Give a new hash alternating fields and values. Each field comes once."""
-        self._choose_encoding(max(map(len, flat)), len(flat) // 2)
-        self._fill(dict(zip(flat[::2], flat[1::2], strict=True)), {})
+        self._choose_encoding(longest_length(flat), len(flat) // 2)
+        self._fill({flat[at]: flat[at + 1] for at in range(0, len(flat), 2)}, {})
 
     def fill_with_ttls(self, fields: dict[bytes, bytes], expiries: dict[bytes, int]) -> None:
         """Give a new hash its fields, and the expire times of some of them."""
@@ -437,12 +437,12 @@ class Hash(Value):
         """Replace everything, packed if it is small enough."""
         self._database.budget.step(len(fields))
         self._check_order()
-        self.first_expiry = min(expiries.values(), default=NEVER)
-        size = sum(map(len, fields)) + sum(map(len, fields.values()))
+        self.first_expiry = min(expiries.values()) if expiries else NEVER
+        pairs = list(fields.items())
+        size = sum(len(field) + len(value) for field, value in pairs)
         each = PAIR_BYTES + (_EXPIRY_BYTES if expiries else 0)
         if len(fields) <= PACKED_FIELDS_MAX and size + each * len(fields) < PACKED_BYTES_MAX:
             self.collection = 0
-            pairs = list(fields.items())
             if expiries:
                 pairs = [
                     (field, _long(expiries.get(field, NO_EXPIRE_TIME)) + value) for field, value in pairs
@@ -451,7 +451,7 @@ class Hash(Value):
             return
         self.collection = self._database.create()
         self._open_rows(b"", b"", ordered=self._flags != _HASHTABLE and self._database.settings.listpacks)
-        self._elements.fill(list(fields.items()))
+        self._elements.fill(pairs)
         for field, expire_at in expiries.items():
             self._expiries.set(placed(field), expire_at)
 

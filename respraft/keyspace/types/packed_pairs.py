@@ -43,10 +43,12 @@ def find(packed: bytes, name: bytes) -> int:
         return ABSENT
     at: i64 = 1
     if packed[0] <= _WALKED_PAIRS_MAX:
+        length: i64 = len(name)
+        last = name[-1] if length else 0  # Most other names of this length differ here, and need no copy.
         while at < len(packed):
             high: i64 = packed[at]
             end = at + 2 + (high << 8 | packed[at + 1])
-            if end - at - 2 == len(name) and packed[at + 2 : end] == name:
+            if end - at - 2 == length and packed[end - 1] == last and packed[at + 2 : end] == name:
                 return at
             high = packed[end]
             at = end + 2 + (high << 8 | packed[end + 1])
@@ -108,9 +110,9 @@ def move(packed: bytes, at: int, *, front: bool) -> bytes:
 
 def pack(pairs: list[tuple[bytes, bytes]]) -> bytes:
     """Pack pairs. Each name comes once."""
-    parts = [bytes((len(pairs),))]
+    parts = [BYTE[len(pairs)]]
     for name, value in pairs:
-        parts += (encode_length(name), name, encode_length(value), value)
+        parts.append(b"%b%b%b%b" % (encode_length(name), name, encode_length(value), value))
     return b"".join(parts)
 
 

@@ -26,6 +26,7 @@ _HEAD_BYTES: Final = 1
 _MEMBER_BYTES_MAX: Final = 0xFFFF
 
 _double: Final = struct.Struct(">d")
+_pack_double: Final = _double.pack
 _INVERTED: Final = bytes(range(255, -1, -1))
 
 
@@ -33,8 +34,8 @@ def encode_score(score: float) -> bytes:
     """Return 8 bytes that sort as scores do. -0 becomes 0, and NaN is not allowed."""
     assert score == score, "NaN is no score"
     if score >= 0:
-        return _double.pack(-(score + 0.0))  # Only the sign differs.
-    return _double.pack(score).translate(_INVERTED)
+        return _pack_double(-(score + 0.0))  # Only the sign differs.
+    return _pack_double(score).translate(_INVERTED)
 
 
 def decode_score(entry: bytes) -> float:
@@ -48,9 +49,10 @@ def decode_score(entry: bytes) -> float:
 
 def pack(entries: list[bytes]) -> bytes:
     """Pack entries, which are in order."""
-    parts = [bytes((len(entries),))]
+    parts = [BYTE[len(entries)]]
     for entry in entries:
-        parts += (entry[:SCORE_BYTES], (len(entry) - SCORE_BYTES).to_bytes(2, "big"), entry[SCORE_BYTES:])
+        member = entry[SCORE_BYTES:]
+        parts.append(b"%b%b%b" % (entry[:SCORE_BYTES], encode_length(member), member))
     return b"".join(parts)
 
 
@@ -91,7 +93,7 @@ def pairs_of(entries: Iterable[bytes]) -> list[tuple[bytes, float]]:
 
 def find(packed: bytes, member: bytes) -> int:
     """Return the offset of a member's score, or ABSENT."""
-    if len(member) > _MEMBER_BYTES_MAX:
+    if len(member) > _MEMBER_BYTES_MAX or not packed[0]:
         return ABSENT
     sought = encode_length(member) + member
     candidate = packed.find(sought, _HEAD_BYTES + SCORE_BYTES)

@@ -15,7 +15,7 @@ from itertools import takewhile
 from typing import ClassVar, Final
 
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import BYTE
+from respraft.keyspace.rows.byte_strings import BYTE, longest_length, total_length
 from respraft.keyspace.rows.ranks import are_many
 from respraft.keyspace.rows.record import ELEMENTS, SET, refer
 from respraft.keyspace.settings import Settings
@@ -302,7 +302,7 @@ class Set(Value):
                 self._packed = b"".join(sorted(map(intset.encode, members)))
                 return
         elif len(members) <= PACKED_MEMBERS_MAX:
-            size = sum(map(len, members)) + PAIR_BYTES * len(members)
+            size = total_length(members) + PAIR_BYTES * len(members)
             if size < PACKED_BYTES_MAX:
                 self._packed = packed_pairs.pack([(member, b"") for member in members])
                 return
@@ -332,6 +332,4 @@ def _fits_listpack(settings: Settings, count: int, longest: int) -> bool:
 
 def _all_fit_listpack(settings: Settings, members: list[bytes]) -> bool:
     count = len(members)
-    return _fits_listpack(settings, count, 0) and _fits_listpack(
-        settings, count, max(map(len, members), default=0)
-    )
+    return _fits_listpack(settings, count, 0) and _fits_listpack(settings, count, longest_length(members))

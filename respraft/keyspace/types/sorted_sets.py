@@ -23,7 +23,7 @@ from operator import itemgetter
 from typing import ClassVar, Final
 
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import uint64_at
+from respraft.keyspace.rows.byte_strings import longest_length, total_length, uint64_at
 from respraft.keyspace.rows.ranks import PART_ROWS_MAX, Ranks, are_many
 from respraft.keyspace.rows.record import SORTED_SET, all_placed, placed
 from respraft.keyspace.types import packed_scores as scores
@@ -319,13 +319,13 @@ class SortedSet(Value):
     def fill(self, entries: list[bytes]) -> None:
         """Give a sorted set new members in place of the old ones. Each one comes once, in any order."""
         self._flags = _LISTPACK
-        self._choose_encoding(max(map(len, entries), default=0) - SCORE_BYTES, len(entries))
+        self._choose_encoding(longest_length(entries) - SCORE_BYTES, len(entries))
         self._fill(entries)
 
     def _fill(self, entries: list[bytes]) -> None:
         """Do what `fill` does. The flags stay."""
         entries.sort()
-        size = sum(map(len, entries)) - SCORE_BYTES * len(entries)
+        size = total_length(entries) - SCORE_BYTES * len(entries)
         if len(entries) <= PACKED_MEMBERS_MAX and size + ENTRY_BYTES * len(entries) < PACKED_BYTES_MAX:
             self.collection = 0
             self._packed = scores.pack(entries)
@@ -432,7 +432,7 @@ class SortedSet(Value):
             self._orders.delete_all(entries)
         self._ranks.discard_many(entries)
         self._size -= len(entries)
-        self._bytes -= sum(map(len, entries)) - SCORE_BYTES * len(entries)
+        self._bytes -= total_length(entries) - SCORE_BYTES * len(entries)
         self._shrink()
 
     def _shrink(self) -> None:
