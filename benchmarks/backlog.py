@@ -8,9 +8,11 @@ An error, or no reply within `--cap` seconds, is the result of that row. The ser
 
 import argparse
 import multiprocessing
+import random
 import shutil
 import socket
 import statistics
+import struct
 import sys
 import tempfile
 import time
@@ -38,6 +40,8 @@ SIZES: Final = (100_000, 1_000_000)
 AT_ONCE: Final = 2000
 """Elements that one command adds to the data."""
 TIMEOUT_S: Final = 600
+BLOOM_BITS: Final = 9_585_058
+"""Of a Bloom filter for a million elements, with 1 % false positives."""
 
 Line = list[Any]
 
@@ -54,10 +58,24 @@ def _shifted(numbers: range, by: int) -> range:
     return range(numbers.start + by, numbers.stop + by)
 
 
+def _delayed(number: int) -> bytes:
+    """Return a job as Redisson's delayed queue stores it: a random id and the value, each with its length."""
+    value = b"job:%d" % number
+    return struct.pack("<B8sQ", 8, random.Random(number).randbytes(8), len(value)) + value
+
+
+_CANCEL: Final = """
+for at = 0, redis.call('LLEN', KEYS[1]) - 1 do
+    local job = redis.call('LINDEX', KEYS[1], at)
+    local _, value = struct.unpack('Bc0Lc0', job)
+    if value == ARGV[1] then return redis.call('LREM', KEYS[1], 1, job) end
+end"""
+
 _XADD: Final = "for i = ARGV[1], ARGV[2] do redis.call('XADD', 'stream', i + 1, 'job', i) end"
 
 DATA: Final[dict[str, Callable[[range, int], Line]]] = {
     "list": lambda part, _n: ["RPUSH", "list", *part],
+    "delayed": lambda part, _n: ["RPUSH", "delayed", *map(_delayed, part)],
     "set": lambda part, _n: ["SADD", "set", *_jobs(part)],
     "set2": lambda part, n: ["SADD", "set2", *_jobs(_shifted(part, n // 2))],
     "zset": lambda part, _n: _scored("zset", part),
@@ -128,6 +146,8 @@ ROWS: Final = (
     Row("LPOS", "list", "LPOS list {half}"),
     Row("LINSERT", "list", "LINSERT list BEFORE {half} 0"),
     Row("LREM", "list", "LREM list -1 0"),
+    Row("script LINDEX", "list", _loop("redis.call('LINDEX', 'list', -i)")),
+    Row("script cancels a job", "delayed", lambda n: ["EVAL", _CANCEL, 1, "delayed", f"job:{n - 10}"], True),
     Row("SORT STORE", "list", "SORT list DESC STORE new"),
     Row("SORT BY GET", "list keys", "SORT list BY job:* GET job:* STORE new"),
     Row("KEYS few", "keys", "KEYS job:*9999"),
@@ -142,6 +162,8 @@ ROWS: Final = (
     Row("delete_pattern few", "keys", "DELETE_PATTERN job:*9999"),
     Row("delete_pattern all", "keys", "DELETE_PATTERN job:*", spoils=True),
     Row("transaction of DELs", "keys", lambda n: ["MULTI_DEL", n], spoils=True),
+    Row("pipeline of SETBIT", "", lambda n: ["BLOOM_ADD", n * 7 // 10]),
+    Row("pipeline of GETBIT", "", lambda n: ["BLOOM_CONTAINS", n * 7 // 10]),
     Row("keys expire together", "keys", lambda n: ["EXPIRE_TOGETHER", n], spoils=True),
 )
 
@@ -268,6 +290,29 @@ def _delete_pattern(client: redis.Redis, pattern: str) -> tuple[float, object]:
 def _delete_in_transaction(client: redis.Redis, keys: int) -> tuple[float, object]:
     """Send MULTI, a DEL for each key and EXEC at once, and then read all replies, as redis-py does."""
     commands = [("MULTI",), *(("DEL", key) for key in _jobs(range(keys))), ("EXEC",)]
+    seconds, replies = _pipeline(client, commands)
+    return seconds, sum(replies[-1])
+
+
+def _bloom_offsets(bits: int) -> list[int]:
+    return random.Random(bits).choices(range(BLOOM_BITS), k=bits)
+
+
+def _add_to_bloom_filter(client: redis.Redis, bits: int) -> tuple[float, object]:
+    """Set random bits of one string, as Redisson's Bloom filter does."""
+    seconds, replies = _pipeline(client, [("SETBIT", "new", offset, 1) for offset in _bloom_offsets(bits)])
+    return seconds, sum(replies)
+
+
+def _ask_bloom_filter(client: redis.Redis, bits: int) -> tuple[float, object]:
+    _add_to_bloom_filter(client, bits)
+    seconds, replies = _pipeline(client, [("GETBIT", "new", offset) for offset in _bloom_offsets(bits)])
+    return seconds, sum(replies)
+
+
+def _pipeline(client: redis.Redis, commands: Sequence[tuple[Any, ...]]) -> tuple[float, list[Any]]:
+    """Send all commands, and then read their replies. The time to encode them does not count."""
+    replies = []
     packed, reader = b"".join(map(hiredis.pack_command, commands)), hiredis.Reader()
     options = client.get_connection_kwargs()
     with socket.create_connection((LOOPBACK, options["port"]), options["socket_timeout"]) as connection:
@@ -280,7 +325,8 @@ def _delete_in_transaction(client: redis.Redis, keys: int) -> tuple[float, objec
                 reader.feed(data)
             if isinstance(reply, hiredis.ReplyError):
                 raise LoadFailed(str(reply))
-        return time.perf_counter() - began_s, sum(reply)
+            replies.append(reply)
+        return time.perf_counter() - began_s, replies
 
 
 def _expire_together(client: redis.Redis, keys: int) -> tuple[float, object]:
@@ -309,6 +355,8 @@ def _expire_together(client: redis.Redis, keys: int) -> tuple[float, object]:
 _SEVERAL_COMMANDS: Final[dict[str, Callable[[redis.Redis, Any], tuple[float, object]]]] = {
     "DELETE_PATTERN": _delete_pattern,
     "MULTI_DEL": _delete_in_transaction,
+    "BLOOM_ADD": _add_to_bloom_filter,
+    "BLOOM_CONTAINS": _ask_bloom_filter,
     "EXPIRE_TOGETHER": _expire_together,
 }
 
