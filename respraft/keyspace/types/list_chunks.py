@@ -76,6 +76,16 @@ def offset(chunk: bytes, index: "i64", start: int = 0) -> int:
     return at
 
 
+def count_of(chunk: bytes) -> int:
+    """Return the number of elements."""
+    at: i64 = 0
+    count = 0
+    while at < len(chunk):
+        at += LENGTH_BYTES + uint32_at(chunk, at)
+        count += 1
+    return count
+
+
 def find(chunk: bytes, element: bytes) -> list[int]:
     """Return the indexes of all elements that equal `element`."""
     sought = _length(len(element)) + element

@@ -235,7 +235,7 @@ class List(Value):
             self._size -= len(found)
             self._bytes -= len(element) * len(found)
             self._reweigh([element], -len(found))
-            self._replace_chunk(place, name, elements, -len(found))
+            self._replace_chunk(place, name, list_chunks.pack(elements), -len(found))
         self._describe()
         self._shrink()
         return count - left
@@ -512,48 +512,50 @@ class List(Value):
         else:
             page, part, start = self._counts.find_at(index)
             name = self._counts.name((page, part))
-            elements = list_chunks.unpack(self._chunk(name))
-            old = elements[start : start + removed]
-            elements[start : start + removed] = added
+            chunk = self._chunk(name)
+            at = list_chunks.offset(chunk, start)
+            end = list_chunks.offset(chunk, removed, at)
+            old = list_chunks.unpack(chunk[at:end])
+            chunk = b"%b%b%b" % (chunk[:at], list_chunks.pack(added), chunk[end:])
             self._size += len(added) - removed
             self._bytes += total_length(added) - total_length(old)
             self._reweigh(added, 1)
             self._reweigh(old, -1)
-            self._replace_chunk((page, part), name, elements, len(added) - removed)
+            self._replace_chunk((page, part), name, chunk, len(added) - removed)
             self._describe()
 
-    def _replace_chunk(self, place: Place, name: bytes, elements: list[bytes], difference: int) -> None:
+    def _replace_chunk(self, place: Place, name: bytes, chunk: bytes, difference: int) -> None:
         """Give a chunk other elements, `difference` more than it had."""
-        counts = self._counts
-        if not elements:
+        counts, count = self._counts, list_chunks.count_of(chunk)
+        if not count:
             if self._size:
                 self._rows.delete(name)
                 counts.remove(place)
-        elif _fits(elements) or len(elements) == 1:
-            self._rows.put(name, list_chunks.pack(elements))
+        elif _fits_packed(count, len(chunk)) or count == 1:
+            self._rows.put(name, chunk)
             if difference:
                 counts.change(place, difference)
-            if len(elements) < CHUNK_ELEMENTS_MIN:
-                self._join(place, name, elements)
+            if count < CHUNK_ELEMENTS_MIN:
+                self._join(place, name, chunk, count)
         else:
-            first, *others = _halves(elements)
+            first, *others = _halves(list_chunks.unpack(chunk))
             self._rows.put(name, list_chunks.pack(first))
-            counts.change(place, len(first) - len(elements) + difference)
+            counts.change(place, len(first) - count + difference)
             for group in others:
                 page, part = place
                 place = counts.insert((page, part + 1), self._new_chunk(group), len(group))
 
-    def _join(self, place: Place, name: bytes, elements: list[bytes]) -> None:
+    def _join(self, place: Place, name: bytes, chunk: bytes, count: int) -> None:
         """Move the elements of the next chunk into a small one, if the result is not almost full."""
         counts = self._counts
         following = counts.next(place)
         if following is None or following[0] != place[0]:
             return
         added = counts.count(following)
-        if len(elements) + added > CHUNK_ELEMENTS_MAX * 3 // 4:
+        if count + added > CHUNK_ELEMENTS_MAX * 3 // 4:
             return
         other = counts.name(following)
-        chunk, behind = list_chunks.pack(elements), self._chunk(other)
+        behind = self._chunk(other)
         if len(chunk) + len(behind) <= CHUNK_BYTES_MAX * 3 // 4:
             self._rows.put(name, chunk + behind)
             self._rows.delete(other)
@@ -612,8 +614,11 @@ def _packed_in_order(pushed: list[bytes], *, front: bool) -> bytes:
 
 def _fits(elements: list[bytes]) -> bool:
     """Tell whether a chunk, or a record, may have these elements."""
-    size = total_length(elements) + LENGTH_BYTES * len(elements)
-    return len(elements) <= CHUNK_ELEMENTS_MAX and size < CHUNK_BYTES_MAX
+    return _fits_packed(len(elements), total_length(elements) + LENGTH_BYTES * len(elements))
+
+
+def _fits_packed(count: int, size: int) -> bool:
+    return count <= CHUNK_ELEMENTS_MAX and size < CHUNK_BYTES_MAX
 
 
 def _groups(elements: list[bytes], count: int = 0, size: int = 0) -> list[list[bytes]]:

@@ -40,3 +40,14 @@ def test_elements_are_cut_out_of_a_chunk():
         gone = rng.sample(range(len(elements)), rng.randint(0, len(elements)))
         kept = [element for index, element in enumerate(elements) if index not in gone]
         assert list_chunks.without(list_chunks.pack(elements), gone) == list_chunks.pack(kept)
+
+
+def test_elements_are_read_without_unpacking_their_chunk():
+    rng = random.Random(3)
+    for _ in range(300):
+        elements = rng.choices([b"", b"a", b"\0\0\0\1a", b"b" * 300, b"c" * 70_000], k=rng.randint(1, 9))
+        chunk, first = list_chunks.pack(elements), rng.randrange(len(elements))
+        stop = rng.randint(first, len(elements) + 1)
+        assert list_chunks.count_of(chunk) == len(elements)
+        assert list_chunks.element_at(b"x" + chunk, first, 1) == elements[first]
+        assert list_chunks.between(chunk, len(elements), first, stop) == elements[first:stop]
