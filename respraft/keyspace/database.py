@@ -174,6 +174,8 @@ class Database:
     __slots__ = (
         "_elements_prefix",
         "_journal",
+        "_last_collection",
+        "_last_prefixes",
         "_next_number",
         "_orders_prefix",
         "_store",
@@ -234,6 +236,7 @@ class Database:
         self._next_number = next_number
         self._elements_prefix = prefix_of(ELEMENTS, number)
         self._orders_prefix = prefix_of(ORDERS, number)
+        self._last_collection, self._last_prefixes = -1, (b"", b"")  # See `_prefixes`.
         self.number = number
         self.settings = settings
         self.budget = budget
@@ -494,7 +497,7 @@ class Database:
 
     def rows(self, collection: int) -> Rows:
         """Return the rows of a collection."""
-        prefix = self._elements_prefix + encode_number(collection)
+        prefix = self._prefixes(collection)[0]
         return self.collections.get(prefix) or self._reopen_collection(prefix)
 
     def only_stored(self, collection: int, key: bytes) -> list[bytes]:
@@ -505,7 +508,7 @@ class Database:
 
     def orders(self, collection: int) -> Rows:
         """Return the rows of a collection in its second order."""
-        prefix = self._orders_prefix + encode_number(collection)
+        prefix = self._prefixes(collection)[1]
         return self.collections.get(prefix) or self._reopen_collection(prefix)
 
     def drop(self, reference: bytes) -> None:
@@ -612,6 +615,17 @@ class Database:
             clears=clears,
             budget=self.budget,
         )
+
+    def _prefixes(self, collection: int) -> tuple[bytes, bytes]:
+        """Return the prefixes of the two maps of a collection.
+
+        Scripts and pipelines use one collection many times in a row, so the last ones are kept.
+        """
+        if collection != self._last_collection:
+            number = encode_number(collection)
+            self._last_prefixes = self._elements_prefix + number, self._orders_prefix + number
+            self._last_collection = collection
+        return self._last_prefixes
 
     def _reopen_collection(self, prefix: bytes) -> Rows:
         empty = self.clears or (self.clearing is not None and not self.clearing.done)

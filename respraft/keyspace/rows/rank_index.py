@@ -57,7 +57,7 @@ class RankIndex:
         """
         self._rows = rows
         self._prefix = prefix
-        self._pages_key = prefix + b"p"
+        self._pages_key = prefix + b"p" if prefix else b"p"  # A constant is hashed once.
 
     def create(self, names: list[bytes], counts: list[int]) -> None:
         """Make the sequence. There is at least one part, and there was no sequence before."""

@@ -9,6 +9,8 @@ from typing import Any
 
 import hiredis
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
@@ -17,7 +19,9 @@ from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
 from respraft.keyspace.rows.record import (
     DATABASES,
+    ELEMENTS,
     EXPIRY,
+    ORDERS,
     RECORDS,
     index_expiry,
     index_placed,
@@ -469,3 +473,11 @@ def test_reads_are_right_while_threads_write_and_flush(rocks: bool, tmp_path: Pa
     machine.flush()
     assert keys_of(machine_on(store, PLENTY)) == sorted(plain)
     store.close()
+
+
+@given(st.lists(st.tuples(st.sampled_from([ELEMENTS, ORDERS]), st.sampled_from([0, 1, 2, 1 << 63]))))
+def test_a_collection_gets_its_own_maps_whichever_was_used_before(uses):
+    database = Keyspace(MemoryStateStore()).databases[3]
+    for kind, number in uses:
+        rows = database.rows(number) if kind == ELEMENTS else database.orders(number)
+        assert rows.prefix == prefix_of(kind, 3, number)
