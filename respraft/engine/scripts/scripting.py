@@ -76,6 +76,8 @@ WORKER_LOG_LINES_MAX: Final = 1000
 """Lines that the scripts of a long command may write to the log. Further ones are dropped."""
 
 _WRITE: Final = Kind.WRITE  # Python 3.11 is slow to find a member in its enum.
+_INFO: Final = INFO  # Compiled code looks up a name of an interpreted module each time.
+_crc32: Final = crc32
 _SHA_DIGITS: Final = 40
 _SEED_BITS: Final = 48
 
@@ -478,7 +480,7 @@ class Scripting(Host):
             if self._is_speculative:
                 raise NeedsLogEntry
             self._has_written = True
-            self.writes_checksum = crc32(b" ".join(args), self.writes_checksum)
+            self.writes_checksum = _crc32(b" ".join(args), self.writes_checksum)
             if flags & WRITE:
                 self._is_dirty = True
         if flags & READONLY:
@@ -550,7 +552,7 @@ class Scripting(Host):
             if ctx.compat.scripts_share_work and ctx.budget.is_exhausted:
                 self.interpreter.take_work(TOO_MANY_UNITS)  # So the script cannot go on, and changes nothing.
             raise
-        if definition is INFO and isinstance(reply, ReplyError) and reply.refuses_whole:
+        if definition is _INFO and isinstance(reply, ReplyError) and reply.refuses_whole:
             self._own_refusal = reply
         debt = ctx.budget.take_script_debt()
         if debt:
