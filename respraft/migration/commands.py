@@ -27,7 +27,7 @@ from respraft.rdb.file_reader import (
     Whole,
 )
 from respraft.rdb.foreign import encode_json
-from respraft.rdb.primitives import Reader, as_integer
+from respraft.rdb.primitives import Reader, as_integer, spend_nothing
 from respraft.rdb.streams import FORM_7_2, GroupValue, StreamValue, decode_stream, encode_stream
 from respraft.rdb.values import Form, Kind, Value, version_for
 from respraft.resp.errors import ReplyError
@@ -78,6 +78,9 @@ def commands_of(entry: Entry, scratch: Path | None = None) -> Iterator[Command]:
             yield from _long_text([b"SET", key, text])
         case Whole(payload):
             yield _restore(key, expire_at, payload)
+            return
+        case StreamValue():
+            yield _restore(key, expire_at, encode_stream(value, keeps_active=True))
             return
         case Json(text):
             yield _restore(key, expire_at, bytes((Form.MODULE,)) + encode_json(text))
@@ -146,7 +149,7 @@ def without_active_times(command: Command) -> Command:
     payload = command[3] if command[0] == b"RESTORE" else None
     if not isinstance(payload, bytes) or payload[0] != FORM_7_2:
         return command
-    stream = decode_stream(Reader(unseal(payload, any_version=True)[1:], lambda _elements: None), FORM_7_2)
+    stream = decode_stream(Reader(unseal(payload, any_version=True)[1:], spend_nothing), FORM_7_2)
     data = encode_stream(stream)
     return [*command[:3], seal(data, version_for(data)), *command[4:]]
 

@@ -30,6 +30,7 @@ from respraft.rdb.file_reader import (
 )
 from respraft.rdb.foreign import skip_key_metadata
 from respraft.rdb.primitives import BadValue, as_integer
+from respraft.rdb.streams import StreamValue
 
 KEYS: Final = "keys"
 COMMANDS: Final = "commands"
@@ -144,7 +145,7 @@ class Importer:
                 omissions.add(entry.metadata.name, entry.database, entry.key)
             commands: Iterable[Command] = commands_of(entry, self._scratch)
             is_one = False
-            if counts_as == KEYS and isinstance(value, Text | Json | Whole):
+            if counts_as == KEYS and isinstance(value, (Text, Whole, StreamValue, Json)):
                 commands = list(commands)
                 is_one = len(commands) == 1
             held = not is_one or entry.expire_at != 0

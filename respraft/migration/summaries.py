@@ -60,9 +60,10 @@ def summary_of(entry: Entry, now_ms: int) -> Summary | None:
             return Summary("JSON", expire_at, len(text), digest(text))
         case Whole(data):
             whole = decode_value(data, lambda _elements: None, None, version_for(data))
-            if isinstance(whole, Value):
-                return _collection([whole], expire_at, now_ms)
-            return _stream(StreamParts(iter(whole.nodes), lambda: whole), expire_at)
+            assert isinstance(whole, Value), "a stream comes decoded"
+            return _collection([whole], expire_at, now_ms)
+        case StreamValue():
+            return _stream(StreamParts(iter(value.nodes), lambda: value), expire_at)
         case Parts(parts):
             return _collection(parts, expire_at, now_ms)
         case StreamParts():

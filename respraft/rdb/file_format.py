@@ -1,34 +1,33 @@
 """The opcodes of an RDB file. Lower numbers are value types (`values.Form`)."""
 
-from enum import IntEnum
 from typing import Final
 
 SHARD_FIELD: Final = b"respraft-shard"
 """An auxiliary field: the file has only the keys of this group of a sharded cluster."""
 
 
-class Code(IntEnum):
-    """An opcode: what follows in the file."""
+class Code:
+    """An opcode: what follows in the file. It is no enum, so that compiled code compares integers."""
 
-    KEY_METADATA = 243
+    KEY_METADATA: Final = 243
     """In Redis: what modules have attached to the next key. In Valkey: slots that are being imported."""
-    SLOTS = 244
+    SLOTS: Final = 244
     """The number of keys in a slot of Redis Cluster."""
-    LIBRARY = 245
+    LIBRARY: Final = 245
     """A library of functions."""
-    OLD_LIBRARY = 246
+    OLD_LIBRARY: Final = 246
     """The same in release candidates of Redis 7.0."""
-    MODULE = 247
+    MODULE: Final = 247
     """Data of a module."""
-    IDLE = 248
-    FREQUENCY = 249
+    IDLE: Final = 248
+    FREQUENCY: Final = 249
     """The LRU idle time or the LFU frequency of the next key. Redis needs them for eviction."""
-    FIELD = 250
+    FIELD: Final = 250
     """An auxiliary field: metadata of the file."""
-    SIZES = 251
+    SIZES: Final = 251
     """How many keys the database has."""
-    EXPIRETIME_MS = 252
-    EXPIRETIME_S = 253
+    EXPIRETIME_MS: Final = 252
+    EXPIRETIME_S: Final = 253
     """When the next key expires."""
-    DATABASE = 254
-    END = 255
+    DATABASE: Final = 254
+    END: Final = 255

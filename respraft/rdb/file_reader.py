@@ -7,7 +7,7 @@ does not grow with it.
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import cache
+from dataclasses import dataclass
 from itertools import chain, repeat
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import SHARD_FIELD, Code
 from respraft.rdb.foreign import decode_json, skip_array, skip_key_metadata, skip_module_data
-from respraft.rdb.listpack import pairs_of
 from respraft.rdb.primitives import (
+    BYTE,
     VALUE_BYTES_MAX,
     BadFile,
     BadValue,
@@ -24,9 +24,12 @@ from respraft.rdb.primitives import (
     Reader,
     as_integer,
     encode_length,
+    signed_of,
+    spend_nothing,
 )
-from respraft.rdb.streams import FORMS, StreamNode, StreamValue, decode_nodes, decode_rest, encode_stream
+from respraft.rdb.streams import FORMS, StreamNode, StreamValue, decode_nodes, decode_rest
 from respraft.rdb.values import (
+    KINDS,
     TTL_FORMS,
     Form,
     Kind,
@@ -55,25 +58,6 @@ entries."""
 
 PART_ELEMENTS: Final = 1000
 """Elements of a part."""
-
-_UNITS: Final = {
-    Form.LIST: Kind.LIST,
-    Form.SET: Kind.SET,
-    Form.SORTED_SET_TEXT: Kind.SORTED_SET,
-    Form.HASH: Kind.HASH,
-    Form.SORTED_SET: Kind.SORTED_SET,
-    Form.HASH_ZIPMAP: Kind.HASH,
-    Form.LIST_ZIPLIST: Kind.LIST,
-    Form.SET_INTSET: Kind.SET,
-    Form.SORTED_SET_ZIPLIST: Kind.SORTED_SET,
-    Form.HASH_ZIPLIST: Kind.HASH,
-    Form.LIST_QUICKLIST_ZIPLISTS: Kind.LIST,
-    Form.HASH_LISTPACK: Kind.HASH,
-    Form.SORTED_SET_LISTPACK: Kind.SORTED_SET,
-    Form.LIST_QUICKLIST: Kind.LIST,
-    Form.SET_LISTPACK: Kind.SET,
-}
-"""What the forms of collections are."""
 
 _PACKED: Final = frozenset(
     {
@@ -109,10 +93,14 @@ class Script(NamedTuple):
     body: bytes
 
 
-class Text(NamedTuple):
+@dataclass(init=False)  # A generated `__init__` would not be compiled.
+class Text:
     """A string."""
 
     value: bytes
+
+    def __init__(self, value: bytes) -> None:
+        self.value = value
 
 
 class Json(NamedTuple):
@@ -121,10 +109,14 @@ class Json(NamedTuple):
     text: bytes
 
 
-class Whole(NamedTuple):
+@dataclass(init=False)
+class Whole:
     """A value as RESTORE takes it, without version and checksum."""
 
     value: bytes
+
+    def __init__(self, value: bytes) -> None:
+        self.value = value
 
 
 class Parts(NamedTuple):
@@ -146,10 +138,11 @@ class Unknown(NamedTuple):
     name: str
 
 
-AnyValue: TypeAlias = Text | Json | Whole | Parts | StreamParts | Unknown
+AnyValue: TypeAlias = Text | Json | Whole | StreamValue | Parts | StreamParts | Unknown
 
 
-class Entry(NamedTuple):
+@dataclass(init=False)
+class Entry:
     """A key with its value."""
 
     database: int
@@ -157,7 +150,13 @@ class Entry(NamedTuple):
     expire_at: int
     """Unix ms; 0: none."""
     value: AnyValue
-    metadata: Unknown | None = None
+    metadata: Unknown | None
+
+    def __init__(
+        self, database: int, key: bytes, expire_at: int, value: AnyValue, metadata: Unknown | None = None
+    ) -> None:
+        self.database, self.key, self.expire_at = database, key, expire_at
+        self.value, self.metadata = value, metadata
 
 
 Item: TypeAlias = Library | Script | Entry | Unknown
@@ -178,7 +177,7 @@ class FileReader(Reader):
 
     def __init__(self, file: Source, size: int | None = None) -> None:
         """Begin to read. With the size of the file, a damaged length is found before its bytes are read."""
-        super().__init__(b"", lambda _elements: None)
+        super().__init__(b"", spend_nothing)
         self._size = 1 << 63 if size is None else size
         self._file = file
         self._begin = 0  # Position in the file where `_data` begins.
@@ -295,14 +294,17 @@ class RdbReader:
             match code:
                 case _ if code < Code.KEY_METADATA:
                     key = reader.string()
-                    value = self._value(code)
-                    yield Entry(database, key, expire_at, value, metadata)
-                    read_to_end(value)
+                    value = read_value(reader, code, self._version)
+                    if isinstance(value, (Text, Whole)):
+                        yield Entry(database, key, expire_at, value, metadata)
+                    else:
+                        yield Entry(database, key, expire_at, self._with_offsets(value), metadata)
+                        read_to_end(value)
                     expire_at, metadata = 0, None
                 case Code.DATABASE:
                     database = reader.length()
                 case Code.EXPIRETIME_MS:
-                    expire_at = max(1, int.from_bytes(reader.take(8), "little", signed=True))
+                    expire_at = max(1, signed_of(reader.take(8)))
                 case Code.EXPIRETIME_S:
                     expire_at = max(1, 1000 * int.from_bytes(reader.take(4), "little"))
                 case Code.KEY_METADATA if not is_valkey(self._version):
@@ -352,8 +354,8 @@ class RdbReader:
             if expected not in (0, found):  # 0: Redis was told to write none.
                 raise BadValue("its checksum is wrong, so it is damaged")
 
-    def _value(self, byte: int) -> AnyValue:
-        value = read_value(self._reader, byte, self._version)
+    def _with_offsets(self, value: AnyValue) -> AnyValue:
+        """Return a value whose parts name the offset of any damage."""
         if isinstance(value, Parts):
             return Parts(self._locating(value.parts))
         if not isinstance(value, StreamParts):
@@ -369,7 +371,8 @@ class RdbReader:
 
     def _locating(self, parts: Iterator[_Part]) -> Iterator[_Part]:
         try:
-            yield from parts
+            for part in parts:  # noqa: UP028 - `yield from` would close them before `read_to_end`.
+                yield part
         except BadValue as error:
             raise self._located(error) from None
 
@@ -398,13 +401,12 @@ def read_value(reader: FileReader, byte: int, version: int) -> AnyValue:
     form = form_of(byte, version)
     if form == Form.STRING:
         return Text(reader.string())
-    if form in _UNITS:
-        return _collection(reader, Form(form))
-    if form in FORMS:
-        return _stream(reader, form)
     if form in TTL_FORMS:
-        fields = (((field, value), 0, expire_at) for field, value, expire_at in decode_fields(reader, form))
-        return Parts(_grouped(Kind.HASH, fields))
+        return Parts(_grouped(Kind.HASH, _timed_fields(reader, form)))
+    if form in KINDS:
+        return _collection(reader, form)
+    if form in FORMS:
+        return _StreamReader(reader, form).value()
     if form == Form.MODULE:
         try:
             return Json(decode_json(reader))
@@ -424,7 +426,7 @@ def read_to_end(value: AnyValue) -> None:
         value.rest()
 
 
-def _collection(reader: FileReader, form: Form) -> Whole | Parts:
+def _collection(reader: FileReader, form: int) -> Whole | Parts:
     """Return a collection. A *unit* is what its form repeats: an element, a pair or a packed node."""
     packed = form in _PACKED
     bytes_max = WHOLE_PACKED_BYTES_MAX if packed or form in _NODES else WHOLE_BYTES_MAX
@@ -434,18 +436,17 @@ def _collection(reader: FileReader, form: Form) -> Whole | Parts:
         if done >= WHOLE_UNITS_MAX or size > bytes_max:
             before = Reader(reader.since(), reader.spend)
             elements = chain(_elements(form, before, done), _elements(form, reader, units - done))
-            return Parts(_grouped(_UNITS[form], elements))
+            return Parts(_grouped(KINDS[form], elements))
         size += _skip_unit(reader, form)
     value = reader.since()
     if size > bytes_max:
-        return Parts(_grouped(_UNITS[form], _elements(form, Reader(value, reader.spend), units)))
+        return Parts(_grouped(KINDS[form], _elements(form, Reader(value, reader.spend), units)))
     if form == Form.SET_LISTPACK:  # RESTORE takes this form only from feature level 3.
-        members = [member for (member,), _, _ in _elements(form, Reader(value, reader.spend), units)]
-        return Whole(encode_set(members, integers=False))
-    return Whole(bytes((form,)) + (b"" if packed else encode_length(units)) + value)
+        return Whole(encode_set(_unpacked(form, Reader(value, reader.spend)).elements, integers=False))
+    return Whole(b"%b%b%b" % (BYTE[form], b"" if packed else encode_length(units), value))
 
 
-def _skip_unit(reader: Reader, form: Form) -> int:
+def _skip_unit(reader: Reader, form: int) -> int:
     """Skip a unit, and return its size."""
     if form == Form.LIST_QUICKLIST:
         reader.length()
@@ -457,53 +458,71 @@ def _skip_unit(reader: Reader, form: Form) -> int:
     return size
 
 
-def _stream(reader: Reader, form: int) -> Whole | StreamParts:
-    count = 0
+class _StreamReader:
+    def __init__(self, reader: Reader, form: int) -> None:
+        self._reader = reader
+        self._form = form
+        self._entries = 0  # In the nodes so far.
+        self._rest: StreamValue | None = None
 
-    def counted() -> Iterator[StreamNode]:
-        nonlocal count
-        for node in decode_nodes(reader):
-            count += len(node.entries)
+    def value(self) -> StreamValue | StreamParts:
+        nodes, first, elements, size = self._nodes(), [], 0, 0
+        for node in nodes:
+            first.append(node)
+            for _, fields in node.entries:
+                elements += len(fields)
+                size += sum(len(field) for field in fields)
+            if elements > WHOLE_STREAM_ELEMENTS_MAX or size > WHOLE_BYTES_MAX:
+                return StreamParts(chain(first, nodes), self.rest)
+        self._rest = stream = decode_rest(self._reader, self._form, self._entries, first)
+        if sum(len(group.pending) for group in stream.groups) > WHOLE_STREAM_ELEMENTS_MAX:
+            return StreamParts(iter(first), self.rest)
+        return stream
+
+    def rest(self) -> StreamValue:
+        if self._rest is None:
+            self._rest = decode_rest(self._reader, self._form, self._entries, [])
+        return self._rest
+
+    def _nodes(self) -> Iterator[StreamNode]:
+        for node in decode_nodes(self._reader):
+            self._entries += len(node.entries)
             yield node
 
-    rest = cache(lambda: decode_rest(reader, form, count))
-    nodes, first, elements, size = counted(), [], 0, 0
-    for node in nodes:
-        first.append(node)
-        elements += sum([len(fields) for _, fields in node.entries])
-        size += sum([sum(map(len, fields)) for _, fields in node.entries])
-        if elements > WHOLE_STREAM_ELEMENTS_MAX or size > WHOLE_BYTES_MAX:
-            return StreamParts(chain(first, nodes), rest)
-    stream = rest()
-    if sum([len(group.pending) for group in stream.groups]) > WHOLE_STREAM_ELEMENTS_MAX:
-        return StreamParts(iter(first), rest)
-    first_id = first[0].entries[0][0] if first else stream.first_id
-    return Whole(encode_stream(stream._replace(nodes=first, first_id=first_id), keeps_active=True))
+
+def _timed_fields(reader: Reader, form: int) -> Iterator[_Element]:
+    for field, value, expire_at in decode_fields(reader, form):
+        yield (field, value), 0.0, expire_at
 
 
-def _elements(form: Form, reader: Reader, units: int) -> Iterator[_Element]:
+def _elements(form: int, reader: Reader, units: int) -> Iterator[_Element]:
     """Yield the elements in some units."""
     for _ in range(units):
         if form in (Form.LIST, Form.SET):
-            yield (reader.string(),), 0, 0
+            yield (reader.string(),), 0.0, 0
         elif form == Form.HASH:
-            yield (reader.string(), reader.string()), 0, 0
+            yield (reader.string(), reader.string()), 0.0, 0
         elif form in (Form.SORTED_SET, Form.SORTED_SET_TEXT):
             yield (reader.string(),), decode_score(reader, form), 0
         elif form in _NODES:
             for element in decode_node(reader, packed=form == Form.LIST_QUICKLIST):
-                yield (element,), 0, 0
+                yield (element,), 0.0, 0
         else:
-            packed = reader.string()
-            value = decode_value(
-                bytes((form,)) + encode_length(len(packed)) + packed, reader.spend, None, REDIS_8_8
-            )
-            assert isinstance(value, Value), "streams have forms of their own"
+            value = _unpacked(form, reader)
             if value.kind is Kind.HASH:
-                yield from ((pair, 0, 0) for pair in pairs_of(list(value.elements)))
+                for at in range(0, len(value.elements), 2):
+                    yield value.elements[at : at + 2], 0.0, 0
             else:
                 for element, score in zip(value.elements, value.scores or repeat(0.0), strict=False):
                     yield (element,), score, 0
+
+
+def _unpacked(form: int, reader: Reader) -> Value:
+    """Return a collection in one of the forms that are one string."""
+    packed = reader.string()
+    value = decode_value(BYTE[form] + encode_length(len(packed)) + packed, reader.spend, None, REDIS_8_8)
+    assert isinstance(value, Value), "streams have forms of their own"
+    return value
 
 
 def _grouped(kind: Kind, elements: Iterator[_Element]) -> Iterator[Value]:
@@ -518,7 +537,7 @@ def _grouped(kind: Kind, elements: Iterator[_Element]) -> Iterator[Value]:
             scores.append(score)
         elif kind is Kind.HASH:
             times.append(expire_at)
-        size += sum(map(len, element))
+        size += sum(len(each) for each in element)
         if len(flat) >= PART_ELEMENTS or size > WHOLE_BYTES_MAX:
             yield Value(kind, flat, scores, times)
             flat, scores, times, size = [], [], [], 0

@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 
 from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import Code
-from respraft.rdb.primitives import encode_length, encode_string
+from respraft.rdb.primitives import BYTE, encode_length, encode_string
 from respraft.rdb.versions import REDIS_7_0, is_valkey
 
 _BUFFER_BYTES: Final = 256 << 10
@@ -29,16 +29,16 @@ class RdbWriter:
 
     def field(self, name: bytes, value: bytes) -> None:
         """Write an auxiliary field. Redis shows some of them in its log."""
-        self._write(bytes((Code.FIELD,)) + encode_string(name) + encode_string(value))
+        self._write(BYTE[Code.FIELD] + encode_string(name) + encode_string(value))
 
     def library(self, code: bytes) -> None:
         """Write a library of functions."""
-        self._write(bytes((Code.LIBRARY,)) + encode_string(code))
+        self._write(BYTE[Code.LIBRARY] + encode_string(code))
 
     def database(self, number: int, keys: int, expiring: int) -> None:
         """Begin a database. The entries that follow belong to it."""
-        self._write(bytes((Code.DATABASE,)) + encode_length(number))
-        self._write(bytes((Code.SIZES,)) + encode_length(keys) + encode_length(expiring))
+        self._write(BYTE[Code.DATABASE] + encode_length(number))
+        self._write(BYTE[Code.SIZES] + encode_length(keys) + encode_length(expiring))
 
     def entry(self, key: bytes, expire_at: int, value: Iterable[bytes]) -> None:
         """Write a key.
@@ -49,16 +49,18 @@ class RdbWriter:
             value: The value in parts, as DUMP has it. The first part is the byte of the form, and perhaps
                 more.
         """
-        parts = iter(value)
-        first = next(parts)
-        expires = bytes((Code.EXPIRETIME_MS,)) + expire_at.to_bytes(8, "little") if expire_at else b""
-        self._write(expires + first[:1] + encode_string(key) + first[1:])
-        for part in parts:
-            self._write(part)
+        is_first = True
+        for part in value:
+            if is_first:
+                expires = BYTE[Code.EXPIRETIME_MS] + expire_at.to_bytes(8, "little") if expire_at else b""
+                self._write(b"%b%b%b%b" % (expires, BYTE[part[0]], encode_string(key), part[1:]))
+                is_first = False
+            else:
+                self._write(part)
 
     def end(self) -> None:
         """Write the end of the file."""
-        self._write(bytes((Code.END,)))
+        self._write(BYTE[Code.END])
         self._flush()
         self._file.write(self._crc.to_bytes(8, "little"))
 

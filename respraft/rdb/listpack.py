@@ -6,11 +6,10 @@ An element is an integer or a string; the first bits say which, and how long it 
 little-endian.
 """
 
-from collections.abc import Iterable, Iterator
-from itertools import chain
+from collections.abc import Iterable
 from typing import Final
 
-from respraft.rdb.primitives import BadValue, Reader, Spend, as_integer
+from respraft.rdb.primitives import BYTE, BadValue, Reader, Spend, as_integer, from_bytes, signed_of
 
 OVERHEAD_BYTES: Final = 7
 """What a listpack has besides its elements."""
@@ -18,49 +17,58 @@ OVERHEAD_BYTES: Final = 7
 ELEMENTS_UNKNOWN: Final = 0xFFFF
 """Stands for a number of elements that does not fit."""
 
-_BYTES: Final = [bytes((number,)) for number in range(1 << 7)]
+_SMALL: Final = 1 << 7
+"""A lower integer takes one byte, and so does a lower length behind an element."""
 
-_SMALL_INTEGERS: Final = [byte + b"\1" for byte in _BYTES]
-_DIGITS: Final = [b"%d" % number for number in range(len(_BYTES))]
+_SMALL_INTEGERS: Final = [BYTE[number] + b"\1" for number in range(_SMALL)]
+_DIGITS: Final = [b"%d" % number for number in range(_SMALL)]
 
 _CHARGED_AT_ONCE: Final = 256
 """Elements of a listpack that are read before they are charged."""
 
-_INT_BYTES: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
-_INT_FORMS: Final = [(bytes((kind,)), width, 1 << 8 * width - 1) for kind, width in _INT_BYTES.items()]
+_INT_BYTES: Final = [2, 3, 4, 8]
+"""Of the forms 0xf1 to 0xf4."""
+
 _ZIPLIST_INT_BYTES: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
 def encode_listpack(elements: Iterable[bytes | int]) -> bytes:
     """Return a listpack. Strings that spell integers are stored as integers, as in Redis."""
-    return join_elements(list(map(encode_element, elements)))
+    return join_elements([encode_element(element) for element in elements])
 
 
 def encode_element(element: bytes | int) -> bytes:
     """Return one element as it lies in a listpack."""
     if isinstance(element, int):
-        if 0 <= element < len(_BYTES):
-            return _SMALL_INTEGERS[element]
-    elif len(element) < 1 << 6 and element >= b":":  # It begins with no digit or sign.
-        return b"%c%b%c" % (0x80 | len(element), element, len(element) + 1)
-    encoded = _encode_form(element)
-    length = len(encoded)
-    return encoded + (_BYTES[length] if length < len(_BYTES) else _length_behind(length))
+        return _encode_integer(element)
+    number = as_integer(element)
+    if number is not None:
+        return _encode_integer(number)
+    length = len(element)
+    if length < 1 << 6:
+        head = BYTE[0x80 | length]
+    elif length < 1 << 12:
+        head = (0xE000 | length).to_bytes(2, "big")
+    else:
+        head = b"\xf0" + length.to_bytes(4, "little")
+    return b"%b%b%b" % (head, element, _length_behind(len(head) + length))
 
 
 def join_elements(parts: list[bytes]) -> bytes:
     """Return the listpack of encoded elements."""
     count = min(len(parts), ELEMENTS_UNKNOWN)
     body = b"".join(parts)
-    return (OVERHEAD_BYTES + len(body)).to_bytes(4, "little") + count.to_bytes(2, "little") + body + b"\xff"
+    size = (OVERHEAD_BYTES + len(body)).to_bytes(4, "little")
+    return b"%b%b%b%b" % (size, count.to_bytes(2, "little"), body, BYTE[0xFF])
 
 
 def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
     """Return the elements of a listpack."""
-    reader = Reader(data, spend)
-    if int.from_bytes(reader.take(4), "little") != len(data):
+    if len(data) >= 4 and data[0] | data[1] << 8 | data[2] << 16 | data[3] << 24 != len(data):
         raise BadValue("a listpack has another length than it says")
-    count = int.from_bytes(reader.take(2), "little")
+    if len(data) < 6:
+        raise BadValue("it ends too early")
+    count = data[4] | data[5] << 8
     elements: list[bytes] = []
     at, end, unpaid = 6, len(data), 0
     try:
@@ -78,7 +86,7 @@ def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
             else:
                 element, length = _decode_long_element(data, at)
                 elements.append(element)
-                at += length + (1 if length < len(_BYTES) else len(_length_behind(length)))
+                at += length + len(_length_behind(length))
     finally:
         spend(unpaid)
     if at >= end:
@@ -91,7 +99,7 @@ def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
 def decode_ziplist(data: bytes, spend: Spend) -> list[bytes]:
     """Return the elements of a ziplist, which Redis wrote before 7.0."""
     reader = Reader(data, spend)
-    if int.from_bytes(reader.take(10)[:4], "little") != len(data):
+    if from_bytes(reader.take(10)[:4], "little") != len(data):
         raise BadValue("a ziplist has another length than it says")
     elements: list[bytes] = []
     while (before := reader.byte()) != 0xFF:
@@ -109,7 +117,7 @@ def decode_zipmap(data: bytes, spend: Spend) -> list[bytes]:
     elements: list[bytes] = []
     while (first := reader.byte()) != 0xFF:
         spend(1)
-        length = int.from_bytes(reader.take(4), "little") if first == 0xFE else first
+        length = from_bytes(reader.take(4), "little") if first == 0xFE else first
         free = reader.byte() if len(elements) % 2 else 0
         elements.append(reader.take(length))
         reader.take(free)
@@ -120,76 +128,63 @@ def encode_intset(members: Iterable[int]) -> bytes:
     """Return a sorted array of integers."""
     ordered = sorted(members)
     widest = max(abs(ordered[0] * 2 + 1), abs(ordered[-1] * 2 + 1))
-    width = next(width for width in (2, 4, 8) if widest < 1 << 8 * width)
-    numbers = (number.to_bytes(width, "little", signed=True) for number in ordered)
-    return b"".join(chain((width.to_bytes(4, "little"), len(ordered).to_bytes(4, "little")), numbers))
+    width = 2 if widest < 1 << 16 else 4 if widest < 1 << 32 else 8
+    numbers = b"".join([number.to_bytes(width, "little", signed=True) for number in ordered])
+    return width.to_bytes(4, "little") + len(ordered).to_bytes(4, "little") + numbers
 
 
 def decode_intset(data: bytes, spend: Spend) -> list[bytes]:
     """Return the members of a sorted array of integers."""
     reader = Reader(data, spend)
-    width, count = (int.from_bytes(reader.take(4), "little") for _ in range(2))
+    width, count = from_bytes(reader.take(4), "little"), from_bytes(reader.take(4), "little")
     if width not in (2, 4, 8) or reader.left != width * count:
         raise BadValue("a set of integers has another length than it says")
     spend(count)
-    return [b"%d" % int.from_bytes(reader.take(width), "little", signed=True) for _ in range(count)]
-
-
-def pairs_of(elements: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield elements two by two."""
-    if len(elements) % 2:
-        raise BadValue("a list of pairs has an odd number of elements")
-    return zip(elements[::2], elements[1::2], strict=True)
-
-
-def _encode_form(element: bytes | int) -> bytes:
-    number = as_integer(element) if isinstance(element, bytes) else element
-    if number is not None:
-        return _encode_integer(number)
-    assert isinstance(element, bytes)
-    length = len(element)
-    if length < 1 << 6:
-        return bytes((0x80 | length,)) + element
-    if length < 1 << 12:
-        return (0xE000 | length).to_bytes(2, "big") + element
-    return b"\xf0" + length.to_bytes(4, "little") + element
+    return [b"%d" % signed_of(reader.take(width)) for _ in range(count)]
 
 
 def _encode_integer(number: int) -> bytes:
-    if 0 <= number < len(_BYTES):
-        return _BYTES[number]
-    if -(1 << 12) <= number < 1 << 12:
-        return (0xC000 | number & 0x1FFF).to_bytes(2, "big")
-    for form, width, bound in _INT_FORMS:
-        if -bound <= number < bound:
-            return form + number.to_bytes(width, "little", signed=True)
+    if 0 <= number < _SMALL:
+        return _SMALL_INTEGERS[number]
+    magnitude = number if number >= 0 else -1 - number
+    if magnitude < 1 << 12:
+        return (0xC000 | number & 0x1FFF).to_bytes(2, "big") + b"\2"
+    for place, width in enumerate(_INT_BYTES):
+        if magnitude.bit_length() < 8 * width:
+            return b"%b%b%b" % (
+                BYTE[0xF1 + place],
+                number.to_bytes(width, "little", signed=True),
+                BYTE[1 + width],
+            )
     raise AssertionError(f"{number} needs more than 64 bits")
 
 
 def _length_behind(length: int) -> bytes:
     """Return the length that follows an element. It is read backwards, 7 bits a byte."""
-    groups = [length & 127]
     if length == (1 << 14) - 1:  # As in Redis, which takes three bytes for it.
         return b"\x00\xff\xff"
-    while length := length >> 7:
-        groups.append(length & 127)
-    return bytes((groups[-1], *(group | 128 for group in reversed(groups[:-1]))))
+    if length < _SMALL:
+        return BYTE[length]
+    lower = b""
+    while length >= _SMALL:
+        lower, length = BYTE[length & 127 | 128] + lower, length >> 7
+    return BYTE[length] + lower
 
 
 def _decode_long_element(data: bytes, at: int) -> tuple[bytes, int]:
     """Return an element whose form takes more than one byte, and its length. It may end behind the data."""
     first = data[at]
-    if first in _INT_BYTES:
-        length = 1 + _INT_BYTES[first]
-        return b"%d" % int.from_bytes(data[at + 1 : at + length], "little", signed=True), length
+    if 0xF1 <= first <= 0xF4:
+        length = 1 + _INT_BYTES[first - 0xF1]
+        return b"%d" % signed_of(data[at + 1 : at + length]), length
     if first < 0xE0:
-        number = int.from_bytes(data[at : at + 2], "big") & 0x1FFF
+        number = from_bytes(data[at : at + 2], "big") & 0x1FFF
         return b"%d" % (number - (1 << 13) if number >> 12 else number), 2
     if first < 0xF0:
-        length = 2 + (int.from_bytes(data[at : at + 2], "big") & 0xFFF)
+        length = 2 + (from_bytes(data[at : at + 2], "big") & 0xFFF)
         return data[at + 2 : at + length], length
     if first == 0xF0:
-        length = 5 + int.from_bytes(data[at + 1 : at + 5], "little")
+        length = 5 + from_bytes(data[at + 1 : at + 5], "little")
         return data[at + 5 : at + length], length
     raise BadValue(f"a listpack has an element of the unknown form {first:#x}")
 
@@ -200,9 +195,9 @@ def _decode_ziplist_element(reader: Reader, first: int) -> bytes:
     if first < 0x80:
         return reader.take((first & 63) << 8 | reader.byte())
     if first < 0xC0:
-        return reader.take(int.from_bytes(reader.take(4), "big"))
+        return reader.take(from_bytes(reader.take(4), "big"))
     if first in _ZIPLIST_INT_BYTES:
-        return b"%d" % int.from_bytes(reader.take(_ZIPLIST_INT_BYTES[first]), "little", signed=True)
+        return b"%d" % signed_of(reader.take(_ZIPLIST_INT_BYTES[first]))
     if 0xF1 <= first <= 0xFD:
         return b"%d" % (first - 0xF1)
     raise BadValue(f"a ziplist has an element of the unknown form {first:#x}")

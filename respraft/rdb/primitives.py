@@ -4,7 +4,6 @@ length   00 and 6 bits | 01 and 14 bits | 0x80 and 4 bytes | 0x81 and 8 bytes
 string   a length and the bytes | 0xc0, 0xc1, 0xc2 and an integer of 1, 2, 4 bytes | 0xc3 and LZF data
 """
 
-import struct
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
@@ -32,9 +31,16 @@ decompressed to a huge value costs little."""
 _SHORT_BYTES: Final = 1 << 6
 """A lower length takes one byte."""
 
-_SHORT: Final = [bytes((length,)) for length in range(_SHORT_BYTES)]
+BYTE: Final = [bytes((number,)) for number in range(256)]
+"""Each number below 256 as one byte."""
 
-_INTEGERS: Final = ((0xC0, "<b", 1 << 7), (0xC1, "<h", 1 << 15), (0xC2, "<i", 1 << 31))
+NINE: Final = 0x39
+"""No integer begins with a higher byte."""
+
+# Compiled code would look these up by name at each call.
+from_bytes: Final = int.from_bytes
+_compress: Final = lzf.compress
+_decompress: Final = lzf.decompress
 
 
 class BadValue(Exception):
@@ -98,7 +104,7 @@ class Reader:
         if first >> 6 == 1:
             return (first & 63) << 8 | self.byte()
         if first in (0x80, 0x81):
-            return int.from_bytes(self.take(4 if first == 0x80 else 8), "big")
+            return from_bytes(self.take(4 if first == 0x80 else 8), "big")
         raise BadValue(f"{first:#x} is no length")
 
     def count(self, bytes_each: int = 1) -> int:
@@ -136,7 +142,7 @@ class Reader:
         if first < _SHORT_BYTES:
             return self.take(first)
         if 0xC0 <= first <= 0xC2:
-            return b"%d" % int.from_bytes(self.take(1 << first - 0xC0), "little", signed=True)
+            return b"%d" % signed_of(self.take(1 << first - 0xC0))
         if first != 0xC3:
             return self.take(self._length(first))
         compressed, length = self.length(), self.length()
@@ -148,7 +154,7 @@ class Reader:
         if length > _EXPANSION_MAX * compressed:
             raise BadValue("a compressed string is damaged")
         try:
-            value: bytes | None = lzf.decompress(self.take(compressed), length)
+            value: bytes | None = _decompress(self.take(compressed), length)
         except ValueError:
             value = None
         if value is None or len(value) != length:
@@ -167,35 +173,50 @@ class Reader:
         return len(self.take(self._length(first)))
 
 
+def spend_nothing(_elements: int) -> None:
+    """The `Spend` of a reader without a budget."""
+
+
+def signed_of(data: bytes) -> int:
+    """Return a little-endian integer with a sign."""
+    number = from_bytes(data, "little")
+    return number - (1 << 8 * len(data)) if len(data) and data[-1] >= 0x80 else number
+
+
 def encode_length(length: int) -> bytes:
     """Return a length in the fewest bytes."""
     if length < _SHORT_BYTES:
-        return _SHORT[length]
+        return BYTE[length]
     if length < 1 << 14:
-        return (0x4000 | length).to_bytes(2, "big")
+        return BYTE[0x40 | length >> 8] + BYTE[length & 0xFF]
     return b"\x80" + length.to_bytes(4, "big") if length < 1 << 32 else b"\x81" + length.to_bytes(8, "big")
 
 
 def encode_string(value: bytes) -> bytes:
     """Return a string as Redis writes it: as an integer or compressed, where that is shorter."""
-    if len(value) < COMPRESSED_BYTES_MIN and value >= b":":  # It begins with no digit or sign.
-        return _SHORT[len(value)] + value
-    if len(value) <= INTEGER_DIGITS_MAX:
+    length = len(value)
+    if length <= INTEGER_DIGITS_MAX:
         number = as_integer(value)
-        if number is not None:
-            for kind, form, bound in _INTEGERS:
-                if -bound <= number < bound:
-                    return bytes((kind,)) + struct.pack(form, number)
-    elif len(value) >= COMPRESSED_BYTES_MIN:
-        compressed: bytes | None = lzf.compress(value, len(value) - 4)
-        if compressed and len(compressed) < len(value) - 4:
-            return b"\xc3" + encode_length(len(compressed)) + encode_length(len(value)) + compressed
-    return encode_length(len(value)) + value
+        if number is not None and -(1 << 31) <= number < 1 << 31:
+            width = 1 if -(1 << 7) <= number < 1 << 7 else 2 if -(1 << 15) <= number < 1 << 15 else 4
+            return BYTE[0xC0 + width // 2] + number.to_bytes(width, "little", signed=True)
+    elif length >= COMPRESSED_BYTES_MIN:
+        compressed: bytes | None = _compress(value, length - 4)
+        if compressed is not None and 0 < len(compressed) < length - 4:
+            return b"%b%b%b%b" % (
+                BYTE[0xC3],
+                encode_length(len(compressed)),
+                encode_length(length),
+                compressed,
+            )
+    return encode_length(length) + value
 
 
 def as_integer(value: bytes) -> int | None:
     """Return the integer of 64 bits that a string spells in the usual way, or None."""
-    if value.isdigit() and len(value) < 19 and value >= b"1":
+    if not 0 < len(value) <= 20 or value[0] > NINE:
+        return None
+    if len(value) < 19 and (value[0] != ord("0") or len(value) == 1) and value.isdigit():
         return int(value)
     digits = value[1:] if value[:1] == b"-" else value
     if not digits.isdigit() or len(digits) > 19 or (digits[:1] == b"0" and value != b"0"):

@@ -16,12 +16,12 @@ An id is 16 bytes: milliseconds and sequence, both big-endian.
 """
 
 import struct
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.rdb.listpack import decode_listpack, encode_listpack
-from respraft.rdb.primitives import BadValue, Reader, as_integer, encode_length, encode_string
+from respraft.rdb.primitives import BYTE, BadValue, Reader, as_integer, encode_length, encode_string
 from respraft.rdb.versions import REDIS_8_6, REDIS_8_8, holds
 
 Entry: TypeAlias = tuple[bytes, list[bytes]]
@@ -55,7 +55,8 @@ _SAME_NAMES: Final = 2
 
 _SMALL_NUMBERS: Final = {b"%d" % number: number for number in range(256)}
 
-_two_longs: Final = struct.Struct(">QQ")
+_pack_id: Final = struct.Struct(">QQ").pack
+_unpack_id: Final[Callable[[bytes], tuple[int, int]]] = struct.Struct(">QQ").unpack
 
 
 class StreamNode(NamedTuple):
@@ -143,9 +144,9 @@ def form_of_stream(stream: StreamValue, *, keeps_active: bool = False) -> int:
 
 def reduce_stream(stream: StreamValue, version: int) -> StreamValue:
     """Return what a version can hold of a stream. Released entries go to a consumer with an empty name."""
-    if not holds(version, REDIS_8_6):
+    if not holds(version, REDIS_8_6) and stream.producers is not NO_PRODUCERS:
         stream = stream._replace(producers=NO_PRODUCERS)
-    if not holds(version, REDIS_8_8):
+    if not holds(version, REDIS_8_8) and stream.groups:
         stream = stream._replace(groups=list(map(_without_released, stream.groups)))
     return stream
 
@@ -160,12 +161,11 @@ def stream_parts(
 ) -> Iterator[bytes]:
     """Yield the parts of what `encode_stream` returns. The nodes come one by one, and not from `stream`."""
     form = form_of_stream(stream, keeps_active=keeps_active)
-    yield bytes((form,)) + encode_length(nodes_count)
+    yield BYTE[form] + encode_length(nodes_count)
     for node in nodes:
         yield encode_string(node.first_id) + encode_string(encode_listpack(_node_elements(node)))
-    yield encode_length(stream.length)
-    yield from map(_encode_id, (stream.last_id, stream.first_id, stream.max_deleted_id))
-    yield encode_length(stream.added) + encode_length(len(stream.groups))
+    ids = _encode_id(stream.last_id) + _encode_id(stream.first_id) + _encode_id(stream.max_deleted_id)
+    yield encode_length(stream.length) + ids + encode_length(stream.added) + encode_length(len(stream.groups))
     for group in stream.groups:
         yield from _encode_group(group, form)
     if form >= FORM_8_6:
@@ -175,15 +175,18 @@ def stream_parts(
 def decode_stream(reader: Reader, form: int) -> StreamValue:
     """Return the stream that follows the type byte. Raises BadValue."""
     nodes = list(decode_nodes(reader))
-    stream = decode_rest(reader, form, sum(len(node.entries) for node in nodes))
-    first_id = nodes[0].entries[0][0] if nodes else _LOWEST_ID
-    if nodes and nodes[-1].entries[-1][0] > stream.last_id:
+    return checked_stream(decode_rest(reader, form, sum(len(node.entries) for node in nodes), nodes))
+
+
+def checked_stream(stream: StreamValue) -> StreamValue:
+    """Return a stream that has all its nodes. Raises BadValue if they do not fit the rest."""
+    if stream.nodes and stream.nodes[-1].entries[-1][0] > stream.last_id:
         raise BadValue("a stream has an entry behind its last id")
-    return stream._replace(nodes=nodes, first_id=first_id)
+    return stream
 
 
-def decode_rest(reader: Reader, form: int, entries: int) -> StreamValue:
-    """Return what follows the nodes of a stream. `entries` is the number of entries in them."""
+def decode_rest(reader: Reader, form: int, entries: int, nodes: list[StreamNode]) -> StreamValue:
+    """Return what follows the nodes of a stream, which have so many entries. `nodes`: all, or none."""
     length = reader.length()
     if length != entries:
         raise BadValue("a stream has another number of entries than it says")
@@ -198,15 +201,16 @@ def decode_rest(reader: Reader, form: int, entries: int) -> StreamValue:
     if len({group.name for group in groups}) != len(groups):
         raise BadValue("a consumer group comes twice")
     producers = _decode_producers(reader) if form >= FORM_8_6 else NO_PRODUCERS
-    return StreamValue([], length, last_id, _LOWEST_ID, max_deleted_id, added, groups, producers)
+    first_id = nodes[0].entries[0][0] if nodes else _LOWEST_ID
+    return StreamValue(nodes, length, last_id, first_id, max_deleted_id, added, groups, producers)
 
 
 def _node_elements(node: StreamNode) -> list[bytes | int]:
     """Return the elements of a node's listpack."""
     elements: list[bytes | int] = [len(node.entries), 0, len(node.names), *node.names, 0]
-    first_ms, first_sequence = _two_longs.unpack(node.first_id)
+    first_ms, first_sequence = _unpack_id(node.first_id)
     for entry_id, fields in node.entries:
-        ms, sequence = _two_longs.unpack(entry_id)
+        ms, sequence = _unpack_id(entry_id)
         same = fields[::2] == node.names
         elements += [_SAME_NAMES if same else 0, _signed(ms - first_ms), _signed(sequence - first_sequence)]
         if same:
@@ -233,7 +237,9 @@ def decode_nodes(reader: Reader) -> Iterator[StreamNode]:
 
 
 def _decode_node(node_id: bytes, elements: list[bytes]) -> StreamNode:
-    live, deleted, names_count = map(_number, elements[:3] if len(elements) > 3 else [b""] * 3)
+    if len(elements) <= 3:
+        raise BadValue("an element is no number")
+    live, deleted, names_count = _number(elements[0]), _number(elements[1]), _number(elements[2])
     at = 3 + names_count
     if not 3 <= at < len(elements) or elements[at] != b"0":
         raise BadValue("a node has no names")
@@ -278,8 +284,8 @@ def _fields(names: list[bytes], elements: list[bytes], *, same: int) -> list[byt
 
 
 def _distant_id(first: bytes, ms: bytes, sequence: bytes) -> bytes:
-    first_ms, first_sequence = _two_longs.unpack(first)
-    return _two_longs.pack((first_ms + _number(ms)) % _UINT64, (first_sequence + _number(sequence)) % _UINT64)
+    first_ms, first_sequence = _unpack_id(first)
+    return _pack_id((first_ms + _number(ms)) % _UINT64, (first_sequence + _number(sequence)) % _UINT64)
 
 
 def _without_released(group: GroupValue) -> GroupValue:
@@ -309,7 +315,7 @@ def _encode_group(group: GroupValue, form: int) -> Iterator[bytes]:
         yield from own[name]
     if form >= FORM_8_8:
         yield encode_length(len(group.released))
-        yield from (each.id for each in group.released)
+        yield from [each.id for each in group.released]
 
 
 def _decode_group(reader: Reader, form: int) -> GroupValue:
@@ -377,11 +383,12 @@ def _decode_producers(reader: Reader) -> ProducersValue:
 
 
 def _encode_id(entry_id: bytes) -> bytes:
-    return b"".join(map(encode_length, _two_longs.unpack(entry_id)))
+    ms, sequence = _unpack_id(entry_id)
+    return encode_length(ms) + encode_length(sequence)
 
 
 def _decode_id(reader: Reader) -> bytes:
-    return _two_longs.pack(reader.length(), reader.length())
+    return _pack_id(reader.length(), reader.length())
 
 
 def _decode_time(reader: Reader) -> int:
@@ -411,4 +418,4 @@ def _number(element: bytes) -> int:
 
 def _signed(number: int) -> int:
     """Return what a 64-bit integer holds of a number."""
-    return (number + (1 << 63)) % _UINT64 - (1 << 63)
+    return number if number.bit_length() < 64 else (number + (1 << 63)) % _UINT64 - (1 << 63)

@@ -3,9 +3,9 @@
 import math
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
-from itertools import chain
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 from respraft.rdb.file_format import Code
 from respraft.rdb.foreign import module_type, skip_key_metadata
@@ -19,9 +19,9 @@ from respraft.rdb.listpack import (
     encode_intset,
     encode_listpack,
     join_elements,
-    pairs_of,
 )
 from respraft.rdb.primitives import (
+    BYTE,
     BadValue,
     ForeignValue,
     Reader,
@@ -38,35 +38,35 @@ _OF_VALKEY: Final = 256
 """Added to the forms that only Valkey has, because Redis uses their bytes for others."""
 
 
-class Form(IntEnum):
-    """The first byte of a value."""
+class Form:
+    """The first byte of a value. It is no enum, so that compiled code compares integers."""
 
-    STRING = 0
-    LIST = 1
-    SET = 2
-    SORTED_SET_TEXT = 3
-    HASH = 4
-    SORTED_SET = 5
-    MODULE = 7
-    HASH_ZIPMAP = 9
-    LIST_ZIPLIST = 10
-    SET_INTSET = 11
-    SORTED_SET_ZIPLIST = 12
-    HASH_ZIPLIST = 13
-    LIST_QUICKLIST_ZIPLISTS = 14
-    HASH_LISTPACK = 16
-    SORTED_SET_LISTPACK = 17
-    LIST_QUICKLIST = 18
-    SET_LISTPACK = 20
-    HASH_TTLS_EARLY = 22
-    HASH_LISTPACK_TTLS_EARLY = 23
+    STRING: Final = 0
+    LIST: Final = 1
+    SET: Final = 2
+    SORTED_SET_TEXT: Final = 3
+    HASH: Final = 4
+    SORTED_SET: Final = 5
+    MODULE: Final = 7
+    HASH_ZIPMAP: Final = 9
+    LIST_ZIPLIST: Final = 10
+    SET_INTSET: Final = 11
+    SORTED_SET_ZIPLIST: Final = 12
+    HASH_ZIPLIST: Final = 13
+    LIST_QUICKLIST_ZIPLISTS: Final = 14
+    HASH_LISTPACK: Final = 16
+    SORTED_SET_LISTPACK: Final = 17
+    LIST_QUICKLIST: Final = 18
+    SET_LISTPACK: Final = 20
+    HASH_TTLS_EARLY: Final = 22
+    HASH_LISTPACK_TTLS_EARLY: Final = 23
     """Release candidates of Redis 7.4 write these two. They lack the first expire time of the next two."""
-    HASH_TTLS = 24
+    HASH_TTLS: Final = 24
     """first expire time (8) | count | for each: 0, or 1 + its distance from that time; field; value"""
-    HASH_LISTPACK_TTLS = 25
+    HASH_LISTPACK_TTLS: Final = 25
     """first expire time (8) | a listpack of field, value, and expire time or 0"""
-    ARRAY = 28
-    HASH_TTLS_VALKEY = _OF_VALKEY + 22
+    ARRAY: Final = 28
+    HASH_TTLS_VALKEY: Final = _OF_VALKEY + 22
     """count | for each: field, value, expire time or -1 (8)"""
 
 
@@ -108,16 +108,48 @@ class Kind(IntEnum):
     HASH = 4
 
 
-class Value(NamedTuple):
+KINDS: Final = {
+    Form.STRING: Kind.STRING,
+    Form.LIST: Kind.LIST,
+    Form.SET: Kind.SET,
+    Form.SORTED_SET_TEXT: Kind.SORTED_SET,
+    Form.HASH: Kind.HASH,
+    Form.SORTED_SET: Kind.SORTED_SET,
+    Form.HASH_ZIPMAP: Kind.HASH,
+    Form.LIST_ZIPLIST: Kind.LIST,
+    Form.SET_INTSET: Kind.SET,
+    Form.SORTED_SET_ZIPLIST: Kind.SORTED_SET,
+    Form.HASH_ZIPLIST: Kind.HASH,
+    Form.LIST_QUICKLIST_ZIPLISTS: Kind.LIST,
+    Form.HASH_LISTPACK: Kind.HASH,
+    Form.SORTED_SET_LISTPACK: Kind.SORTED_SET,
+    Form.LIST_QUICKLIST: Kind.LIST,
+    Form.SET_LISTPACK: Kind.SET,
+    **dict.fromkeys(TTL_FORMS, Kind.HASH),
+}
+"""What each form is."""
+
+
+@dataclass(init=False)  # A generated `__init__` would not be compiled.
+class Value:
     """A value that was read."""
 
     kind: Kind
-    elements: Sequence[bytes]
+    elements: list[bytes]
     """A string (one element); elements or members; fields and values in turn."""
-    scores: Sequence[float] = ()
+    scores: Sequence[float]
     """The scores of a sorted set."""
-    expire_times: Sequence[int] = ()
+    expire_times: Sequence[int]
     """For each field of a hash: Unix ms, or 0. Empty if its form has none."""
+
+    def __init__(
+        self,
+        kind: Kind,
+        elements: list[bytes],
+        scores: Sequence[float] = (),
+        expire_times: Sequence[int] = (),
+    ) -> None:
+        self.kind, self.elements, self.scores, self.expire_times = kind, elements, scores, expire_times
 
 
 _NODE_BYTES_MAX: Final = (4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10)
@@ -149,7 +181,7 @@ def version_for(value: bytes) -> int:
 
 def encode_text(value: bytes) -> bytes:
     """Return a string."""
-    return bytes((Form.STRING,)) + encode_string(value)
+    return BYTE[Form.STRING] + encode_string(value)
 
 
 def node_bytes_max(node_size: int) -> int:
@@ -162,22 +194,30 @@ def encode_list(elements: Iterable[bytes], node_size: int = -2) -> bytes:
     nodes = [
         encode_length(_PACKED) + encode_string(join_elements(node)) for node in _nodes(elements, node_size)
     ]
-    return bytes((Form.LIST_QUICKLIST,)) + encode_length(len(nodes)) + b"".join(nodes)
+    return BYTE[Form.LIST_QUICKLIST] + encode_length(len(nodes)) + b"".join(nodes)
 
 
 def encode_set(members: Sequence[bytes], *, integers: bool) -> bytes:
     """Return a set; `integers`: all members are integers, and it is small."""
     if integers:
-        return bytes((Form.SET_INTSET,)) + encode_string(encode_intset(map(int, members)))
-    return bytes((Form.SET,)) + encode_length(len(members)) + b"".join(map(encode_string, members))
+        return BYTE[Form.SET_INTSET] + encode_string(encode_intset(map(int, members)))
+    return BYTE[Form.SET] + encode_length(len(members)) + b"".join([encode_string(each) for each in members])
 
 
 def encode_hash(pairs: Sequence[tuple[bytes, bytes]], *, packed: bool) -> bytes:
     """Return a hash."""
-    elements = list(chain.from_iterable(pairs))
+    return encode_fields([element for pair in pairs for element in pair], packed=packed)
+
+
+def encode_fields(elements: list[bytes], *, packed: bool) -> bytes:
+    """Return a hash of alternating fields and values."""
     if packed:
-        return bytes((Form.HASH_LISTPACK,)) + encode_string(encode_listpack(elements))
-    return bytes((Form.HASH,)) + encode_length(len(pairs)) + b"".join(map(encode_string, elements))
+        return BYTE[Form.HASH_LISTPACK] + encode_string(encode_listpack(elements))
+    return (
+        BYTE[Form.HASH]
+        + encode_length(len(elements) // 2)
+        + b"".join([encode_string(each) for each in elements])
+    )
 
 
 def encode_packed_fields(fields: Iterable[Field]) -> bytes:
@@ -185,18 +225,18 @@ def encode_packed_fields(fields: Iterable[Field]) -> bytes:
     capped = [(field, value, min(expire_at, FIELD_EXPIRE_AT_MAX)) for field, value, expire_at in fields]
     capped.sort(key=lambda field: field[2] or _TIME_MAX)
     listpack = encode_listpack([part for field in capped for part in field])
-    return bytes((Form.HASH_LISTPACK_TTLS,)) + _time(capped[0][2]) + encode_string(listpack)
+    return BYTE[Form.HASH_LISTPACK_TTLS] + _time(capped[0][2]) + encode_string(listpack)
 
 
 def hash_parts(fields: Iterable[Field], count: int, first_ms: int, version: int) -> Iterator[bytes]:
     """Yield a hash with TTLs in parts, for Redis or for Valkey. `first_ms` is its first expire time."""
     if is_valkey(version):
-        yield bytes((Form.HASH_TTLS_VALKEY - _OF_VALKEY,)) + encode_length(count)
+        yield BYTE[Form.HASH_TTLS_VALKEY - _OF_VALKEY] + encode_length(count)
         for field, value, expire_at in fields:
             yield encode_string(field) + encode_string(value) + _time(expire_at or -1)
         return
     first_ms = min(first_ms, FIELD_EXPIRE_AT_MAX)
-    yield bytes((Form.HASH_TTLS,)) + _time(first_ms) + encode_length(count)
+    yield BYTE[Form.HASH_TTLS] + _time(first_ms) + encode_length(count)
     for field, value, expire_at in fields:
         distance = min(expire_at, FIELD_EXPIRE_AT_MAX) - first_ms + 1 if expire_at else 0
         yield encode_length(distance) + encode_string(field) + encode_string(value)
@@ -207,11 +247,13 @@ def encode_sorted_set(
 ) -> bytes:
     """Return a sorted set; its members come in their order. `shortest`: scores as Redis 7.4 spells them."""
     if packed:
-        spell = format_double if shortest else _score_element
-        elements = [element for member, score in members for element in (member, spell(score))]
-        return bytes((Form.SORTED_SET_LISTPACK,)) + encode_string(encode_listpack(elements))
+        elements: list[bytes | int] = []
+        for member, score in members:
+            elements.append(member)
+            elements.append(format_double(score) if shortest else _score_element(score))
+        return BYTE[Form.SORTED_SET_LISTPACK] + encode_string(encode_listpack(elements))
     parts = [encode_string(member) + _double(score) for member, score in reversed(members)]
-    return bytes((Form.SORTED_SET,)) + encode_length(len(members)) + b"".join(parts)
+    return BYTE[Form.SORTED_SET] + encode_length(len(members)) + b"".join(parts)
 
 
 def encode_score(score: float) -> bytes:
@@ -244,11 +286,11 @@ def decode_value(
 def _check(value: Value) -> None:
     if value.kind is not Kind.STRING and not value.elements:
         raise BadValue("a collection has no element")
-    if value.kind in (Kind.SET, Kind.SORTED_SET, Kind.HASH):
+    if value.kind is not Kind.LIST and len(value.elements) > 1:
         names = value.elements[::2] if value.kind is Kind.HASH else value.elements
         if len(set(names)) != len(names):
             raise BadValue("an element comes twice")
-    if any(map(math.isnan, value.scores)):
+    if value.kind is Kind.SORTED_SET and any(math.isnan(score) for score in value.scores):
         raise BadValue("a score is not a number")
 
 
@@ -263,7 +305,7 @@ def _decode(reader: Reader, form: int) -> Value:
         case Form.LIST_QUICKLIST_ZIPLISTS | Form.LIST_QUICKLIST:
             packed = form == Form.LIST_QUICKLIST
             nodes = [decode_node(reader, packed=packed) for _ in range(reader.count())]
-            return Value(Kind.LIST, list(chain.from_iterable(nodes)))
+            return Value(Kind.LIST, [element for node in nodes for element in node])
         case Form.SET:
             return Value(Kind.SET, reader.strings(reader.count()))
         case Form.SET_INTSET:
@@ -271,9 +313,7 @@ def _decode(reader: Reader, form: int) -> Value:
         case Form.HASH:
             return Value(Kind.HASH, reader.strings(2 * reader.count(2)))
         case Form.HASH_ZIPMAP | Form.HASH_ZIPLIST | Form.HASH_LISTPACK:
-            decode = {Form.HASH_ZIPMAP: decode_zipmap, Form.HASH_ZIPLIST: decode_ziplist}
-            elements = decode.get(Form(form), decode_listpack)(reader.string(), reader.spend)
-            return Value(Kind.HASH, [element for pair in pairs_of(elements) for element in pair])
+            return Value(Kind.HASH, _decode_pairs(reader, form))
         case Form.SORTED_SET:
             flat = reader.strings(reader.count(2), fixed_bytes=8)
             return Value(
@@ -283,11 +323,22 @@ def _decode(reader: Reader, form: int) -> Value:
             members = [(reader.string(), decode_score(reader, form)) for _ in range(reader.count(2))]
             return Value(Kind.SORTED_SET, [member for member, _ in members], [score for _, score in members])
         case Form.SORTED_SET_ZIPLIST | Form.SORTED_SET_LISTPACK:
-            decode_pairs = decode_ziplist if form == Form.SORTED_SET_ZIPLIST else decode_listpack
-            pairs = list(pairs_of(decode_pairs(reader.string(), reader.spend)))
-            scores = [_number(score) for _, score in pairs]
-            return Value(Kind.SORTED_SET, [member for member, _ in pairs], scores)
+            flat = _decode_pairs(reader, form)
+            return Value(Kind.SORTED_SET, flat[::2], [_number(score) for score in flat[1::2]])
     return _decode_newer(reader, form)
+
+
+def _decode_pairs(reader: Reader, form: int) -> list[bytes]:
+    """Return the elements of a packed hash or sorted set."""
+    if form in (Form.HASH_LISTPACK, Form.SORTED_SET_LISTPACK):
+        elements = decode_listpack(reader.string(), reader.spend)
+    elif form == Form.HASH_ZIPMAP:
+        elements = decode_zipmap(reader.string(), reader.spend)
+    else:
+        elements = decode_ziplist(reader.string(), reader.spend)
+    if len(elements) % 2:
+        raise BadValue("a list of pairs has an odd number of elements")
+    return elements
 
 
 def _decode_newer(reader: Reader, form: int) -> Value:
@@ -342,8 +393,7 @@ def decode_node(reader: Reader, *, packed: bool) -> list[bytes]:
     node = reader.string()
     if container == _PLAIN:
         return [node]
-    decode = decode_listpack if container == _PACKED else decode_ziplist
-    return decode(node, reader.spend)
+    return decode_listpack(node, reader.spend) if container == _PACKED else decode_ziplist(node, reader.spend)
 
 
 def decode_score(reader: Reader, form: int) -> float:

@@ -28,7 +28,7 @@ from respraft.keyspace.types.streams import Stream
 from respraft.keyspace.types.strings import length_of
 from respraft.rdb import streams, values
 from respraft.rdb.primitives import as_integer, encode_length, encode_string
-from respraft.rdb.values import Form, Value
+from respraft.rdb.values import KINDS, Form, Kind, Value
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, holds, is_valkey
 
 EMBEDDED_BYTES_MAX: Final = 44
@@ -43,12 +43,12 @@ _STREAM_VERSIONS: Final = {streams.FORM_8_6: REDIS_8_6, streams.FORM_8_8: REDIS_
 _Element = TypeVar("_Element")
 
 
-def _forms(name: str) -> set[int]:
-    return {form for form in Form if form.name.startswith(name)}
+def _forms(kind: Kind) -> set[int]:
+    return {form for form in KINDS if KINDS[form] is kind}
 
 
 def _in_parts(
-    form: Form, count: int, elements: Iterable[_Element], encode: Callable[[_Element], bytes]
+    form: int, count: int, elements: Iterable[_Element], encode: Callable[[_Element], bytes]
 ) -> Iterator[bytes]:
     yield bytes((form,)) + encode_length(count)
     yield from map(encode, elements)
@@ -59,7 +59,7 @@ def _is_large(found: Hash | List | Set | SortedSet) -> bool:
 
 
 class StringType(DataType):
-    number, name, forms, letter, event = STRING, "string", _forms("STRING"), "$", STRING_EVENT
+    number, name, forms, letter, event = STRING, "string", _forms(Kind.STRING), "$", STRING_EVENT
 
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         if as_integer(record.value) is not None and not record.reference:
@@ -89,7 +89,7 @@ class StringType(DataType):
 
 
 class ListType(DataType):
-    number, name, forms, letter, event = LIST, "list", _forms("LIST"), "l", LIST_EVENT
+    number, name, forms, letter, event = LIST, "list", _forms(Kind.LIST), "l", LIST_EVENT
 
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return ctx.open(List, key).encoding if ctx.compat.listpacks else b"quicklist"  # Opening is a charge.
@@ -126,7 +126,7 @@ class _MembersType(DataType):
 
 
 class SetType(_MembersType):
-    number, name, forms, letter, event, collection = SET, "set", _forms("SET"), "s", SET_EVENT, Set
+    number, name, forms, letter, event, collection = SET, "set", _forms(Kind.SET), "s", SET_EVENT, Set
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
         found = ctx.open(Set, key)
@@ -149,7 +149,7 @@ class SetType(_MembersType):
 
 
 class HashType(_MembersType):
-    number, name, forms, letter, event, collection = HASH, "hash", _forms("HASH"), "h", HASH_EVENT, Hash
+    number, name, forms, letter, event, collection = HASH, "hash", _forms(Kind.HASH), "h", HASH_EVENT, Hash
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
         found = ctx.open(Hash, key)
@@ -209,7 +209,7 @@ class HashType(_MembersType):
 
 
 class SortedSetType(_MembersType):
-    number, name, forms, letter, event = SORTED_SET, "zset", _forms("SORTED_SET"), "z", SORTED_SET_EVENT
+    number, name, forms, letter, event = SORTED_SET, "zset", _forms(Kind.SORTED_SET), "z", SORTED_SET_EVENT
     collection = SortedSet
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
