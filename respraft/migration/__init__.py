@@ -1,6 +1,7 @@
 """Moves data from Redis to respraft, and back.
 
 export.py        writes an RDB file from a snapshot of a node or from a backup
+exported.py      describes that file
 redis_directory.py  puts that file where a Redis loads it
 dump_file.py     the RDB file that SAVE keeps in a data directory
 commands.py      turns the entries of an RDB file into commands, and divides large commands

@@ -18,7 +18,8 @@ from typing import BinaryIO, Final, NamedTuple, cast
 import msgspec
 
 from respraft.config import MIB, Config
-from respraft.migration.export import Exported, export, export_libraries
+from respraft.migration.export import export, export_libraries
+from respraft.migration.exported import Exported
 from respraft.migration.redis_directory import hand_over, keep
 from respraft.storage.directory import make_directory, new_file, sync_directory
 from respraft.storage.state_interface import StateStore

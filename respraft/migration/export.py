@@ -8,10 +8,8 @@ A large value is written in parts. So the memory does not grow with the data.
 """
 
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import BinaryIO, Final
-
-import msgspec
 
 from respraft.commands.functions import library_codes
 from respraft.commands.types.table import TYPES
@@ -24,21 +22,18 @@ from respraft.keyspace.rows.record import (
     JSON,
     META,
     PARTS_EXPIRE,
+    PLACE_BYTES,
     STREAM,
     STRING,
     Record,
     decode_record,
-    expiry_of,
-    reference_of,
     type_of,
-    value_start,
-    without_place,
 )
 from respraft.keyspace.slots import slot_of
+from respraft.migration.exported import Exported
 from respraft.rdb.file_format import SHARD_FIELD
 from respraft.rdb.file_writer import RdbWriter
-from respraft.rdb.values import encode_text
-from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
+from respraft.rdb.versions import REDIS_7_0, REDIS_8_8, is_valkey
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.sharding.owners import holders_of
 from respraft.storage.state_interface import StateStore
@@ -48,40 +43,6 @@ PROGRESS_KEYS: Final = 1000
 
 ROW_CACHE_BYTES: Final = 1 << 20
 """No row is needed again after its key is written."""
-
-_SERVERS: Final = {
-    REDIS_7_0: "Redis 7.0",
-    REDIS_7_4: "Redis 7.4",
-    REDIS_8_6: "Redis 8.6",
-    REDIS_8_8: "Redis 8.8",
-    VALKEY_9: "Valkey 9",
-}
-
-
-class Exported(msgspec.Struct):
-    """What was written."""
-
-    version: int = REDIS_7_0
-    time_ms: int = 0
-    """The Unix time of the state. What has expired by then is left out."""
-    keys: int = 0
-    hashes_without_ttls: int = 0
-    """Hashes whose fields have lost their TTLs."""
-    reduced_streams: int = 0
-    """Streams that have lost their idempotent ids, or whose released entries got a consumer."""
-    has_json: bool = False
-    """Only a server with the module for JSON loads the file."""
-    indexes: int = 0
-    """Search indexes, which are left out."""
-    libraries_differ: bool = False
-    """A group has other function libraries than the file."""
-    only_group: int = 0
-    """The group whose keys it has, if other groups have slots too."""
-
-    @property
-    def server(self) -> str:
-        """Return the first server that loads the file."""
-        return _SERVERS[self.version]
 
 
 def export(
@@ -110,10 +71,11 @@ def export_groups(
 ) -> Exported:
     """Do what `export` does, for the states of all groups of a cluster. A moving key is written once."""
     exported, states = Exported(), [_opened(store) for store in stores]
-    for ctx, keyspace in states:
-        _survey(ctx, keyspace, newest, exported)
+    for store, (ctx, _) in zip(stores, states, strict=True):
+        _survey(store, ctx, newest, exported)
     exported.time_ms = max([ctx.unix_time.from_log(ctx.now_ms) for ctx, _ in states])
-    writer = RdbWriter(file, exported.version)
+    version, keys = exported.version, 0
+    writer = RdbWriter(file, version)
     if not is_valkey(exported.version):
         writer.field(b"redis-ver", exported.server.removeprefix("Redis ").encode() + b".0")
     writer.field(b"respraft-ver", VERSION.encode())
@@ -134,13 +96,15 @@ def export_groups(
             ctx.use(number)
         if count := sum([ctx.data.count for ctx, _ in states]):
             writer.database(number, count, sum([ctx.data.expiring for ctx, _ in states]))
-            for ctx, keyspace in states:
-                for key, stored in _records(ctx, advance):
+            for store, (ctx, keyspace) in zip(stores, states, strict=True):
+                key_at = len(ctx.data.records.prefix) + PLACE_BYTES
+                for row, stored in _records(store, ctx, advance):
+                    key = row[key_at:]
                     holder = holders[slot_of(key)] if holders else None
-                    if holder and keyspace.slots and holder.group != keyspace.slots.group:
-                        continue
-                    _write(writer, ctx, key, stored, exported.version)
-                    exported.keys += 1
+                    if holder is None or keyspace.slots is None or holder.group == keyspace.slots.group:
+                        _write(writer, ctx, key, decode_record(stored), version)
+                        keys += 1
+    exported.keys = keys
     writer.end()
     return exported
 
@@ -161,47 +125,57 @@ def _opened(store: StateStore) -> tuple[Context, Keyspace]:
     return ctx, keyspace
 
 
-def _survey(ctx: Context, keyspace: Keyspace, newest: int, found: Exported) -> None:
+def _survey(store: StateStore, ctx: Context, newest: int, found: Exported) -> None:
     """Note the version that the file needs, which stands at its beginning, and what it cannot hold."""
     for number in range(DATABASES):
         ctx.use(number)
         if (indexes := indexes_of(ctx.data)) is not None:
             found.indexes += len(indexes.by_name)
-        for key, stored in _records(ctx, lambda _keys: None):
+        for _, stored in _records(store, ctx, lambda _keys: None):
             kind = type_of(stored)
             if kind == STRING or (kind == HASH and not stored[0] & PARTS_EXPIRE):
                 continue
-            version, loses = TYPES[kind].exported_as(ctx, key, newest)
-            found.version = max(found.version, version)
-            found.hashes_without_ttls += loses and kind == HASH
-            found.reduced_streams += loses and kind == STREAM
-            found.has_json |= kind == JSON
-            _trim(keyspace)
+            if kind == JSON:
+                found.has_json = True
+            version, loses = TYPES[kind].exported_as(ctx, decode_record(stored), newest)
+            if version > REDIS_7_0 or loses:
+                found.version = max(found.version, version)
+                found.hashes_without_ttls += loses and kind == HASH
+                found.reduced_streams += loses and kind == STREAM
+            _trim(ctx.keyspace)
 
 
-def _records(ctx: Context, advance: Callable[[int], object]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the keys of the selected database that have not expired, with their stored records."""
-    count = 0
-    for count, (placed, stored) in enumerate(ctx.data.records.items(held=False), 1):
+def _records(
+    store: StateStore, ctx: Context, advance: Callable[[int], object]
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the store's rows of the selected database's keys that have not expired."""
+    if not ctx.data.count:
+        return
+    prefix, count = ctx.data.records.prefix, 0
+    for row, stored in store.begin_scan(prefix).result():
+        if not row.startswith(prefix):
+            break
         if ctx.is_live(stored):
-            yield without_place(placed), stored
-        if not count % PROGRESS_KEYS:
-            advance(PROGRESS_KEYS)
-    advance(count % PROGRESS_KEYS)
+            yield row, stored
+        count += 1
+        if count == PROGRESS_KEYS:
+            _trim(ctx.keyspace)
+            advance(count)
+            count = 0
+    advance(count)
 
 
-def _write(writer: RdbWriter, ctx: Context, key: bytes, stored: bytes, version: int) -> None:
-    expire_at = ctx.unix_time.from_log(expiry_of(stored))
-    if type_of(stored) == STRING and not reference_of(stored):
-        writer.entry(key, expire_at, (encode_text(stored[value_start(stored) :]),))
-    else:
-        writer.entry(key, expire_at, _parts(ctx, key, decode_record(stored), version))
+def _write(writer: RdbWriter, ctx: Context, key: bytes, record: Record, version: int) -> None:
+    parts = TYPES[record.type].export(ctx, key, record, version)
+    if len(record.reference):
+        parts = _trimming(parts, ctx.keyspace)
+    writer.entry(key, ctx.unix_time.from_log(record.expire_at), parts)
 
 
-def _parts(ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-    for part in TYPES[record.type].export(ctx, key, record, version):
+def _trimming(parts: Iterable[bytes], keyspace: Keyspace) -> Iterator[bytes]:
+    for part in parts:
         yield part
-        _trim(ctx.keyspace)
+        _trim(keyspace)
 
 
 def _trim(keyspace: Keyspace) -> None:

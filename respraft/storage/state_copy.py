@@ -3,6 +3,7 @@
 import shutil
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from itertools import repeat
 from operator import itemgetter
 from pathlib import Path
@@ -71,6 +72,9 @@ class CopyStateStore(StateStore):
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
         return map(itemgetter(0), self._merged(low, high, reverse=reverse, values=False))
+
+    def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
+        return super().begin_scan(low) if self._keys or self._cleared else self._base.begin_scan(low)
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
         self.write_down(Step(iter([(list(puts), list(puts.values()))]), cleared, len(puts), 0))

@@ -20,7 +20,8 @@ from respraft.cli.parser import STANDARD_STREAM
 from respraft.cli.progress import counted, shown
 from respraft.config import ConfigError
 from respraft.config.schema import StorageConfig
-from respraft.migration.export import Exported, export_groups
+from respraft.migration.export import export_groups
+from respraft.migration.exported import Exported
 from respraft.migration.redis_directory import MANIFEST, RedisDirectory, aofs_in, redis_in
 from respraft.net.client import Server
 from respraft.rdb.versions import REDIS_8_8

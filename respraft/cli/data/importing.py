@@ -29,7 +29,7 @@ from respraft.config.buckets import is_in_bucket
 from respraft.config.secrets import read_password
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
-from respraft.migration.export import Exported
+from respraft.migration.exported import Exported
 from respraft.migration.follow import Feed, Follower
 from respraft.migration.hold import Hold, NoHold
 from respraft.migration.import_files import (

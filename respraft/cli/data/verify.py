@@ -11,7 +11,7 @@ from respraft.cli.output import plural
 from respraft.cli.progress import counted, shown
 from respraft.exit_codes import EXIT_INCOMPLETE, EXIT_OK
 from respraft.migration.comparison import Comparison
-from respraft.migration.export import Exported
+from respraft.migration.exported import Exported
 from respraft.migration.import_files import Checked, has_commands
 from respraft.migration.omissions import Omissions
 from respraft.migration.psync import Replica

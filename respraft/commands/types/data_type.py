@@ -1,6 +1,6 @@
 """What describes a data type. CONTRIBUTING.md says how to add one."""
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable
 from functools import partial
 from typing import Any, ClassVar
 
@@ -59,10 +59,13 @@ class DataType:
         """Create a key, which does not exist, with a decoded value. `form` is the payload's first byte."""
         raise NotImplementedError
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        """Yield the value for an RDB file, in parts that need little memory."""
-        yield self.dump(ctx, key, version)
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
+        """Return the value for an RDB file, in parts that need little memory.
 
-    def exported_as(self, ctx: Context, key: bytes, newest: int) -> tuple[int, bool]:
+        `record` comes from a scan. To open the key would read it from the store again.
+        """
+        return [self.dump(ctx, key, version)]
+
+    def exported_as(self, ctx: Context, record: Record, newest: int) -> tuple[int, bool]:
         """Return the RDB version that the value needs, up to `newest`, and whether it loses something."""
         return REDIS_7_0, False

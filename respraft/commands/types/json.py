@@ -1,7 +1,8 @@
 """The data type JSON. Redis has it in a module, and clients know it by the name of that module's type."""
 
+from collections.abc import Container
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 from respraft.commands.json.document import Document
 from respraft.commands.types.data_type import DataType
@@ -16,7 +17,9 @@ from respraft.rdb.values import Form
 
 
 class JsonType(DataType):
-    number, name, forms = JSON, "ReJSON-RL", frozenset([Form.MODULE])
+    number: ClassVar[int] = JSON
+    name: ClassVar[str] = "ReJSON-RL"
+    forms: ClassVar[Container[int]] = frozenset([Form.MODULE])
 
     def size(self, ctx: Context, key: bytes, record: Record) -> int:
         return length_of(record)

@@ -1,7 +1,7 @@
 """The data types of Redis 7.4."""
 
-from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from collections.abc import Callable, Container, Iterable, Iterator
+from itertools import chain, starmap
 from typing import ClassVar, Final, TypeVar
 
 from respraft.commands.types.data_type import DataType
@@ -16,6 +16,7 @@ from respraft.engine.effects import (
     STREAM_EVENT,
     STRING_EVENT,
 )
+from respraft.keyspace.rows.byte_strings import uint64_at
 from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES, Rows
 from respraft.keyspace.rows.record import HASH, LIST, NEVER, SET, SORTED_SET, STREAM, STRING, Record
 from respraft.keyspace.types.hashes import Hash
@@ -25,7 +26,7 @@ from respraft.keyspace.types.packed_scores import SCORE_BYTES, decode_score, enc
 from respraft.keyspace.types.sets import Set
 from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.keyspace.types.streams import Stream
-from respraft.keyspace.types.strings import length_of
+from respraft.keyspace.types.strings import length_of, read
 from respraft.rdb import streams, values
 from respraft.rdb.primitives import as_integer, encode_length, encode_string
 from respraft.rdb.values import KINDS, Form, Kind, Value
@@ -51,15 +52,33 @@ def _in_parts(
     form: int, count: int, elements: Iterable[_Element], encode: Callable[[_Element], bytes]
 ) -> Iterator[bytes]:
     yield bytes((form,)) + encode_length(count)
-    yield from map(encode, elements)
+    for element in elements:
+        yield encode(element)
 
 
 def _is_large(found: Hash | List | Set | SortedSet) -> bool:
-    return len(found) > WHOLE_MAX or found.size > WHOLE_BYTES_MAX
+    return found.collection != 0 and (len(found) > WHOLE_MAX or found.size > WHOLE_BYTES_MAX)
+
+
+def _number(record: Record) -> int:
+    """Return the number of a collection's rows, or 0."""
+    return uint64_at(record.reference, 1) if len(record.reference) else 0
+
+
+def _encode_pair(pair: tuple[bytes, bytes]) -> bytes:
+    return encode_string(pair[0]) + encode_string(pair[1])
+
+
+def _encode_scored(entry: bytes) -> bytes:
+    return encode_string(entry[SCORE_BYTES:]) + values.encode_score(decode_score(entry))
 
 
 class StringType(DataType):
-    number, name, forms, letter, event = STRING, "string", _forms(Kind.STRING), "$", STRING_EVENT
+    number: ClassVar[int] = STRING
+    name: ClassVar[str] = "string"
+    forms: ClassVar[Container[int]] = _forms(Kind.STRING)
+    letter: ClassVar[str] = "$"
+    event: ClassVar[int] = STRING_EVENT
 
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         if as_integer(record.value) is not None and not record.reference:
@@ -75,10 +94,12 @@ class StringType(DataType):
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
         ctx.set_string(key, value.elements[0])
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
         if (length := length_of(record)) <= WHOLE_BYTES_MAX:
-            yield self.dump(ctx, key, version)
-            return
+            return [values.encode_text(read(ctx.data, record))]
+        return self._parts(ctx, key, length)
+
+    def _parts(self, ctx: Context, key: bytes, length: int) -> Iterator[bytes]:
         yield bytes((Form.STRING,)) + encode_length(length)
         written = 0
         for offset, part in chain(ctx.string_parts(key, 0, length), [(length, b"")]):
@@ -89,25 +110,31 @@ class StringType(DataType):
 
 
 class ListType(DataType):
-    number, name, forms, letter, event = LIST, "list", _forms(Kind.LIST), "l", LIST_EVENT
+    number: ClassVar[int] = LIST
+    name: ClassVar[str] = "list"
+    forms: ClassVar[Container[int]] = _forms(Kind.LIST)
+    letter: ClassVar[str] = "l"
+    event: ClassVar[int] = LIST_EVENT
 
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return ctx.open(List, key).encoding if ctx.compat.listpacks else b"quicklist"  # Opening is a charge.
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        found = ctx.open(List, key)
+        return self._whole(ctx, ctx.open(List, key))
+
+    def _whole(self, ctx: Context, found: List) -> bytes:
         ctx.budget.spend(len(found))
         return values.encode_list(found.elements(), ctx.data.settings.list_max_listpack_size)
 
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
         new = ctx.open(List, key)
-        new.fill(list(value.elements))
+        new.fill(value.elements)
         ctx.save(key, new)
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        if record.reference and _is_large(found := ctx.open(List, key)):
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
+        if _is_large(found := List(ctx.data, _number(record), record.value)):
             return _in_parts(Form.LIST, len(found), found.elements(), encode_string)
-        return super().export(ctx, key, record, version)
+        return [self._whole(ctx, found)]
 
 
 class _MembersType(DataType):
@@ -126,57 +153,76 @@ class _MembersType(DataType):
 
 
 class SetType(_MembersType):
-    number, name, forms, letter, event, collection = SET, "set", _forms(Kind.SET), "s", SET_EVENT, Set
+    number: ClassVar[int] = SET
+    name: ClassVar[str] = "set"
+    forms: ClassVar[Container[int]] = _forms(Kind.SET)
+    letter: ClassVar[str] = "s"
+    event: ClassVar[int] = SET_EVENT
+    collection: ClassVar[type[Set]] = Set
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        found = ctx.open(Set, key)
+        return self._whole(ctx, ctx.open(Set, key))
+
+    def _whole(self, ctx: Context, found: Set) -> bytes:
         ctx.budget.spend(len(found))
         return values.encode_set(list(found.members()), integers=found.encoding == b"intset")
 
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
         new = ctx.open(Set, key)
         if ctx.compat.changes_in_bulk:
-            new.fill(list(value.elements), b"listpack" if form == Form.SET_LISTPACK else b"intset")
+            new.fill(value.elements, b"listpack" if form == Form.SET_LISTPACK else b"intset")
         else:
             for member in value.elements:
                 new.add(member)
         ctx.save(key, new)
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        if record.reference and _is_large(found := ctx.open(Set, key)):
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
+        if _is_large(found := Set(ctx.data, _number(record), record.value)):
             return _in_parts(Form.SET, len(found), found.members(), encode_string)
-        return super().export(ctx, key, record, version)
+        return [self._whole(ctx, found)]
 
 
 class HashType(_MembersType):
-    number, name, forms, letter, event, collection = HASH, "hash", _forms(Kind.HASH), "h", HASH_EVENT, Hash
+    number: ClassVar[int] = HASH
+    name: ClassVar[str] = "hash"
+    forms: ClassVar[Container[int]] = _forms(Kind.HASH)
+    letter: ClassVar[str] = "h"
+    event: ClassVar[int] = HASH_EVENT
+    collection: ClassVar[type[Hash]] = Hash
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        found = ctx.open(Hash, key)
+        return self._whole(ctx, ctx.open(Hash, key), version)
+
+    def _whole(self, ctx: Context, found: Hash, version: int) -> bytes:
         ctx.budget.spend(len(found))
         if found.first_expiry != NEVER and version >= REDIS_7_4:
             ctx.budget.spend(len(found))
             return b"".join(self._with_ttls(ctx, found, version))
         packed = found.encoding != b"hashtable" and found.first_expiry == NEVER
-        return values.encode_hash(list(found.items()), packed=packed)
+        return values.encode_fields(found.flat(), packed=packed)
 
     def _with_ttls(self, ctx: Context, found: Hash, version: int) -> Iterator[bytes]:
-        unix_ms = ctx.unix_time.from_log
-        timed = ((field, value, unix_ms(found.expire_at(field))) for field, value in found.items())
+        timed = self._timed(ctx, found, found.items())
         if found.encoding == b"listpackex" and len(found) <= LISTPACK_MAX and not is_valkey(version):
             return iter([values.encode_packed_fields(timed)])
-        return values.hash_parts(timed, len(found), unix_ms(found.first_expiry), version)
+        return values.hash_parts(timed, len(found), ctx.unix_time.from_log(found.first_expiry), version)
+
+    def _timed(
+        self, ctx: Context, found: Hash, items: Iterable[tuple[bytes, bytes]]
+    ) -> Iterator[values.Field]:
+        for field, value in items:
+            yield field, value, ctx.unix_time.from_log(found.expire_at(field))
 
     def has_expired(self, ctx: Context, value: Value) -> bool:
         times = value.expire_times
         return bool(times) and all(times) and ctx.has_passed(ctx.unix_time.to_log(max(times)))
 
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
-        new, pairs = ctx.open(Hash, key), zip(value.elements[::2], value.elements[1::2], strict=True)
+        new, flat = ctx.open(Hash, key), value.elements
         if value.expire_times:
             fields: dict[bytes, bytes] = {}
             expiries: dict[bytes, int] = {}
-            for (field, content), unix_ms in zip(pairs, value.expire_times, strict=True):
+            for field, content, unix_ms in zip(flat[::2], flat[1::2], value.expire_times, strict=True):
                 expire_at = ctx.unix_time.to_log(unix_ms)
                 if not ctx.has_passed(expire_at):
                     expiries[field] = expire_at
@@ -185,35 +231,44 @@ class HashType(_MembersType):
             ctx.budget.spend(RESTORED_TTL_ELEMENTS * len(expiries))
             new.fill_with_ttls(fields, expiries)
         elif ctx.compat.changes_in_bulk:
-            new.fill(list(value.elements))
+            new.fill(flat)
         else:
-            for field, content in pairs:
+            for field, content in zip(flat[::2], flat[1::2], strict=True):
                 new.put(field, content)
         ctx.save(key, new)
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        found = ctx.open(Hash, key)
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
+        found = self._of_record(ctx, record)
         if version >= REDIS_7_4 and found.first_expiry != NEVER:
             return self._with_ttls(ctx, found, version)
-        if record.reference and _is_large(found):
-            return _in_parts(
-                Form.HASH, len(found), found.items(), lambda pair: b"".join(map(encode_string, pair))
-            )
-        return super().export(ctx, key, record, version)
+        if _is_large(found):
+            return _in_parts(Form.HASH, len(found), found.items(), _encode_pair)
+        return [self._whole(ctx, found, version)]
 
-    def exported_as(self, ctx: Context, key: bytes, newest: int) -> tuple[int, bool]:
-        has_ttls = ctx.open(Hash, key).first_expiry != NEVER
+    def _of_record(self, ctx: Context, record: Record) -> Hash:
+        found = Hash(ctx.data, _number(record), record.value)
+        found.hide(ctx.now_ms)
+        return found
+
+    def exported_as(self, ctx: Context, record: Record, newest: int) -> tuple[int, bool]:
+        has_ttls = self._of_record(ctx, record).first_expiry != NEVER
         if not has_ttls or newest < REDIS_7_4:
             return REDIS_7_0, has_ttls
         return VALKEY_9 if is_valkey(newest) else REDIS_7_4, False
 
 
 class SortedSetType(_MembersType):
-    number, name, forms, letter, event = SORTED_SET, "zset", _forms(Kind.SORTED_SET), "z", SORTED_SET_EVENT
-    collection = SortedSet
+    number: ClassVar[int] = SORTED_SET
+    name: ClassVar[str] = "zset"
+    forms: ClassVar[Container[int]] = _forms(Kind.SORTED_SET)
+    letter: ClassVar[str] = "z"
+    event: ClassVar[int] = SORTED_SET_EVENT
+    collection: ClassVar[type[SortedSet]] = SortedSet
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        found = ctx.open(SortedSet, key)
+        return self._whole(ctx, ctx.open(SortedSet, key))
+
+    def _whole(self, ctx: Context, found: SortedSet) -> bytes:
         ctx.budget.spend(len(found))
         entries = [(entry[SCORE_BYTES:], decode_score(entry)) for entry in found.entries()]
         packed = found.encoding == b"listpack"
@@ -221,22 +276,21 @@ class SortedSetType(_MembersType):
 
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
         new = ctx.open(SortedSet, key)
-        new.fill(
-            [encode_score(score) + name for name, score in zip(value.elements, value.scores, strict=True)]
-        )
+        new.fill([encode_score(value.scores[at]) + name for at, name in enumerate(value.elements)])
         ctx.save(key, new)
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        def encode(entry: bytes) -> bytes:
-            return encode_string(entry[SCORE_BYTES:]) + values.encode_score(decode_score(entry))
-
-        if record.reference and _is_large(found := ctx.open(SortedSet, key)):
-            return _in_parts(Form.SORTED_SET, len(found), found.entries(), encode)
-        return super().export(ctx, key, record, version)
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
+        if _is_large(found := SortedSet(ctx.data, _number(record), record.value)):
+            return _in_parts(Form.SORTED_SET, len(found), found.entries(), _encode_scored)
+        return [self._whole(ctx, found)]
 
 
 class StreamType(DataType):
-    number, name, forms, letter, event = STREAM, "stream", streams.FORMS, "t", STREAM_EVENT
+    number: ClassVar[int] = STREAM
+    name: ClassVar[str] = "stream"
+    forms: ClassVar[Container[int]] = streams.FORMS
+    letter: ClassVar[str] = "t"
+    event: ClassVar[int] = STREAM_EVENT
 
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return b"stream"
@@ -253,14 +307,16 @@ class StreamType(DataType):
     def restore(self, ctx: Context, key: bytes, value: streams.StreamValue, form: int) -> None:
         create_stream(ctx, key, value)
 
-    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
-        found = ctx.open(Stream, key)
-        nodes = (streams.StreamNode(*run) for run in found.runs())
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
+        found = Stream(ctx.data, _number(record), record.value)
+        nodes = starmap(streams.StreamNode, found.runs())
         rest = streams.reduce_stream(describe_stream(ctx, found, []), version)
         return streams.stream_parts(rest, found.nodes, nodes, keeps_active=version > REDIS_7_0)
 
-    def exported_as(self, ctx: Context, key: bytes, newest: int) -> tuple[int, bool]:
-        whole = describe_stream(ctx, ctx.open(Stream, key), [])
+    def exported_as(self, ctx: Context, record: Record, newest: int) -> tuple[int, bool]:
+        if not record.reference:  # Groups and producers have rows.
+            return REDIS_7_0, False
+        whole = describe_stream(ctx, Stream(ctx.data, _number(record), record.value), [])
         kept = streams.form_of_stream(streams.reduce_stream(whole, newest))
         loses = not holds(newest, _STREAM_VERSIONS.get(streams.form_of_stream(whole), 0))
         return _STREAM_VERSIONS.get(kept, REDIS_7_0), loses

@@ -24,4 +24,7 @@ TYPES: Final[dict[int, DataType]] = {
 
 def type_of_payload(data: bytes) -> DataType:
     """Return the type that decodes a value. If none has its form, that of strings says what is wrong."""
-    return next((each for each in TYPES.values() if data and data[0] in each.forms), TYPES[STRING])
+    for each in TYPES.values():
+        if len(data) and data[0] in each.forms:
+            return each
+    return TYPES[STRING]
