@@ -21,6 +21,7 @@ follow.py        follows that stream, and measures the lag
 summaries.py     reduces a key to what is compared
 comparison.py    compares a source and its copy
 replay.py        imports files into a state of this process, for that and for a first start
+local_state.py   is that state
 redis_files.py   decides what a start does with the files of Redis in its data directory
 first_start.py   founds a cluster with their data
 """

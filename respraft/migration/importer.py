@@ -96,8 +96,7 @@ class Importer:
         Raises:
             BadValue: The file is damaged. What comes before the damage may be imported.
         """
-        target = self.target
-        now_ms = 0 if self.keeps_expired else time.time_ns() // 1_000_000
+        target, now_ms = self.target, self._expired_ms()
         for item in self._wanted(file.items(advance)):
             match item:
                 case Entry() if 0 < item.expire_at <= now_ms:
@@ -131,7 +130,12 @@ class Importer:
             database = self.database if self.database < DATABASES else 0
             self._send(database, divided(args), COMMANDS, ordered=True, held=name not in _WITHOUT_KEYS)
 
+    def _expired_ms(self) -> int:
+        """Return the last expire time with which a key is left out."""
+        return 0 if self.keeps_expired else time.time_ns() // 1_000_000
+
     def _wanted(self, items: Iterable[Item]) -> Iterable[Item]:
+        """Return the items of an RDB file for which commands are to be sent."""
         return items
 
     def _create(self, entry: Entry, counts_as: str) -> None:
