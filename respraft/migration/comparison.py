@@ -19,7 +19,7 @@ from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.importer import NO_DATABASE, restored
 from respraft.migration.omissions import Omissions
 from respraft.migration.source import Shard
-from respraft.migration.summaries import HASH, STRING, Summary, digest, summary_of
+from respraft.migration.summaries import HASH, Summary, summary_of, summary_of_text
 from respraft.net.client import Connection, ServerError, packed
 from respraft.rdb.file_reader import Entry, Item, Library, Unknown
 from respraft.rdb.primitives import BadValue
@@ -44,7 +44,6 @@ RELATIVE_TTL_SLACK_MS: Final = 1000
 _LIBRARIES: Final = -1
 """Takes the place of a database for function libraries."""
 
-_encode: Final = msgpack.Encoder().encode
 _decode: Final = msgpack.Decoder(Summary).decode
 
 
@@ -140,24 +139,29 @@ class Comparison:
         is_near = abs(one.expire_at - other.expire_at) <= RELATIVE_TTL_SLACK_MS
         return is_near and one._replace(expire_at=other.expire_at) == other
 
-    def _rows(self, items: Iterable[Item], *, is_source: bool) -> Iterator[tuple[int, bytes, bytes]]:
+    def _rows(self, items: Iterable[Item], *, is_source: bool) -> Iterator[tuple[int, bytearray, bytearray]]:
+        """Yield rows for the table. For each `bytes`, sqlite3 would first look for an adapter."""
         for item in items:
-            match item:
-                case Entry() if (summary := summary_of(item, self._now_ms)) is not None:
-                    if item.metadata is not None:
-                        self.omissions.add(item.metadata.name, item.database, item.key)
-                    if item.database >= DATABASES:
-                        self.omissions.add(f"key {NO_DATABASE}", item.database, item.key)
-                    elif isinstance(item.value, Unknown):
-                        self.omissions.add(item.value.name, item.database, item.key)
-                    else:
-                        self.keys += is_source
-                        yield item.database, item.key, _encode(summary)
-                case Library(code):  # Its first line has its name.
-                    summary = Summary(STRING, 0, len(code), digest(code))
-                    yield _LIBRARIES, code.partition(b"\n")[0], _encode(summary)
-                case Unknown(name):
-                    self.omissions.add(name)
+            if isinstance(item, Entry):
+                if (summary := summary_of(item, self._now_ms)) is None:
+                    continue
+                if item.metadata is not None:
+                    self.omissions.add(item.metadata.name, item.database, item.key)
+                if item.database >= DATABASES:
+                    self.omissions.add(f"key {NO_DATABASE}", item.database, item.key)
+                elif isinstance(item.value, Unknown):
+                    self.omissions.add(item.value.name, item.database, item.key)
+                else:
+                    self.keys += is_source
+                    yield item.database, bytearray(item.key), bytearray(summary)
+            elif isinstance(item, Library):  # Its first line has its name.
+                yield (
+                    _LIBRARIES,
+                    bytearray(item.code.partition(b"\n")[0]),
+                    bytearray(summary_of_text(item.code)),
+                )
+            elif isinstance(item, Unknown):
+                self.omissions.add(item.name)
 
     def _count(self) -> int:
         return int(self._table.execute("SELECT count(*) FROM differences").fetchone()[0])
@@ -223,7 +227,7 @@ def _read(
             summary = entry and summary_of(entry, now_ms)
         except BadValue:
             continue
-        found[each.number] = _encode(summary) if summary else None
+        found[each.number] = summary or None
     return found
 
 

@@ -1,20 +1,25 @@
-"""Reduces a key to a few bytes that do not depend on its encoding, so that two copies can be compared."""
+"""Reduces a key to a few bytes that do not depend on its encoding, so that two copies can be compared.
+
+A digest is Python's hash of bytes: 61 bits of SipHash. Its key differs between processes, so summaries
+compare only within one.
+"""
 
 import struct
 from collections.abc import Iterable
 from contextlib import suppress
-from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from msgspec import msgpack
 
 from respraft.json.text import normalized
-from respraft.rdb.file_reader import Entry, Json, Parts, StreamParts, Text, Unknown, Whole
+from respraft.rdb.file_reader import Entry, Json, Parts, StreamParts, Text, Whole
+from respraft.rdb.primitives import spend_nothing
 from respraft.rdb.streams import GroupValue, StreamNode, StreamValue
-from respraft.rdb.values import Kind, Value, decode_value, version_for
+from respraft.rdb.values import Kind, Value, decode_value
 from respraft.resp.errors import ReplyError
 
-DIGEST_BYTES: Final = 16
+_DIGEST_MASK: Final = (1 << 61) - 1
+"""Compiled code adds two such numbers without making an object."""
 
 STRING: Final = "string"
 HASH: Final = "hash"
@@ -22,8 +27,8 @@ STREAM: Final = "stream"
 
 _TYPES: Final = {Kind.LIST: "list", Kind.SET: "set", Kind.SORTED_SET: "zset", Kind.HASH: HASH}
 
-_HYPERLOGLOG: Final = (b"HYLL\0\0\0\0", b"HYLL\1\0\0\0")
-"""How a dense and a sparse one begin."""
+_HYPERLOGLOG: Final = (b"\0\0\0\0", b"\1\0\0\0")
+"""What follows HYLL in a dense and in a sparse one."""
 _CACHED_COUNT: Final = slice(8, 16)
 """The part of a HyperLogLog that a read changes."""
 
@@ -32,91 +37,96 @@ _score: Final = struct.Struct(">d").pack
 
 
 class Summary(NamedTuple):
+    """The functions here return it as MessagePack, and only those that differ are decoded."""
+
     type: str
     expire_at: int
     """Unix ms; 0: none."""
     length: int
     """Bytes of a string, or elements."""
-    value: bytes
+    value: int
     """A digest."""
-    rest: bytes = b""
+    rest: int
     """A digest of the TTLs of a hash's fields, or of a stream's consumer groups."""
 
 
-def summary_of(entry: Entry, now_ms: int) -> Summary | None:
+def summary_of(entry: Entry, now_ms: int) -> bytes | None:
     """Return the summary of a key, without what has expired at a Unix time. None: nothing is left."""
     expire_at, value = entry.expire_at, entry.value
     if 0 < expire_at <= now_ms:
         return None
-    match value:
-        case Text(text):
-            length = len(text)
-            if text.startswith(_HYPERLOGLOG):
-                text = text[: _CACHED_COUNT.start] + text[_CACHED_COUNT.stop :]
-            return Summary(STRING, expire_at, length, digest(text))
-        case Json(text):
-            with suppress(ReplyError):  # Servers spell numbers and escapes in different ways.
-                text = normalized(text, lambda _elements: None)
-            return Summary("JSON", expire_at, len(text), digest(text))
-        case Whole(data):
-            whole = decode_value(data, lambda _elements: None, None, version_for(data))
-            assert isinstance(whole, Value), "a stream comes decoded"
-            return _collection([whole], expire_at, now_ms)
-        case StreamValue():
-            return _stream(StreamParts(iter(value.nodes), lambda: value), expire_at)
-        case Parts(parts):
-            return _collection(parts, expire_at, now_ms)
-        case StreamParts():
-            return _stream(value, expire_at)
-        case Unknown(name):
-            return Summary(name, expire_at, 0, b"")
+    if isinstance(value, Text):
+        return summary_of_text(value.value, expire_at)
+    if isinstance(value, Whole):
+        whole = decode_value(value.value, spend_nothing)
+        assert isinstance(whole, Value), "a stream comes decoded"
+        return _collection([whole], expire_at, now_ms)
+    if isinstance(value, Parts):
+        return _collection(value.parts, expire_at, now_ms)
+    if isinstance(value, StreamValue):
+        return _stream(_entries(value.nodes), value, expire_at)
+    if isinstance(value, StreamParts):
+        return _stream(_entries(value.nodes), value.rest(), expire_at)
+    if isinstance(value, Json):
+        text = value.text
+        with suppress(ReplyError):  # Servers spell numbers and escapes in different ways.
+            text = normalized(text, spend_nothing)
+        return _summary("JSON", expire_at, len(text), _digest(text))
+    return _summary(value.name, expire_at, 0, 0)
 
 
-def digest(data: bytes) -> bytes:
-    return blake2b(data, digest_size=DIGEST_BYTES).digest()
+def summary_of_text(text: bytes, expire_at: int = 0) -> bytes:
+    length = len(text)
+    if text.startswith(b"HYLL") and text[4:8] in _HYPERLOGLOG:
+        text = text[: _CACHED_COUNT.start] + text[_CACHED_COUNT.stop :]
+    return _summary(STRING, expire_at, length, _digest(text))
 
 
-def _collection(parts: Iterable[Value], expire_at: int, now_ms: int) -> Summary | None:
+def _summary(name: str, expire_at: int, length: int, value: int, rest: int = 0) -> bytes:
+    return _encode((name, expire_at, length, value, rest))
+
+
+def _digest(data: bytes, others: int = 0) -> int:
+    """Return the digest of some bytes. With that of other elements: the digest of all, in any order."""
+    return (others + 1 + (hash(data) & _DIGEST_MASK)) & _DIGEST_MASK  # The hash of b"" is 0.
+
+
+def _collection(parts: Iterable[Value], expire_at: int, now_ms: int) -> bytes | None:
     """The digest is a sum over the elements, because only a list has the same order everywhere."""
     kind, length, total, times = Kind.LIST, 0, 0, 0
     for part in parts:
-        kind, elements = part.kind, part.elements
-        if kind is Kind.LIST:
-            elements = [b"%d %b" % pair for pair in enumerate(elements, length)]
-        elif kind is Kind.SORTED_SET:  # Adding 0.0 removes the sign of -0.
-            elements = [_score(score + 0.0) + name for name, score in zip(elements, part.scores, strict=True)]
-        elif kind is Kind.HASH:
-            timed = zip(elements[::2], elements[1::2], part.expire_times or [0] * len(elements), strict=False)
-            live = [field for field in timed if not 0 < field[2] <= now_ms]
-            elements = [_encode((field, text)) for field, text, _ in live]
-            times += _sum([b"%d %b" % (time_ms, field) for field, _, time_ms in live if time_ms])
-        length += len(elements)
-        total += _sum(elements)
-    return Summary(_TYPES[kind], expire_at, length, _short(total), _short(times)) if length else None
+        kind, elements, has_times = part.kind, part.elements, len(part.expire_times) > 0
+        for at in range(len(elements) // 2 if kind is Kind.HASH else len(elements)):
+            if kind is Kind.HASH:
+                field, time_ms = elements[2 * at], part.expire_times[at] if has_times else 0
+                if 0 < time_ms <= now_ms:
+                    continue
+                if time_ms:
+                    times = _digest(b"%d %b" % (time_ms, field), times)
+                element = b"%d %b%b" % (len(field), field, elements[2 * at + 1])
+            elif kind is Kind.SORTED_SET:  # Adding 0.0 removes the sign of -0.
+                element = _score(part.scores[at] + 0.0) + elements[at]
+            else:
+                element = b"%d %b" % (length, elements[at]) if kind is Kind.LIST else elements[at]
+            length += 1
+            total = _digest(element, total)
+    return _summary(_TYPES[kind], expire_at, length, total, times) if length else None
 
 
-def _sum(elements: Iterable[bytes]) -> int:
-    return sum([int.from_bytes(digest(element), "big") for element in elements])
+def _stream(entries: int, stream: StreamValue, expire_at: int) -> bytes:
+    facts, groups = (entries, stream.last_id, stream.max_deleted_id, stream.added), 0
+    for group in stream.groups:
+        groups = _digest(_group(group), groups)
+    return _summary(STREAM, expire_at, stream.length, _digest(_encode(facts)), groups)
 
 
-def _short(total: int) -> bytes:
-    return (total % (1 << 8 * DIGEST_BYTES)).to_bytes(DIGEST_BYTES, "big") if total else b""
-
-
-def _stream(value: StreamParts, expire_at: int) -> Summary:
-    entries = _entries(value.nodes)
-    stream: StreamValue = value.rest()
-    facts = entries, stream.last_id, stream.max_deleted_id, stream.added
-    groups = _short(_sum(map(_group, stream.groups)))
-    return Summary(STREAM, expire_at, stream.length, digest(_encode(facts)), groups)
-
-
-def _entries(nodes: Iterable[StreamNode]) -> bytes:
-    entries = blake2b(digest_size=DIGEST_BYTES)
+def _entries(nodes: Iterable[StreamNode]) -> int:
+    """Their ids give the order."""
+    entries = 0
     for node in nodes:
         for entry in node.entries:
-            entries.update(_encode(entry))
-    return entries.digest()
+            entries = _digest(_encode(entry), entries)
+    return entries
 
 
 def _group(group: GroupValue) -> bytes:
