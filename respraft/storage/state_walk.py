@@ -214,9 +214,10 @@ def has_given_up(place: RdictIter) -> bool:
 
 
 def _rows(place: RdictIter) -> Iterator[Row]:
-    while place.valid():
-        yield place.key(), place.value()
-        place.next()
+    valid, key, value, step = place.valid, place.key, place.value, place.next
+    while valid():
+        yield key(), value()
+        step()
     _is_at_row(place)
 
 
