@@ -55,12 +55,12 @@ class Node:
         return reply
 
 
-@pytest.fixture(params=[*TYPES.values(), counter_type.CounterType()], ids=lambda kind: kind.name)
+@pytest.fixture(params=[*map(type, TYPES.values()), counter_type.CounterType], ids=lambda kind: kind.name)
 def kind(request, monkeypatch):
-    if request.param not in TYPES.values() and version.kind() == "compiled":
+    if request.param.number not in TYPES and version.kind() == "compiled":
         pytest.skip("only a compiled module can inherit from a compiled class")
-    monkeypatch.setitem(TYPES, request.param.number, request.param)
-    return request.param
+    monkeypatch.setitem(TYPES, request.param.number, kind := request.param())
+    return kind
 
 
 @pytest.mark.parametrize("elements", [1, 200])
