@@ -44,7 +44,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
-	test-lowest endurance costly soak large-data applications differential moving redis-suite systems fuzz generate docs clean
+	test-lowest endurance costly soak large-data applications differential moving redis-suite systems fuzz fuzz-compiled generate docs clean
 
 help:
 	@awk -F ':.*## ' '/^## / { printf "%s%s\n", seen++ ? "\n" : "", substr($$0, 4) } \
@@ -142,6 +142,9 @@ costly: $(COMPILED)/.installed $(INSTALLED_TEST) ## Find commands that take long
 
 fuzz: $(INSTALLED_FUZZ) ## Search for input that breaks a node. MINUTES=60 TARGET=frames; the default target is `requests`
 	$(BIN)/python -m tests.fuzz $(TARGET) -max_total_time=$$(($(MINUTES) * 60)) $(ARGS)
+
+fuzz-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Compare both builds on damaged RDB files and payloads. MINUTES=10; ARGS="--seed 8123"
+	$(RUN_COMPILED) $(BIN)/python -m tests.fuzz.builds --minutes $(MINUTES) $(ARGS)
 
 systems: $(INSTALLED_TEST) ## Run the Helm chart under a real Kubernetes controller, and the units under systemd
 	$(BIN)/python -m tests.systems.kubernetes

@@ -10,6 +10,7 @@ import pytest
 
 from respraft import version
 from respraft.commands.registry import KEYSPACE_COMMANDS
+from tests.fuzz.builds import compare
 from tests.unit.commands.workload import entries, transcript
 
 PROJECT = Path(__file__).parents[3]
@@ -42,3 +43,8 @@ def test_compiled_and_interpreted_commands_have_the_same_replies_charges_and_row
     for ours, theirs in zip([*transcript(2), *transcript(3)], interpreted, strict=True):
         assert ours == theirs
     assert interpreted[-1] == "0 internal errors"
+
+
+@pytest.mark.skipif(version.kind() != "compiled", reason="it compares compiled modules with their sources")
+def test_damaged_files_and_payloads_get_the_same_errors_from_both_builds():
+    assert compare(0, lambda inputs: inputs == 5000) == 5000
