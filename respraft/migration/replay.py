@@ -47,6 +47,7 @@ def build_state(
     with closing(LoadStateStore(path, buffer_bytes=BUFFER_BYTES)) as store:
         state = LocalState(store, time_ms)
         import_files(files, _Loader(state, path.parent, keeps_expired=has_commands(files)), advance)
+        store.settle()
         return sum([database.count for database in state.keyspace.databases]), state.omissions
 
 

@@ -4,12 +4,19 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from respraft.storage.interface import StorageFailed
+from respraft.storage.pacing import pause
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_walk import Walker
 
 FILTER_BYTES: Final = 1 << 23
 """After 10 million rows, the filter answers nine in ten lookups of missing keys. It does not grow."""
+
+FLUSHED_FILES_MAX: Final = 15
+"""A load leaves no more files to compact. From 20 on, RocksDB stops the writes of a small node."""
+
+_POLL_S: Final = 0.05
 
 
 class LoadStateStore(RocksStateStore):
@@ -38,6 +45,15 @@ class LoadStateStore(RocksStateStore):
         self._walker = Walker(self._database)
         self.reclaimer.note(survey.samples, ranges)
         self.blocks.adapt(self._database)
+
+    def settle(self) -> None:
+        """Flush, and wait until compactions have nearly caught up."""
+        self.flush()
+        number = self._database.property_value
+        while int(number("rocksdb.num-files-at-level0") or 0) > FLUSHED_FILES_MAX:
+            if int(number("rocksdb.background-errors") or 0):
+                raise StorageFailed("cannot compact the state database")
+            pause(_POLL_S)
 
     def _write(
         self, keys: Iterable[bytes], values: Iterable[bytes | None], cleared: Sequence[tuple[bytes, bytes]]
