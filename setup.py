@@ -32,7 +32,10 @@ from setuptools.command.build_py import build_py
 MANUAL: Final = runpy.run_path(str(Path(__file__).parent / "respraft/manual.py"))
 
 COMPILERS_MAX: Final = 16
-"""Each takes up to 200 MB."""
+"""Each takes up to 300 MB."""
+
+BUNDLE_BYTES: Final = 3 << 19
+"""So much C is compiled as one file. Each file costs the parsing of a megabyte of headers."""
 
 MODULES: Final = (
     "respraft/checksum.py",
@@ -253,7 +256,24 @@ def extensions() -> list[Any]:
     extensions: list[Any] = mypycify(
         [*options, *layout, *MODULES], opt_level="1", debug_level="0", multi_file=True, target_dir=directory
     )
+    library = extensions[0]  # The others only import it.
+    library.sources = bundled(library.sources, Path(directory))
     return extensions
+
+
+def bundled(sources: list[str], directory: Path) -> list[str]:
+    """Return fewer C files, which include those of the modules."""
+    modules = [Path(source) for source in sources if Path(source).name.startswith("__native_respraft")]
+    bundles: dict[Path, str] = {}
+    size = BUNDLE_BYTES
+    for module in modules:
+        size += module.stat().st_size
+        if size > BUNDLE_BYTES:
+            bundle, size = directory / f"bundle_{len(bundles)}.c", module.stat().st_size
+        bundles[bundle] = bundles.get(bundle, "") + f'#include "{module.name}"\n'
+    for bundle, text in bundles.items():
+        bundle.write_text(text)
+    return [*map(str, bundles), *[source for source in sources if Path(source) not in modules]]
 
 
 class BuildOnAllCores(build_ext):
