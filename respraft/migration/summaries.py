@@ -1,8 +1,4 @@
-"""Reduces a key to a few bytes that do not depend on its encoding, so that two copies can be compared.
-
-A digest is Python's hash of bytes: 61 bits of SipHash. Its key differs between processes, so summaries
-compare only within one.
-"""
+"""Reduces a key to a few bytes that do not depend on its encoding, so that two copies can be compared."""
 
 import struct
 from collections.abc import Iterable
@@ -10,6 +6,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from msgspec import msgpack
+from xxhash import xxh3_128_digest, xxh3_128_intdigest
 
 from respraft.json.text import normalized
 from respraft.rdb.file_reader import Entry, Json, Parts, StreamParts, Text, Whole
@@ -18,8 +15,7 @@ from respraft.rdb.streams import GroupValue, StreamNode, StreamValue
 from respraft.rdb.values import Kind, Value, decode_value
 from respraft.resp.errors import ReplyError
 
-_DIGEST_MASK: Final = (1 << 61) - 1
-"""Compiled code adds two such numbers without making an object."""
+DIGEST_BYTES: Final = 16
 
 STRING: Final = "string"
 HASH: Final = "hash"
@@ -32,6 +28,8 @@ _HYPERLOGLOG: Final = (b"\0\0\0\0", b"\1\0\0\0")
 _CACHED_COUNT: Final = slice(8, 16)
 """The part of a HyperLogLog that a read changes."""
 
+_digest: Final = xxh3_128_digest
+_summand: Final = xxh3_128_intdigest
 _encode: Final = msgpack.Encoder().encode
 _score: Final = struct.Struct(">d").pack
 
@@ -44,9 +42,9 @@ class Summary(NamedTuple):
     """Unix ms; 0: none."""
     length: int
     """Bytes of a string, or elements."""
-    value: int
+    value: bytes
     """A digest."""
-    rest: int
+    rest: bytes
     """A digest of the TTLs of a hash's fields, or of a stream's consumer groups."""
 
 
@@ -72,7 +70,7 @@ def summary_of(entry: Entry, now_ms: int) -> bytes | None:
         with suppress(ReplyError):  # Servers spell numbers and escapes in different ways.
             text = normalized(text, spend_nothing)
         return _summary("JSON", expire_at, len(text), _digest(text))
-    return _summary(value.name, expire_at, 0, 0)
+    return _summary(value.name, expire_at, 0, b"")
 
 
 def summary_of_text(text: bytes, expire_at: int = 0) -> bytes:
@@ -82,13 +80,12 @@ def summary_of_text(text: bytes, expire_at: int = 0) -> bytes:
     return _summary(STRING, expire_at, length, _digest(text))
 
 
-def _summary(name: str, expire_at: int, length: int, value: int, rest: int = 0) -> bytes:
-    return _encode((name, expire_at, length, value, rest))
+def _summary(name: str, expire_at: int, length: int, value: bytes, rest: int = 0) -> bytes:
+    return _encode((name, expire_at, length, value, _short(rest)))
 
 
-def _digest(data: bytes, others: int = 0) -> int:
-    """Return the digest of some bytes. With that of other elements: the digest of all, in any order."""
-    return (others + 1 + (hash(data) & _DIGEST_MASK)) & _DIGEST_MASK  # The hash of b"" is 0.
+def _short(total: int) -> bytes:
+    return (total % (1 << 8 * DIGEST_BYTES)).to_bytes(DIGEST_BYTES, "big") if total else b""
 
 
 def _collection(parts: Iterable[Value], expire_at: int, now_ms: int) -> bytes | None:
@@ -102,21 +99,21 @@ def _collection(parts: Iterable[Value], expire_at: int, now_ms: int) -> bytes | 
                 if 0 < time_ms <= now_ms:
                     continue
                 if time_ms:
-                    times = _digest(b"%d %b" % (time_ms, field), times)
+                    times += _summand(b"%d %b" % (time_ms, field))
                 element = b"%d %b%b" % (len(field), field, elements[2 * at + 1])
             elif kind is Kind.SORTED_SET:  # Adding 0.0 removes the sign of -0.
                 element = _score(part.scores[at] + 0.0) + elements[at]
             else:
                 element = b"%d %b" % (length, elements[at]) if kind is Kind.LIST else elements[at]
             length += 1
-            total = _digest(element, total)
-    return _summary(_TYPES[kind], expire_at, length, total, times) if length else None
+            total += _summand(element)
+    return _summary(_TYPES[kind], expire_at, length, _short(total), times) if length else None
 
 
 def _stream(entries: int, stream: StreamValue, expire_at: int) -> bytes:
-    facts, groups = (entries, stream.last_id, stream.max_deleted_id, stream.added), 0
+    facts, groups = (_short(entries), stream.last_id, stream.max_deleted_id, stream.added), 0
     for group in stream.groups:
-        groups = _digest(_group(group), groups)
+        groups += _summand(_group(group))
     return _summary(STREAM, expire_at, stream.length, _digest(_encode(facts)), groups)
 
 
@@ -125,7 +122,7 @@ def _entries(nodes: Iterable[StreamNode]) -> int:
     entries = 0
     for node in nodes:
         for entry in node.entries:
-            entries = _digest(_encode(entry), entries)
+            entries += _summand(_encode(entry))
     return entries
 
 
