@@ -162,7 +162,7 @@ def _two_votes_per_term() -> Sequence[Replacement]:
 
 def _half_is_a_majority() -> Sequence[Replacement]:
     def has_quorum(self: Quorum, ids: Sequence[NodeId]) -> bool:
-        return all(2 * sum([voter in ids for voter in bundle]) >= len(bundle) for bundle in self._bundles)
+        return all(2 * sum([voter in ids for voter in group]) >= len(group) for group in self._groups)
 
     return [(Quorum, "has_quorum", has_quorum)]
 
@@ -507,7 +507,7 @@ def _never_sent_again() -> Sequence[Replacement]:
             self._target = (leader_id, term)
         original(self, leader_id, term, now_ms)
 
-    def nothing(self: Proposer, *_: object) -> None:
+    def nothing(self: Proposer, *_: object, **_options: object) -> None:
         return
 
     original = Proposer.flush
@@ -576,7 +576,7 @@ def _quorum_of_the_old_alone() -> Sequence[Replacement]:
     def prepare(self: Quorum, configuration: Configuration | None) -> None:
         original(self, configuration)
         if configuration is not None and configuration.old_voters:
-            self._bundles[:] = [configuration.old_voters]
+            self._groups[:] = [configuration.old_voters]
 
     original = Quorum.__init__
     return [(Quorum, "__init__", prepare)]
