@@ -69,6 +69,7 @@ _LONG: Final = "@long"
 _HASH: Final = re.compile("[0-9a-f]{64}")
 _SPACES: Final = re.compile(rb"[\s\0]")
 
+_PLAIN_PREFIX: Final = re.compile(rb"[^*?\[\\]+\*")
 _LITERAL_PREFIX: Final = re.compile(rb"(?:[^*?\[\\]|\\.)*\*", re.DOTALL)
 
 _RAFT: Final = "raft"
@@ -115,13 +116,19 @@ class Denial(NamedTuple):
     """The option of SORT that reads keys which the arguments do not name."""
 
 
-class _Pattern(NamedTuple):
+class _Pattern:
     """Keys that a selector allows."""
 
-    text: bytes
-    uses: int
-    """_READS, _WRITES or both."""
-    matches: PatternMatcher
+    def __init__(self, text: bytes, uses: int) -> None:
+        self.text: Final = text
+        self.uses = uses
+        """_READS, _WRITES or both."""
+        self._matcher: Final = PatternMatcher(text)
+        self._prefix: Final = text[:-1] if _PLAIN_PREFIX.fullmatch(text) else None
+
+    def matches(self, key: bytes) -> bool:
+        """Most patterns are a prefix and a star, and need no regular expression."""
+        return self._matcher.matches(key) if self._prefix is None else key.startswith(self._prefix)
 
 
 class Selector:
@@ -176,7 +183,7 @@ class Selector:
         if not self.all_keys:
             for key, wanted in self._key_uses(definition, args):
                 for pattern in self.patterns:
-                    if pattern.uses & wanted == wanted and pattern.matches.matches(key):
+                    if pattern.uses & wanted == wanted and pattern.matches(key):
                         break
                 else:
                     return Denial(KEY, key)
@@ -206,7 +213,7 @@ class Selector:
     def may_read(self, key: bytes) -> bool:
         """Tell whether a key may be read."""
         return self.all_keys or any(
-            pattern.uses & _READS and pattern.matches.matches(key) for pattern in self.patterns
+            pattern.uses & _READS and pattern.matches(key) for pattern in self.patterns
         )
 
     def reads_all_keys(self) -> bool:
@@ -220,7 +227,7 @@ class Selector:
         return self.all_keys or any(
             pattern.uses & uses == uses
             and _LITERAL_PREFIX.fullmatch(pattern.text)
-            and pattern.matches.matches(prefix)
+            and pattern.matches(prefix)
             for pattern in self.patterns
         )
 
@@ -259,11 +266,11 @@ class Selector:
         if not (tilde or self._compat.redis_7_4) or letters.upper() not in uses or _SPACES.search(text):
             raise ValueError(_WRONG_FORM)
         use = uses[letters.upper()]
-        for place, pattern in enumerate(self.patterns):
+        for pattern in self.patterns:
             if pattern.text == text:
-                self.patterns[place] = pattern._replace(uses=pattern.uses | use)
+                pattern.uses |= use
                 return
-        self.patterns.append(_Pattern(text, use, PatternMatcher(text)))
+        self.patterns.append(_Pattern(text, use))
 
     def _add_channel(self, text: bytes) -> None:
         if self.all_channels:

@@ -270,6 +270,8 @@ class Definition:
 
 def keys_of(definition: Definition, args: Args) -> list[bytes]:
     """Return the keys among the arguments of a command. Their number has been checked."""
+    if definition.keys is FIRST and definition.more_keys is None:
+        return args[1:2]
     first, last, step = definition.keys
     keys = args[first : len(args) + last + 1 if last < 0 else last + 1 : step] if step else []
     return keys if definition.more_keys is None else keys + definition.more_keys(args)

@@ -1,14 +1,16 @@
 """What a user may do after made-up rules is the same as in Redis, which tells it with ACL DRYRUN."""
 
 from collections.abc import Iterator
+from itertools import product
 from random import Random
 from typing import Final
 
 import pytest
 
 from respraft import compat
-from respraft.engine.acl.rules import CATEGORIES, User, changed, load_user, stored_form
+from respraft.engine.acl.rules import CATEGORIES, Selector, User, changed, load_user, stored_form
 from respraft.engine.catalog.definition import Definition
+from respraft.engine.parsing.glob import PatternMatcher
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 
@@ -106,3 +108,11 @@ def test_the_last_rule_about_any_spelling_of_a_raft_command_counts(seed: int) ->
 def test_a_user_who_may_only_read_a_key_cannot_remove_what_it_gets(line: str) -> None:
     assert not is_allowed(changed(User(b"x"), [b"+@all", b"%R~a"], known_only=True), line)
     assert is_allowed(changed(User(b"x"), [b"+@all", b"%RW~a"], known_only=True), line)
+
+
+def test_a_pattern_for_keys_allows_what_its_glob_matches():
+    texts = [bytes(text) for length in range(4) for text in product(b"ab*?[]\\", repeat=length)]
+    for text in texts[1:]:
+        selector, glob = Selector(compat.CURRENT), PatternMatcher(text)
+        selector.change(b"%R~" + text)
+        assert [key for key in texts if selector.may_read(key)] == glob.select(texts), text
