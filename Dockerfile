@@ -12,14 +12,15 @@
 
 # In the official image, Python is built with --enable-optimizations. Without that, respraft is 17 % slower.
 FROM python:3.11-slim AS build
-# The C compiler is needed for the compiled modules. Without it, respraft works, but needs more processor time.
+# The C compiler is needed for the compiled modules.
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 RUN python -m venv /opt/respraft
 # .dockerignore lists the files.
 COPY . .
 # redis-py is for the script that copies keys back (docs/kubernetes.md).
-RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
+RUN RESPRAFT_COMPILE=release \
+    /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
 
 FROM python:3.11-slim
 # A fixed user id, so that the owner of a volume is the same for each version of the image.

@@ -181,7 +181,7 @@ $(INSTALLED_DOCS): $(INSTALLED)
 	@touch $@
 
 $(INSTALLED_RELEASE): pyproject.toml constraints.txt | $(BIN)/python
-	@$(PIP) install -c constraints.txt --editable '.[release]'
+	@$(PIP) install -c constraints.txt --editable '.[test,release]'
 	@touch $@ $(INSTALLED)
 
 $(INSTALLED_FUZZ): $(INSTALLED_TEST)

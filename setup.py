@@ -37,6 +37,9 @@ COMPILERS_MAX: Final = 16
 BUNDLE_BYTES: Final = 3 << 19
 """So much C is compiled as one file. Each file costs the parsing of a megabyte of headers."""
 
+RELEASE_FLAGS: Final = ("-O2", "-flto=auto", "-fno-plt")
+"""For RESPRAFT_COMPILE=release. docs/performance.md has their gain, and their cost."""
+
 MODULES: Final = (
     "respraft/checksum.py",
     "respraft/commands/bits.py",
@@ -258,6 +261,8 @@ def extensions() -> list[Any]:
     )
     library = extensions[0]  # The others only import it.
     library.sources = bundled(library.sources, Path(directory))
+    if os.environ.get("RESPRAFT_COMPILE") == "release":
+        library.extra_compile_args = library.extra_link_args = [*library.extra_compile_args, *RELEASE_FLAGS]
     return extensions
 
 

@@ -92,7 +92,7 @@ def build_compiled(source: Path, directory: Path) -> Path:
     linker = without_rpath(os.environ.get("LDSHARED") or sysconfig.get_config_var("LDSHARED"))
     if compiler := os.environ.get("CC"):  # setuptools does this only while LDSHARED is not set.
         linker = linker.replace(sysconfig.get_config_var("CC"), compiler, 1)
-    run_module("build", "--wheel", source, RESPRAFT_COMPILE="1", LDSHARED=linker)
+    run_module("build", "--wheel", source, RESPRAFT_COMPILE="release", LDSHARED=linker)
     run_module("auditwheel", "repair", "--wheel-dir", directory, *source.glob("dist/*.whl"))
     [wheel] = directory.glob("*manylinux*.whl")
     needed = min(map(int, re.findall(r"manylinux_2_(\d+)", wheel.name)))
@@ -109,6 +109,13 @@ def check_wheel(wheel: Path, scratch: Path) -> None:
     run_module("respraft", "docs", "install", PYTHONPATH=home)
     version = run_module("respraft", "--version", PYTHONPATH=home)
     assert ("(compiled)" in version) == ("manylinux" in wheel.name), f"{wheel.name} is {version}"
+
+
+def compare_builds(installed: Path, sources: Path) -> None:
+    """Check that compiled modules give the results of their sources, and those of earlier releases."""
+    tests = [sources / "tests/unit/commands/test_compiled.py", sources / "tests/project/test_replay.py"]
+    path = f"{installed}{os.pathsep}{sources}"
+    run_module("pytest", "-o", "pythonpath=", *tests, PYTHONPATH=path, PYTHONSAFEPATH="1")
 
 
 def replace_release(files: list[Path], dist: Path) -> None:
@@ -143,6 +150,9 @@ def main() -> None:
             wheel = build_compiled(source, made)
             run_module("twine", "check", "--strict", wheel)
             check_wheel(wheel, scratch)
+            print("Comparing the compiled wheel with the sources.")
+            has_tests = (scratch / "commit/tests").exists()
+            compare_builds(scratch / wheel.stem, scratch / "commit" if has_tests else PROJECT)
         files = sorted(made.iterdir())
         replace_release(files, PROJECT / "dist")
     print(*(f"dist/{path.name}" for path in files), "dist/SHA256SUMS", sep="\n")
