@@ -41,6 +41,7 @@ RELEASE_FLAGS: Final = ("-O2", "-flto=auto", "-fno-plt")
 """For RESPRAFT_COMPILE=release. docs/performance.md has their gain, and their cost."""
 
 MODULES: Final = (
+    "respraft/byte_strings.py",
     "respraft/checksum.py",
     "respraft/commands/bits.py",
     "respraft/commands/eval.py",
@@ -96,7 +97,6 @@ MODULES: Final = (
     "respraft/keyspace/removals.py",
     "respraft/keyspace/revision_clock.py",
     "respraft/keyspace/rows/budget.py",
-    "respraft/keyspace/rows/byte_strings.py",
     "respraft/keyspace/rows/cursors.py",
     "respraft/keyspace/rows/ordered_map.py",
     "respraft/keyspace/rows/rank_index.py",

@@ -1,11 +1,11 @@
 """SETBIT and GETBIT. Bloom filters send them in long pipelines, so they are compiled, unlike `bitmaps.py`."""
 
+from respraft.byte_strings import BYTE
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.engine.catalog.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
 from respraft.engine.effects import STRING_EVENT
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.keyspace.rows.byte_strings import BYTE
 from respraft.resp.errors import ReplyError
 
 

@@ -7,7 +7,7 @@ import re
 import struct
 from typing import Final
 
-from respraft.keyspace.rows.byte_strings import uint64_at
+from respraft.byte_strings import uint64_at
 from respraft.keyspace.types.streams import HIGHEST_ID, LOWEST_ID, next_id
 from respraft.resp.errors import ReplyError
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from xxhash import xxh3_128_intdigest
 
+from respraft.byte_strings import total_length, uint64_at
 from respraft.commands.stream_ids import (
     MILLISECONDS_BYTES,
     UINT64_MAX,
@@ -37,7 +38,6 @@ from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.rows.byte_strings import total_length, uint64_at
 from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.types.streams import LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity

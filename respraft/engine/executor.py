@@ -23,6 +23,7 @@ from enum import Enum
 from typing import Final
 from zlib import crc32
 
+from respraft.byte_strings import total_length
 from respraft.compat import Compat
 from respraft.costs import CHECKED_BYTES_PER_STEP
 from respraft.engine.access import Rejection, admit, admits_series, misplaced_transaction
@@ -69,7 +70,6 @@ from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
 from respraft.keyspace.keyspace import Expired, Keyspace
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.keyspace.rows.budget import OverBudget
-from respraft.keyspace.rows.byte_strings import total_length
 from respraft.keyspace.rows.ordered_map import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.stamp import Span

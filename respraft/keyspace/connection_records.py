@@ -12,9 +12,9 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from respraft.byte_strings import uint64_at
 from respraft.keyspace.database import Database
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES
-from respraft.keyspace.rows.byte_strings import uint64_at
 from respraft.keyspace.rows.record import CONNECTIONS, ELEMENTS, prefix_of, refer
 
 META_CONNECTIONS: Final = b"keyspace/connections"

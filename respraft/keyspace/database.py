@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
+from respraft.byte_strings import BYTE, longest_length, total_length
 from respraft.keyspace.imports import Imports
 from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows.budget import SMALL_ROW_BYTES, RowBudget
-from respraft.keyspace.rows.byte_strings import BYTE, longest_length, total_length
 from respraft.keyspace.rows.ordered_map import Journal, Rows, Tally
 from respraft.keyspace.rows.record import (
     ELEMENTS,

@@ -10,8 +10,8 @@ many rows are deleted. The rows of the last full generation are always kept.
 import struct
 from typing import Final
 
+from respraft.byte_strings import uint64_at
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import uint64_at
 from respraft.keyspace.rows.record import ELEMENTS, STRING, VALUE_AT, plain_header, refer
 
 ROW_OVERHEAD_BYTES: Final = 100

@@ -7,6 +7,7 @@ import random
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from respraft.byte_strings import total_length
 from respraft.commands.registry import lookup
 from respraft.commands.types.table import TYPES, type_of_payload
 from respraft.compat import CURRENT
@@ -15,7 +16,6 @@ from respraft.engine.context import Context
 from respraft.engine.executor import Executor
 from respraft.json.text import normalized
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.rows.byte_strings import total_length
 from respraft.keyspace.rows.record import DATABASES, JSON, STREAM
 from respraft.migration.commands import TEXT_BYTES_MAX, Command
 from respraft.migration.omissions import Omissions

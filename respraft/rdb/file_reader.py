@@ -12,11 +12,11 @@ from itertools import chain, repeat
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
+from respraft.byte_strings import BYTE, total_length
 from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import SHARD_FIELD, Code
 from respraft.rdb.foreign import decode_json, skip_array, skip_key_metadata, skip_module_data
 from respraft.rdb.primitives import (
-    BYTE,
     VALUE_BYTES_MAX,
     BadFile,
     BadValue,
@@ -471,7 +471,7 @@ class _StreamReader:
             first.append(node)
             for _, fields in node.entries:
                 elements += len(fields)
-                size += sum(len(field) for field in fields)
+                size += total_length(fields)
             if elements > WHOLE_STREAM_ELEMENTS_MAX or size > WHOLE_BYTES_MAX:
                 return StreamParts(chain(first, nodes), self.rest)
         self._rest = stream = decode_rest(self._reader, self._form, self._entries, first)

@@ -8,9 +8,10 @@ entry     [0xfc, expire time (8 bytes)] | form of the value | key | value
 from collections.abc import Iterable
 from typing import BinaryIO, Final
 
+from respraft.byte_strings import BYTE
 from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import Code
-from respraft.rdb.primitives import BYTE, encode_length, encode_string
+from respraft.rdb.primitives import encode_length, encode_string
 from respraft.rdb.versions import REDIS_7_0, is_valkey
 
 _BUFFER_BYTES: Final = 256 << 10

@@ -9,7 +9,8 @@ little-endian.
 from collections.abc import Iterable
 from typing import Final
 
-from respraft.rdb.primitives import BYTE, BadValue, Reader, Spend, as_integer, from_bytes, signed_of
+from respraft.byte_strings import BYTE
+from respraft.rdb.primitives import BadValue, Reader, Spend, as_integer, from_bytes, signed_of
 
 OVERHEAD_BYTES: Final = 7
 """What a listpack has besides its elements."""

@@ -9,6 +9,8 @@ from typing import Final, TypeAlias
 
 import lzf
 
+from respraft.byte_strings import BYTE
+
 COMPRESSED_BYTES_MIN: Final = 21
 """Redis compresses strings from this length on, if that makes them shorter."""
 
@@ -31,10 +33,7 @@ decompressed to a huge value costs little."""
 _SHORT_BYTES: Final = 1 << 6
 """A lower length takes one byte."""
 
-BYTE: Final = [bytes((number,)) for number in range(256)]
-"""Each number below 256 as one byte."""
-
-NINE: Final = 0x39
+_NINE: Final = 0x39
 """No integer begins with a higher byte."""
 
 # Compiled code would look these up by name at each call.
@@ -214,7 +213,7 @@ def encode_string(value: bytes) -> bytes:
 
 def as_integer(value: bytes) -> int | None:
     """Return the integer of 64 bits that a string spells in the usual way, or None."""
-    if not 0 < len(value) <= 20 or value[0] > NINE:
+    if not 0 < len(value) <= 20 or value[0] > _NINE:
         return None
     if len(value) < 19 and (value[0] != ord("0") or len(value) == 1) and value.isdigit():
         return int(value)

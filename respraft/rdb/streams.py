@@ -20,8 +20,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
+from respraft.byte_strings import BYTE
 from respraft.rdb.listpack import decode_listpack, encode_listpack
-from respraft.rdb.primitives import BYTE, BadValue, Reader, as_integer, encode_length, encode_string
+from respraft.rdb.primitives import BadValue, Reader, as_integer, encode_length, encode_string
 from respraft.rdb.versions import REDIS_8_6, REDIS_8_8, holds
 
 Entry: TypeAlias = tuple[bytes, list[bytes]]

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, TypeAlias
 
+from respraft.byte_strings import BYTE
 from respraft.rdb.file_format import Code
 from respraft.rdb.foreign import module_type, skip_key_metadata
 from respraft.rdb.listpack import (
@@ -21,7 +22,6 @@ from respraft.rdb.listpack import (
     join_elements,
 )
 from respraft.rdb.primitives import (
-    BYTE,
     BadValue,
     ForeignValue,
     Reader,

@@ -18,6 +18,7 @@ TESTS: Final = sorted(
 LAYERS: Final = (
     "version",
     "native",
+    "byte_strings",
     "manual",
     "compat",
     "costs",

@@ -4,6 +4,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import chain, starmap
 from typing import ClassVar, Final, TypeVar
 
+from respraft.byte_strings import uint64_at
 from respraft.commands.types.data_type import DataType
 from respraft.commands.types.stream_dump import create_stream, describe_stream, read_stream
 from respraft.costs import RESTORED_TTL_ELEMENTS
@@ -16,7 +17,6 @@ from respraft.engine.effects import (
     STREAM_EVENT,
     STRING_EVENT,
 )
-from respraft.keyspace.rows.byte_strings import uint64_at
 from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES, Rows
 from respraft.keyspace.rows.record import HASH, LIST, NEVER, SET, SORTED_SET, STREAM, STRING, Record
 from respraft.keyspace.types.hashes import Hash

@@ -27,9 +27,9 @@ from itertools import repeat
 from typing import Final, Protocol, TypeAlias
 from zlib import crc32
 
+from respraft.byte_strings import total_length
 from respraft.costs import SEEK_STEPS, WRITE_STEPS
 from respraft.keyspace.rows.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
-from respraft.keyspace.rows.byte_strings import total_length
 from respraft.keyspace.rows.record import PLACE_BYTES, placed, without_place
 from respraft.keyspace.rows.row_cache import RowCache
 from respraft.keyspace.rows.write_buffer import UNKNOWN, StoreWrite, WriteBuffer

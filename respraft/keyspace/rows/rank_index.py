@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from respraft.keyspace.rows.byte_strings import BYTE, uint32_at
+from respraft.byte_strings import BYTE, uint32_at
 from respraft.keyspace.rows.ordered_map import Rows
 
 if TYPE_CHECKING:

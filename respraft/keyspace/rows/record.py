@@ -30,7 +30,7 @@ from collections.abc import Sequence
 from typing import Final
 from zlib import crc32
 
-from respraft.keyspace.rows.byte_strings import BYTE, uint64_at
+from respraft.byte_strings import BYTE, uint64_at
 
 DATABASES: Final = 16
 """SELECT 0 to 15, as Redis has by default."""

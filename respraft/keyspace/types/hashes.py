@@ -22,8 +22,8 @@ from collections.abc import Iterable
 from functools import partial
 from typing import ClassVar, Final
 
+from respraft.byte_strings import BYTE, longest_length
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import BYTE, longest_length
 from respraft.keyspace.rows.ranks import are_many
 from respraft.keyspace.rows.record import (
     ELEMENTS,

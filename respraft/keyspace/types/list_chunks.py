@@ -6,7 +6,7 @@ because Python objects for all elements cost far more than one push or pop.
 
 from typing import TYPE_CHECKING, Final
 
-from respraft.keyspace.rows.byte_strings import uint32_at
+from respraft.byte_strings import uint32_at
 from respraft.keyspace.types import intset
 
 if TYPE_CHECKING:

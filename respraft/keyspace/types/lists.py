@@ -25,9 +25,9 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from typing import ClassVar, Final, TypeAlias
 
+from respraft.byte_strings import BYTE, total_length, uint64_at
 from respraft.costs import CHANGE_WORK, ELEMENTS_PER_WORK, PAGE_WORK
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import BYTE, total_length, uint64_at
 from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN
 from respraft.keyspace.rows.rank_index import PAGE_PARTS_MAX, Place, RankIndex
 from respraft.keyspace.rows.record import LIST

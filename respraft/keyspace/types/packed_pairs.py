@@ -8,7 +8,7 @@ order in which they were added. The members of a set are names without values.
 
 from typing import TYPE_CHECKING, Final
 
-from respraft.keyspace.rows.byte_strings import BYTE
+from respraft.byte_strings import BYTE
 
 if TYPE_CHECKING:
     from mypy_extensions import i64

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
-from respraft.keyspace.rows.byte_strings import BYTE
+from respraft.byte_strings import BYTE
 from respraft.keyspace.types.packed_pairs import encode_length
 
 SCORE_BYTES: Final = 8

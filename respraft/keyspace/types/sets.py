@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from itertools import takewhile
 from typing import ClassVar, Final
 
+from respraft.byte_strings import BYTE, longest_length, total_length
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import BYTE, longest_length, total_length
 from respraft.keyspace.rows.ranks import are_many
 from respraft.keyspace.rows.record import ELEMENTS, SET, refer
 from respraft.keyspace.settings import Settings

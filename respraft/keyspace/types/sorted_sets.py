@@ -22,8 +22,8 @@ from itertools import islice
 from operator import itemgetter
 from typing import ClassVar, Final
 
+from respraft.byte_strings import longest_length, total_length, uint64_at
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import longest_length, total_length, uint64_at
 from respraft.keyspace.rows.ranks import PART_ROWS_MAX, Ranks, are_many
 from respraft.keyspace.rows.record import SORTED_SET, all_placed, placed
 from respraft.keyspace.types import packed_scores as scores

@@ -17,7 +17,7 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from respraft.keyspace.rows.byte_strings import BYTE, total_length, uint32_at, uint64_at
+from respraft.byte_strings import BYTE, total_length, uint32_at, uint64_at
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.types import intset
 

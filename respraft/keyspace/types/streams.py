@@ -14,9 +14,9 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import ClassVar, Final
 
+from respraft.byte_strings import BYTE
 from respraft.costs import NODE_BYTES_PER_WORK, NODE_WORK
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import BYTE
 from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, Rows
 from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.types import stream_nodes as nodes

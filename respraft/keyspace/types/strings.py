@@ -11,8 +11,8 @@ The record holds the length of the string, and the reference to its row or piece
 from collections.abc import Iterator
 from typing import Final
 
+from respraft.byte_strings import uint64_at
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.byte_strings import uint64_at
 from respraft.keyspace.rows.ordered_map import Rows
 from respraft.keyspace.rows.record import ELEMENTS, INLINE_BYTES_MAX, Record, encode_length, refer
 from respraft.storage.interface import StorageFailed

@@ -3,7 +3,7 @@
 import random
 import re
 
-from respraft.keyspace.rows.byte_strings import uint32_at, uint64_at
+from respraft.byte_strings import uint32_at, uint64_at
 from respraft.keyspace.types import list_chunks
 from respraft.keyspace.types.intset import integer_of, is_int64
 from respraft.keyspace.types.streams import HIGHEST_ID, next_id
