@@ -558,12 +558,12 @@ def _revision_without_the_place() -> Sequence[Replacement]:
 
 
 def _install_rolls_back() -> Sequence[Replacement]:
-    def install_snapshot(state: RaftState, install: InstallSnapshot) -> None:
+    def install_snapshot(state: RaftState, install: InstallSnapshot, **options: bool) -> None:
         log = state.log
         if install.point.index <= log.commit_index and state.role is not Role.LEADER:
             log.commit_index = log.handed_index = log.applied_index = install.point.index - 1
             state.restore(install)
-        original(state, install)
+        original(state, install, **options)
 
     original = follower.install_snapshot
     return [(follower, "install_snapshot", install_snapshot)]

@@ -251,7 +251,7 @@ def _a_flush_waits_for_nothing() -> Sequence[Replacement]:
 
 
 def _random_choices_are_the_nodes_own() -> Sequence[Replacement]:
-    return [(Context, "random", property(lambda self: self._own_draws))]
+    return [(Context, "random", property(lambda self: self.own_draws))]
 
 
 def _deleted_collections_stay() -> Sequence[Replacement]:

@@ -8,6 +8,7 @@ Rare errors take longer than all others together. `make mutations` also runs the
 
 import faulthandler
 import os
+import re
 from typing import Final
 
 import pytest
@@ -48,11 +49,13 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
 def test_the_simulator_finds_the_mutation(mutation: Mutation) -> None:
     if mutation.rare and not RARE_TOO:
         pytest.skip("rare: `make mutations`")
-    if any(mutation.found([mutation.first], ticks=TICKS)):
-        return
-    faulthandler.cancel_dump_traceback_later()  # A search is not hung: `mutation.seeds` bounds it.
-    later = range(mutation.first + 1, mutation.first + mutation.seeds)
-    assert any(mutation.found(later, ticks=TICKS)), f"not found in {mutation.seeds} seeds"
+    found = next(mutation.found([mutation.first], ticks=TICKS), None)
+    if found is None:
+        faulthandler.cancel_dump_traceback_later()  # A search is not hung: `mutation.seeds` bounds it.
+        later = range(mutation.first + 1, mutation.first + mutation.seeds)
+        found = next(mutation.found(later, ticks=TICKS), None)
+    assert found, f"not found in {mutation.seeds} seeds"
+    assert not re.search("(Attribute|Name|Type)Error", found.failure), "the mutation does not fit the code"
 
 
 def test_the_dry_runs_of_two_mutations_do_no_harm_by_themselves() -> None:
