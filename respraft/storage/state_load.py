@@ -42,6 +42,7 @@ class LoadStateStore(RocksStateStore):
         self._write([], [], step.cleared)
         for keys, values in survey.passing(step.rows):
             self._write(keys, values, ())
+        self._check_background()
         self._walker = Walker(self._database)
         self.reclaimer.note(survey.samples, ranges)
         self.blocks.adapt(self._database)
@@ -49,11 +50,17 @@ class LoadStateStore(RocksStateStore):
     def settle(self) -> None:
         """Flush, and wait until compactions have nearly caught up."""
         self.flush()
-        number = self._database.property_value
-        while int(number("rocksdb.num-files-at-level0") or 0) > FLUSHED_FILES_MAX:
-            if int(number("rocksdb.background-errors") or 0):
-                raise StorageFailed("cannot compact the state database")
+        while self._number("num-files-at-level0") > FLUSHED_FILES_MAX:
+            self._check_background()
             pause(_POLL_S)
+
+    def _check_background(self) -> None:
+        """RocksDB would wait for room without an end, and stop the writes meanwhile."""
+        if self._number("background-errors"):
+            raise StorageFailed("cannot flush or compact the state database, so the disk is full or fails")
+
+    def _number(self, name: str) -> int:
+        return int(self._database.property_value(f"rocksdb.{name}") or 0)
 
     def _write(
         self, keys: Iterable[bytes], values: Iterable[bytes | None], cleared: Sequence[tuple[bytes, bytes]]
