@@ -1,19 +1,20 @@
 """A new state store that one thread fills, and that is discarded after a crash."""
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import pause
-from respraft.storage.state import RocksStateStore
+from respraft.storage.state import MEMTABLES, RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_walk import Walker
 
 FILTER_BYTES: Final = 1 << 23
 """After 10 million rows, the filter answers nine in ten lookups of missing keys. It does not grow."""
 
-FLUSHED_FILES_MAX: Final = 15
+FLUSHED_FILES_MAX: Final = 17
 """A load leaves no more files to compact. From 20 on, RocksDB stops the writes of a small node."""
 
 _POLL_S: Final = 0.05
@@ -48,15 +49,17 @@ class LoadStateStore(RocksStateStore):
         self.blocks.adapt(self._database)
 
     def settle(self) -> None:
-        """Flush, and wait until compactions have nearly caught up."""
-        self.flush()
-        while self._number("num-files-at-level0") > FLUSHED_FILES_MAX:
+        """Wait until compactions have nearly caught up, and flush."""
+        while self._number("num-files-at-level0") + MEMTABLES > FLUSHED_FILES_MAX:
             self._check_background()
             pause(_POLL_S)
+        self.flush()
 
     def _check_background(self) -> None:
         """RocksDB would wait for room without an end, and stop the writes meanwhile."""
         if self._number("background-errors"):
+            with suppress(Exception):  # Otherwise the flush of `close` would wait, too.
+                self._database.set_options({"disable_auto_compactions": "true"})
             raise StorageFailed("cannot flush or compact the state database, so the disk is full or fails")
 
     def _number(self, name: str) -> int:
