@@ -53,7 +53,7 @@ def load_if_due(config: Config) -> None:
                 _load(config, source)
             except (StorageFailed, OSError) as error:
                 raise OSError(
-                    f"cannot load {source}: {error}. The disk needs room for a second copy of the data. "
+                    f"cannot load {source}: {error}. The disk needs room for two more copies of the data. "
                     "Nothing was changed"
                 ) from error
             finally:
