@@ -27,10 +27,15 @@ class LoadStateStore(RocksStateStore):
     """
 
     def __init__(self, path: Path, *, buffer_bytes: int) -> None:
-        """Create a database in a new directory, with a memtable and a block cache of this size."""
+        """Create a database in a new directory, with this memory for a memtable, for blocks and for indexes."""
         assert not path.exists(), "the filter would hide its rows"
         self._filter: Final = bytearray(FILTER_BYTES)
-        super().__init__(path, write_buffer_bytes=buffer_bytes, block_cache_bytes=buffer_bytes)
+        super().__init__(
+            path,
+            write_buffer_bytes=buffer_bytes,
+            block_cache_bytes=buffer_bytes,
+            index_bytes_max=buffer_bytes,
+        )
 
     def get(self, key: bytes) -> bytes | None:
         return super().get(key) if self._may_have(key) else None
