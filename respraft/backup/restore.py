@@ -29,6 +29,9 @@ from respraft.storage.state_files import ArrivingState
 MEMORY_BYTES: Final = 32 << 20
 """For the cache and the memtable of a state that is only checked."""
 
+SCAN_CACHE_BYTES: Final = 8 << 20
+"""The block cache of a state whose rows are each read once."""
+
 Check: TypeAlias = Callable[[RocksStateStore], object]
 """Raises BadBackup if a state is not the expected one, and ConfigError if it must found no cluster."""
 
@@ -130,6 +133,14 @@ def open_state(path: Path) -> RocksStateStore:
         store.close()
         raise BadBackup(f"its state cannot be read and converted: {error}") from error
     return store
+
+
+def open_to_scan(path: Path) -> RocksStateStore:
+    """Do what `open_state` does, for reading only. No compaction runs, and the cache does not grow."""
+    open_state(path).close()
+    return RocksStateStore(
+        path, write_buffer_bytes=MEMORY_BYTES, block_cache_bytes=SCAN_CACHE_BYTES, read_only=True
+    )
 
 
 def unpack(backup: Backup, directories: StateDirectories, advance: Callable[[int], object]) -> int:

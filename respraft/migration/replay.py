@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO
 
-from respraft.backup.restore import open_state
+from respraft.backup.restore import open_to_scan
 from respraft.migration.export import export
 from respraft.migration.import_files import Advance, Checked, has_commands, import_files
 from respraft.migration.importer import Importer
@@ -54,6 +54,6 @@ def build_state(
 def replay(files: list[Checked], result: BinaryIO, scratch: Path, advance: Advance) -> Omissions:
     """Write the data of files as one RDB file, and return what is left out. Raises StorageFailed."""
     _, omissions = build_state(files, scratch / "replayed", advance)
-    with closing(open_state(scratch / "replayed")) as store:
+    with closing(open_to_scan(scratch / "replayed")) as store:
         export(store, result)
     return omissions

@@ -11,7 +11,7 @@ from respraft.backup import download
 from respraft.backup.group_set import read_set
 from respraft.backup.places import LocalPlace, Place
 from respraft.backup.points import time_text
-from respraft.backup.restore import open_state, unpack
+from respraft.backup.restore import open_state, open_to_scan, unpack
 from respraft.cli.connect import is_sharded
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.sources import Source, backup_in, planned, replayed, source_of, target_of
@@ -34,7 +34,7 @@ def write_rdb(
     """`states` writes the state of each group to a scratch directory, which is made in `directory`."""
     with ExitStack() as stack:
         scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="respraft-export-", dir=directory))
-        stores = [stack.enter_context(closing(open_state(path))) for path in list(states(Path(scratch)))]
+        stores = [stack.enter_context(closing(open_to_scan(path))) for path in list(states(Path(scratch)))]
         with counted("Exporting keys", None) as advance:
             exported = export_groups(stores, file, advance, newest)
     if exported.libraries_differ:

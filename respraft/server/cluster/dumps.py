@@ -12,7 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from respraft.config import MIB, Config
+from respraft.backup.restore import SCAN_CACHE_BYTES
+from respraft.config import Config
 from respraft.logs import repeatable
 from respraft.migration.dump_file import DumpFile, check_room, write_rdb
 from respraft.peer.snapshot_network import SnapshotFailed
@@ -26,8 +27,6 @@ from respraft.storage.interface import StorageFailed
 from respraft.storage.state_files import StateFiles
 from respraft.worker.job import Failed, Request
 from respraft.worker.processes import Call
-
-BLOCK_CACHE_BYTES: Final = 8 * MIB
 
 FAILURES: Final = (OSError, SnapshotFailed, StorageFailed)
 
@@ -123,7 +122,7 @@ class Dumps:
 
     async def _export(self, path: Path, only_libraries: bool) -> None:
         job = partial(write_rdb, path, self._config.storage.free_bytes_min, only_libraries)
-        request, call = Request(job, path.parent, BLOCK_CACHE_BYTES, None), self._new_call()
+        request, call = Request(job, path.parent, SCAN_CACHE_BYTES, None), self._new_call()
         running = asyncio.get_running_loop().run_in_executor(None, call.run, request)
         self.pins.append(Pin(path.parent, lambda reason: call.kill(f"was ended, because {reason}")))
         try:
