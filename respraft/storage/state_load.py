@@ -27,7 +27,7 @@ class LoadStateStore(RocksStateStore):
     """
 
     def __init__(self, path: Path, *, buffer_bytes: int) -> None:
-        """Create a database in a new directory, with this memory for a memtable, for blocks and for indexes."""
+        """Create a database in a new directory. A memtable, blocks and indexes each get this memory."""
         assert not path.exists(), "the filter would hide its rows"
         self._filter: Final = bytearray(FILTER_BYTES)
         super().__init__(
