@@ -261,6 +261,8 @@ def extensions() -> list[Any]:
     )
     library = extensions[0]  # The others only import it.
     library.sources = bundled(library.sources, Path(directory))
+    # On files this long, looking for that takes a fifth of GCC's time.
+    library.extra_compile_args = [*library.extra_compile_args, "-Wno-misleading-indentation"]
     if os.environ.get("RESPRAFT_COMPILE") == "release":
         library.extra_compile_args = library.extra_link_args = [*library.extra_compile_args, *RELEASE_FLAGS]
     return extensions
