@@ -1,8 +1,8 @@
 """Compares a source and its copy key by key, in both directions.
 
-Each side is an RDB file, so it is consistent in itself. The summaries of their keys wait in a table on disk,
-which SQLite sorts in bounded memory. Two running servers are not copied at the same moment. So `recheck`
-reads the keys that differ again, from both.
+Each side is an RDB file, so it is consistent in itself. The summaries of their keys wait on disk, and are
+added up in buckets. SQLite sorts those whose buckets differ, in bounded memory. Two running servers are not
+copied at the same moment. So `recheck` reads the keys that differ again, from both.
 """
 
 import sqlite3
@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import msgpack
+from xxhash import xxh3_128_intdigest
 
 from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.importer import NO_DATABASE, restored
@@ -26,6 +27,11 @@ from respraft.rdb.primitives import BadValue
 
 CACHE_KIB: Final = 32 << 10
 """SQLite's memory for pages, and for sorting."""
+
+BUCKETS: Final = 1 << 16
+
+BATCH_BYTES: Final = 64 << 10
+"""So many bytes of keys and summaries wait in one row."""
 
 RECHECKED_MAX: Final = 100_000
 """With more differences, the source is spared the load of reading them again."""
@@ -67,6 +73,7 @@ class Comparison:
         self.keys = 0
         """Of the source."""
         self._now_ms = now_ms
+        self._balances = [0] * BUCKETS  # The digests of the source, less those of the copy.
         self._has_relative_ttls = has_relative_ttls
         with _on_disk():
             self._table = sqlite3.connect(scratch / "summaries")
@@ -75,7 +82,7 @@ class Comparison:
             self._table.executescript(
                 f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -{CACHE_KIB};"
                 f"PRAGMA temp_store_directory = '{directory}';"
-                "CREATE TABLE summaries (db, name, source, copy)"
+                "CREATE TABLE batches (is_source, batch); CREATE TABLE summaries (db, name, source, copy)"
             )
 
     def close(self) -> None:
@@ -84,15 +91,16 @@ class Comparison:
 
     def add(self, items: Iterable[Item], *, is_source: bool) -> None:
         """Read one side, or one shard of it. Raises BadValue."""
-        values = "?, ?, ?, NULL" if is_source else "?, ?, NULL, ?"
         with _on_disk():
             self._table.executemany(
-                f"INSERT INTO summaries VALUES ({values})", self._rows(items, is_source=is_source)
+                "INSERT INTO batches VALUES (?, ?)", self._batches(items, is_source=is_source)
             )
 
     def compare(self) -> int:
         """Find the differences, after both sides were added. Return their number."""
         with _on_disk():
+            if any(self._balances):
+                self._table.executemany("INSERT INTO summaries VALUES (?, ?, ?, ?)", self._unbalanced())
             self._table.execute(
                 "CREATE TABLE differences AS "
                 "SELECT db, name, max(source) AS a, max(copy) AS b, 0 AS changing "
@@ -139,8 +147,25 @@ class Comparison:
         is_near = abs(one.expire_at - other.expire_at) <= RELATIVE_TTL_SLACK_MS
         return is_near and one._replace(expire_at=other.expire_at) == other
 
-    def _rows(self, items: Iterable[Item], *, is_source: bool) -> Iterator[tuple[int, bytearray, bytearray]]:
-        """Yield rows for the table. For each `bytes`, sqlite3 would first look for an adapter."""
+    def _batches(self, items: Iterable[Item], *, is_source: bool) -> Iterator[tuple[bool, bytes]]:
+        batch, size, balances = [], 0, self._balances
+        for row in self._rows(items, is_source=is_source):
+            digest = xxh3_128_intdigest(encoded := msgpack.encode(row))
+            balances[hash(row[1]) % BUCKETS] += digest if is_source else -digest
+            batch.append(row)
+            size += len(encoded)
+            if size >= BATCH_BYTES:
+                yield is_source, msgpack.encode(batch)
+                batch, size = [], 0
+        yield is_source, msgpack.encode(batch)
+
+    def _unbalanced(self) -> Iterator[tuple[int, bytes, bytes | None, bytes | None]]:
+        for is_source, batch in self._table.execute("SELECT * FROM batches"):
+            for database, key, summary in msgpack.decode(batch):
+                if self._balances[hash(key) % BUCKETS]:
+                    yield (database, key, summary, None) if is_source else (database, key, None, summary)
+
+    def _rows(self, items: Iterable[Item], *, is_source: bool) -> Iterator[tuple[int, bytes, bytes]]:
         for item in items:
             if isinstance(item, Entry):
                 if (summary := summary_of(item, self._now_ms)) is None:
@@ -153,13 +178,9 @@ class Comparison:
                     self.omissions.add(item.value.name, item.database, item.key)
                 else:
                     self.keys += is_source
-                    yield item.database, bytearray(item.key), bytearray(summary)
+                    yield item.database, item.key, summary
             elif isinstance(item, Library):  # Its first line has its name.
-                yield (
-                    _LIBRARIES,
-                    bytearray(item.code.partition(b"\n")[0]),
-                    bytearray(summary_of_text(item.code)),
-                )
+                yield _LIBRARIES, item.code.partition(b"\n")[0], summary_of_text(item.code)
             elif isinstance(item, Unknown):
                 self.omissions.add(item.name)
 

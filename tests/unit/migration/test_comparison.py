@@ -89,3 +89,11 @@ def test_encodings_and_what_has_expired_are_no_difference(tmp_path: Path, source
 )
 def test_relative_ttls_may_differ_by_a_second(tmp_path: Path, copy: str, expected: list[str]) -> None:
     assert kinds(tmp_path, "SET k v PX 5000", copy, relative=True) == expected
+
+
+@pytest.mark.parametrize("buckets", [1, 7, 1 << 16])
+def test_differences_among_many_equal_keys_do_not_cancel_out(tmp_path, monkeypatch, buckets):
+    monkeypatch.setattr("respraft.migration.comparison.BUCKETS", buckets)
+    same = "MSET " + " ".join(f"key:{number} {number}" for number in range(4000))
+    found = kinds(tmp_path, f"{same} a 1 b 2 c 3", f"{same} a 2 b 1 c 3 | MOVE c 1")
+    assert found == ["key that only the cluster has", "key that only the source has", _VALUE, _VALUE]
