@@ -7,6 +7,7 @@ functions.
 """
 
 import re
+from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -23,8 +24,14 @@ class Sections(NamedTuple):
 NO_SECTIONS: Final = Sections()
 
 
+@cache
+def files_in(folder: Path) -> dict[Path, bytes]:
+    """Read the Lua files once. An upgrade may have replaced them when other sections are needed."""
+    return {path: path.read_bytes() for path in sorted(folder.glob("*.lua"))}
+
+
 def read_source(path: Path, sections: Sections) -> bytes:
     """Return the code of a file with these sections, and without the others."""
     return _SECTION.sub(
-        lambda found: found[0] if getattr(sections, found[1].decode()) else b"", path.read_bytes()
+        lambda found: found[0] if getattr(sections, found[1].decode()) else b"", files_in(path.parent)[path]
     )

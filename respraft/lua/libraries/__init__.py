@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from lupa import lua51
 
-from respraft.lua.sources import NO_SECTIONS, Sections, read_source
+from respraft.lua.sources import NO_SECTIONS, Sections, files_in, read_source
 
 FOLDER: Final = Path(__file__).parent
 CHUNK_NAME: Final = "@respraft/libraries/%s.lua"
@@ -58,5 +58,5 @@ def _compiled_files(sections: Sections) -> dict[bytes, bytes]:
     )
     return {
         path.stem.encode(): compile_file(read_source(path, sections), (CHUNK_NAME % path.stem).encode())
-        for path in sorted(FOLDER.glob("*.lua"))
+        for path in files_in(FOLDER)
     }
