@@ -260,7 +260,7 @@ class State:
                     sections=sections,
                 )
             if is_wanted.get(name, True):
-                load(_compiled_files(sections)[name])(core)
+                load(compiled_files(sections)[name])(core)
         _set_switches(core, self._compat)
         return core
 
@@ -599,7 +599,7 @@ def _refuse_attribute(*_: object) -> NoReturn:
 
 
 @cache
-def _compiled_files(sections: Sections) -> dict[str, bytes]:
+def compiled_files(sections: Sections) -> dict[str, bytes]:
     """Compile the files of the sandbox once.
 
     Their code has no lines, so that errors have the line of the script.

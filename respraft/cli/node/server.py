@@ -31,7 +31,10 @@ from respraft.config.open_files import raise_limit, shares, with_room_for_client
 from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
+from respraft.lua import libraries as lua_libraries
+from respraft.lua import state as lua_state
 from respraft.lua.arithmetic import fingerprint
+from respraft.lua.sources import Sections
 from respraft.migration.first_start import load_if_due
 from respraft.monitoring import node_findings
 from respraft.monitoring.collector import Collector
@@ -187,6 +190,9 @@ def _prepare_workers() -> None:
     published()
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
     machine.read([(0, [b"EVAL_RO", b"return cjson.encode({})", b"0"])], 0, 0)
+    newest = Sections(unpacks_directly=True)  # Otherwise each worker would compile them for 30 ms.
+    lua_state.compiled_files(newest)
+    lua_libraries.compiled_files(newest)
 
 
 def _keyspace(config: Config, workers: Workers, store: StateStore) -> KeyspaceMachine:

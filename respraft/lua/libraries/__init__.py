@@ -44,13 +44,13 @@ def install(
         bulk: The table of `lua/sandbox/bulk.lua`. With it, the result has the function `use_bulk_codecs`.
         sections: As for `read_source`.
     """
-    files = _compiled_files(sections)
+    files = compiled_files(sections)
     load = runtime.execute(b"return loadstring(...)", files[b"libraries"])
     return load(runtime.table_from(files), charge, made, object_keys or runtime.table(), bulk)
 
 
 @cache
-def _compiled_files(sections: Sections) -> dict[bytes, bytes]:
+def compiled_files(sections: Sections) -> dict[bytes, bytes]:
     """Compile each file once. Lua loads the result faster than the source."""
     runtime = lua51.LuaRuntime(encoding=None, register_eval=False, register_builtins=False)
     compile_file = runtime.execute(
