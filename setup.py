@@ -261,7 +261,7 @@ def extensions() -> list[Any]:
     )
     library = extensions[0]  # The others only import it.
     library.sources = bundled(library.sources, Path(directory))
-    # On files this long, looking for that takes a fifth of GCC's time.
+    # GCC is slow to look for that in long files.
     library.extra_compile_args = [*library.extra_compile_args, "-Wno-misleading-indentation"]
     if os.environ.get("RESPRAFT_COMPILE") == "release":
         library.extra_compile_args = library.extra_link_args = [*library.extra_compile_args, *RELEASE_FLAGS]
