@@ -25,6 +25,7 @@ DATA_DIR: Final = Path("respraft-data")
 CLUSTER_ID: Final = "respraft"
 HOST: Final = "127.0.0.1"
 CLIENT_PORT: Final = 6379
+SAVE_POINTS: Final = "3600 1 300 100 60 10000"
 
 PEER_OFFSET: Final = 100
 HTTP_OFFSET: Final = 200
@@ -52,6 +53,7 @@ def of_redis(given: Mapping[str, Any], *, has_file: bool) -> dict[str, Any]:
         "client.standalone": not (given.get("node.group") or given.get("node.sharded")),
         "storage.appendonly": "no",
         "storage.dbfilename": "dump.rdb",
+        "storage.save": SAVE_POINTS,
     }
 
 

@@ -61,7 +61,7 @@ COUNTERPARTS: Final = _by_name(
 
 _REMARKS: Final = _by_name(
     {
-        "every write is on disk before its reply, in node.data_dir": "appendfsync save",
+        "every write is on disk before its reply, in node.data_dir": "appendfsync",
         "keys are never evicted, and node.memory_bytes limits only the caches": "maxmemory-policy "
         "maxmemory-samples",
         "a node runs in the foreground; let systemd or a container run it": "daemonize supervised pidfile",

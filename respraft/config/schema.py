@@ -732,6 +732,14 @@ wrong-state"""
 """In the data directory (`storage/directory.py`)."""
 
 
+def save_points(text: str) -> list[tuple[int, int]]:
+    """Return the seconds and the changes of each point in `storage.save`. Raises ConfigError."""
+    words = text.split()
+    if len(words) % 2 or not all(word.isascii() and word.isdigit() and len(word) < 20 for word in words):
+        raise ConfigError('storage.save takes pairs of seconds and changes, such as "3600 1", or "" for none')
+    return list(zip(map(int, words[::2]), map(int, words[1::2]), strict=True))
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageConfig:
     """[storage]: memory for the data, and the files of Redis. Acknowledged writes are always durable."""
@@ -770,9 +778,19 @@ class StorageConfig:
     """The RDB file in the data directory, which a first start loads, and which SAVE and BGSAVE write. Empty:
     dump.rdb, if that exists."""
 
+    save: str = ""
+    """Save points, as in Redis. With "3600 1 60 100", the node writes its RDB file an hour after the last one
+    if there was a write, or after a minute if there were 100. A single node then also saves when it stops. A
+    redis.conf has the defaults of Redis."""
+
+    renew_files: bool = False
+    """Lets a data directory of 0.6.0 or older save by itself, at its save points and at a stop. The directory
+    remembers that. Newer ones do not need it."""
+
     appendonly: str = ""
     """What a first start loads from the directory of a Redis: the AOF with "yes", the RDB file with "no".
-    Empty: the one that is there. A node writes no AOF: its Raft log serves as one."""
+    Empty: the one that is there. With "yes", each save also renews the AOF, and a single node saves when it
+    stops."""
 
     appenddirname: str = "appendonlydir"
     """The directory of the AOF that a first start loads, in the data directory."""
@@ -786,6 +804,7 @@ class StorageConfig:
 
     def __post_init__(self) -> None:
         check_ranges("storage", self)
+        save_points(self.save)
         if self.appendonly not in ("", "yes", "no"):
             raise ConfigError(f'storage.appendonly is {self.appendonly!r}; it must be "yes", "no" or empty')
         for key, name in (
@@ -854,6 +873,8 @@ class OfRedis:
     """They have `requirepass`."""
     missing_dir: Path | None = None
     """What a `dir` line names, if it does not exist."""
+    saves_on: Mapping[str, bool] = field(default_factory=dict)
+    """Whether SIGTERM and SIGINT save, if `shutdown-on-sigterm` or `shutdown-on-sigint` says so."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -98,8 +98,6 @@ _SPECIAL: Final = """
     proto-max-bulk-len tls-auth-clients tls-port unixsocketperm user
 """
 
-_NO_DUMPS: Final = "every write is on disk before its reply, but only SAVE and BGSAVE write an RDB file"
-
 _RULES: Final = {
     _IDLE: Rule(Kind.IDLE),
     _SETTINGS: Rule(Kind.SETTING),
@@ -127,8 +125,7 @@ _RULES: Final = {
     "locale-collate": _warned("SORT and scripts compare bytes", unless=r"|c|posix|c\.utf-?8"),
     "logfile syslog-enabled": _warned("a node logs to stderr", unless="|no"),
     "maxmemory-clients": _warned("--client-output-buffer-bytes-max limits all clients together", unless="0"),
-    "save": _warned(_NO_DUMPS, unless="|\"\"|''"),
-    "shutdown-on-sigint shutdown-on-sigterm": _warned(_NO_DUMPS, unless=r"(?!.*\bsave).*"),
+    "save shutdown-on-sigint shutdown-on-sigterm": Rule(Kind.SPECIAL),
     "tls-ciphers tls-ciphersuites": _warned("a node has the default ciphers of Python's ssl module"),
     "tls-cluster tls-replication": _warned("--peer-tls turns on TLS between nodes", unless="no"),
     "acl-pubsub-default": _refused(
@@ -167,13 +164,13 @@ _RULES: Final = {
 
 TABLE: Final = {name: rule for names, rule in _RULES.items() for name in names.split()}
 
-REPEATED: Final = ("client-output-buffer-limit", "loadmodule", "rename-command", "user")
+REPEATED: Final = ("client-output-buffer-limit", "loadmodule", "rename-command", "save", "user")
 """Each line of these counts. Of the others, the last one wins."""
 
 SEVERAL_VALUES: Final = (
     *REPEATED,
     *("bind", "cluster-slot-stats-enabled", "latency-tracking-info-percentiles", "oom-score-adj-values"),
-    *("rdma-bind", "replicaof", "save", "sentinel", "shutdown-on-sigint", "shutdown-on-sigterm"),
+    *("rdma-bind", "replicaof", "sentinel", "shutdown-on-sigint", "shutdown-on-sigterm"),
 )
 
 _ALIASES: Final = {

@@ -18,7 +18,7 @@ from respraft.config.conversion import converted
 from respraft.config.file import content_of
 from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.loader import Translated, host_of, parse
-from respraft.config.schema import OfRedis
+from respraft.config.schema import OfRedis, save_points
 from respraft.config.values import PORT_MAX
 from respraft.engine.acl.rules import User, changed, has_spaces, stored_form
 from respraft.engine.acl.users import DEFAULT
@@ -59,6 +59,7 @@ class _Translation:
         self._replicated: dict[str, int] = {}
         self._users: dict[bytes, tuple[bytes, ...]] = {}
         self._missing_dir: Path | None = None
+        self._saves_on: dict[str, bool] = {}
         self._idle: set[str] = set()
         self._ignored: dict[str, set[str]] = {}
         self._warnings: list[str] = []
@@ -76,8 +77,6 @@ class _Translation:
             lines = list(self._refusals)
             lines[REFUSALS_MAX:] = ["and more"] if lines[REFUSALS_MAX:] else []
             raise ConfigError("\n  ".join(["these settings of Redis cannot be used:", *lines]))
-        if self._has_file and "save" not in self._last:
-            self._ignored.setdefault(TABLE["save"].text, set()).add("the default save points")
         ignored = [f"ignoring {', '.join(sorted(names))}: {why}" for why, names in self._ignored.items()]
         rest = OfRedis(
             has_file=self._has_file,
@@ -86,6 +85,7 @@ class _Translation:
             users=self._users if self._has_own_users() else None,
             has_password=bool(self._value("requirepass")),
             missing_dir=self._missing_dir,
+            saves_on=self._saves_on,
         )
         return Translated(self._file, self._flags, [*self._warnings, *ignored], rest)
 
@@ -262,6 +262,27 @@ class _Translation:
             self._ignore(each, f"there are always {DATABASES}")
         else:
             self._idle.add(each.written)
+
+    def _on_save(self, each: Directive) -> None:
+        """As in Redis, lines and flags add up, and an empty one removes those before it."""
+        points = "" if each.value in ('""', "''") else " ".join(each.value.split())
+        before = (self._file | self._flags).get("storage.save")
+        self._set(
+            each,
+            "storage.save",
+            f"{before.value} {points}".strip() if save_points(points) and before else points,
+        )
+
+    def _on_shutdown_on_sigterm(self, each: Directive) -> None:
+        words = set(each.value.lower().split())
+        if words >= {"save", "nosave"}:
+            raise ConfigError("it cannot have both save and nosave")
+        if words & {"save", "nosave"}:
+            self._saves_on[each.name.removeprefix("shutdown-on-").upper()] = "save" in words
+        else:
+            self._idle.add(each.written)
+
+    _on_shutdown_on_sigint = _on_shutdown_on_sigterm
 
     def _on_loadmodule(self, each: Directive) -> None:
         if not each.value.strip():

@@ -324,5 +324,4 @@ def test_each_refused_module_is_named_and_arguments_of_search_only_warn():
 
 
 def test_a_file_without_save_has_the_save_points_of_redis():
-    [warning] = configured("hz 1").warnings
-    assert "only SAVE and BGSAVE" in warning
+    assert configured("hz 1").storage.save == "3600 1 300 100 60 10000"
