@@ -238,6 +238,8 @@ class Compat:
         """There is SHORTAGE CRITICAL (`engine/disk_full.py`)."""
         self.keeps_events: Final = level >= 7
         """There are EVENTS KEEP and DROP (`server/pubsub/event_lease.py`)."""
+        self.disables_commands: Final = level >= 7
+        """There is DISABLE (`server/clients/disabled.py`)."""
         self.names_branches: Final = level >= 7
         """The card of a group can have `Card.branch`."""
         self.unpacks_directly: Final = level >= 7
