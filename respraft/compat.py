@@ -242,6 +242,8 @@ class Compat:
         """There is DISABLE (`server/clients/disabled.py`)."""
         self.names_branches: Final = level >= 7
         """The card of a group can have `Card.branch`."""
+        self.portable_listpacks: Final = level >= 7
+        """RESTORE takes both forms of a disputed back-length, and DUMP avoids them (`rdb/listpack.py`)."""
         self.unpacks_directly: Final = level >= 7
         """`struct.unpack` reads the usual formats with fewer instructions (`lua/libraries/struct.lua`)."""
 
