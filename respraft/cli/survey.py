@@ -297,7 +297,9 @@ def _ask_first(connection: Connection) -> tuple[list[NodeView], _Answer]:
 
 def _ask_on(connection: Connection) -> _Answer:
     begin_s, begin_ms = time.monotonic(), time.time_ns() // 1_000_000
-    reply = connection.demand("INFO", "server", "raft", "reports")
+    reply = connection.ask(["INFO", "server", "raft", "reports"])
+    if not isinstance(reply, bytes):  # `rename-command INFO ""` leaves only this form.
+        reply = connection.demand("INFO", "raft", "reports")
     took_ms = (time.monotonic() - begin_s) * 1000
     text = reply.decode(errors="replace") if isinstance(reply, bytes) else ""
     info = {name: value for name, _, value in [line.partition(":") for line in text.split("\r\n")]}

@@ -3,6 +3,7 @@
 * CONFIG SET changes replicated settings (`keyspace/settings.py`). A client's CONFIG SET is a local command,
   because it may also change settings of the node (`server/commands/config.py`). Both use the checks here.
 * ACL SETUSER, DELUSER and LOAD change the replicated users, on behalf of the local commands of those names.
+* DISABLE stores the commands that a node has turned off (`server/clients/disabled.py`).
 * SHORTAGE BEGIN, CRITICAL and END record that the disk of a node is full (`engine/disk_full.py`).
 * EVENTS KEEP and DROP say whether nodes keep keyspace notifications (`server/pubsub/event_lease.py`).
 * UPKEEP does the work on an index, or the expiry, that needs a worker (`engine/long/upkeep.py`).
@@ -180,6 +181,14 @@ def load_users(ctx: Context, args: Args) -> SimpleString:
         texts.put(name, rules, ctx.revision)
     ctx.notify(USERS_CHANGED, "load", b"")
     note_shared(ctx)
+    return OK
+
+
+@command("DISABLE", arity=-2, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL, level=7)
+def disable(ctx: Context, args: Args) -> SimpleString:
+    """Replace the commands that a node has turned off: DISABLE node [NAME ...]."""
+    ctx.data.settings.disable(parse_int64(args[1]), frozenset(args[2:]))
+    ctx.notify(USERS_CHANGED, "disable", b"")
     return OK
 
 

@@ -94,6 +94,9 @@ def effective(config: Config) -> str:
         parts.append("\n# These have no keys. A cluster that has run with them keeps them:\n")
         parts += [f"# CONFIG SET {name} {value}\n" for name, value in config.redis.replicated.items()]
         parts += ["# The ACL users, which are not shown.\n"] if config.redis.users is not None else []
+    if config.redis.disabled:
+        parts.append("\n# These have no keys, and hold only while a member has them:\n")
+        parts += [f'# --rename-command {name.decode()} ""\n' for name in sorted(config.redis.disabled)]
     return "".join(parts).lstrip()
 
 

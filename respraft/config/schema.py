@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from respraft.compat import at_level
 from respraft.config.buckets import bucket_and_key
 from respraft.config.values import (
     AUTOMATIC,
@@ -871,6 +872,8 @@ class OfRedis:
     """The ACL rules of all users. None: they say nothing about users."""
     has_password: bool = False
     """They have `requirepass`."""
+    disabled: frozenset[bytes] = frozenset()
+    """The commands that `rename-command` turns off, in upper case."""
     missing_dir: Path | None = None
     """What a `dir` line names, if it does not exist."""
     saves_on: Mapping[str, bool] = field(default_factory=dict)
@@ -948,6 +951,12 @@ class Config:
             raise ConfigError(
                 "a node cannot load `user` lines or an aclfile if it is sharded, or waits for RAFT.CLUSTER. "
                 "Remove them, start with --requirepass and --client-acl-file FILE, and send ACL LOAD once"
+            )
+        held = self.cluster.feature_level_max
+        if self.redis.disabled and held and not at_level(held).disables_commands:
+            raise ConfigError(
+                f"cluster.feature_level_max is {held}, and at that level rename-command cannot hold for "
+                "scripts. Remove one of the two"
             )
         proved = self.cluster.secret or self.peer.tls == REQUIRED
         if is_exposed(self.peer.listen) and not (proved or self.peer.trust_network):

@@ -75,7 +75,7 @@ from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.stamp import Span
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.earlier_double import with_earlier_doubles
-from respraft.resp.errors import Held, ReplyError, not_allowed_inside
+from respraft.resp.errors import Held, ReplyError, not_allowed_inside, unknown_command
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, is_error
 from respraft.storage.disk_waits import SliceEnded
 from respraft.storage.interface import StorageFailed
@@ -805,6 +805,8 @@ class Executor(CommandRunner):
 
     def call_wrapped(self, args: Args) -> Reply:
         """Run the command of RAFT.IF or RAFT.ONCE."""
+        if self._keyspace.settings.is_disabled(args[0]):
+            return unknown_command(args[0], args[1:])
         definition = self.resolver.definition(args)
         self._depth += 1
         try:

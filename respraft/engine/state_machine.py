@@ -566,6 +566,10 @@ class KeyspaceMachine(Machine):
         """Return the replicated settings."""
         return self._keyspace.settings.values()
 
+    def disabled_commands(self) -> dict[int, frozenset[bytes]]:
+        """Return the commands that each node has turned off."""
+        return self._keyspace.settings.disabled_by
+
     def flush(self) -> None:
         """Make everything that is committed survive a crash."""
         self.begin_flush()()

@@ -44,6 +44,7 @@ changes a default also needs a new feature level."""
 OF_LISTPACKS: Final = ("set-max-listpack-entries", "set-max-listpack-value")
 """The settings that exist only with `Compat.listpacks`."""
 
+_DISABLED: Final = re.compile(rb"disabled ([0-9]{1,19}) (.+)")
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 
 
@@ -106,6 +107,10 @@ class Settings:
         """`Compat.listpacks` of the present feature level."""
         self.unreadable: list[str] = []
         """The names of the stored settings that could not be loaded. They have their defaults."""
+        self.disabled_by: dict[int, frozenset[bytes]] = {}
+        """The commands that each node has turned off, in upper case (`server/clients/disabled.py`)."""
+        self.disabled: frozenset[bytes] = frozenset()
+        """Those of all nodes."""
         for name, default in DEFAULTS.items():
             self.store(name, default)
         for line in stored.splitlines():
@@ -113,6 +118,8 @@ class Settings:
             name = word.decode("latin-1")
             if name in DEFAULTS and _INTEGER.fullmatch(value):
                 self.store(name, int(value))
+            elif found := _DISABLED.fullmatch(line):
+                self.store_disabled(int(found[1]), frozenset(found[2].split()))
             else:
                 self.unreadable.append(name)
 
@@ -133,10 +140,30 @@ class Settings:
         if name == "list-max-listpack-size":
             self.list_node_bytes_max = node_bytes_max(value)
 
+    def is_disabled(self, command: bytes) -> bool:
+        """Tell whether a node has turned off the command of this name."""
+        return len(self.disabled_by) > 0 and command.upper() in self.disabled
+
+    def disable(self, node: int, names: frozenset[bytes]) -> None:
+        """Replace the commands that a node has turned off."""
+        self._tally.check_writable()
+        self._journal.append(_Disabled(self, node, self.disabled_by.get(node, frozenset())))
+        self.store_disabled(node, names)
+
+    def store_disabled(self, node: int, names: frozenset[bytes]) -> None:
+        """Do what `disable` does. This cannot be undone."""
+        self.disabled_by[node] = names
+        if not names:
+            del self.disabled_by[node]
+        self.disabled = frozenset([name for each in self.disabled_by.values() for name in each])
+
     def encode(self) -> bytes:
         """Return what a state must keep."""
         changed = [f"{name} {value}\n" for name, value in self.values().items() if value != DEFAULTS[name]]
-        return "".join(changed).encode("ascii")
+        lines = ["".join(changed).encode("ascii")]
+        for node in sorted(self.disabled_by):
+            lines.append(b"disabled %d %b\n" % (node, b" ".join(sorted(self.disabled_by[node]))))
+        return b"".join(lines)
 
 
 class _Changed:
@@ -151,6 +178,18 @@ class _Changed:
 
     def undo(self) -> None:
         self._settings.store(self._name, self._before)
+
+
+class _Disabled:
+    """The disabled commands of a node that were replaced."""
+
+    def __init__(self, settings: Settings, node: int, before: frozenset[bytes]) -> None:
+        self._settings = settings
+        self._node = node
+        self._before = before
+
+    def undo(self) -> None:
+        self._settings.store_disabled(self._node, self._before)
 
 
 def _attribute(name: str) -> str:

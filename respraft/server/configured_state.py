@@ -1,7 +1,8 @@
-"""Stores the users, the password and the replicated settings of a redis.conf, before clients can connect.
+"""Stores the users, the password, the replicated settings and the disabled commands of a redis.conf.
 
-The only member of a cluster does that at each start, as Redis does. A member of several must not undo what
-the others have stored: it only gives its users to a cluster that has none. It warns of other differences.
+The only member of a cluster does that at each start, as Redis does, before clients can connect. A member of
+several must not undo what the others have stored: it only gives its users to a cluster that has none. It
+warns of other differences.
 """
 
 import asyncio
@@ -30,7 +31,8 @@ class ConfiguredState:
         self.opened = asyncio.Event()
         """Clients may connect. Unless it is set from the start, `store` must come first."""
         has_logins = server.config.redis.users is not None or _password(server)
-        may_differ = self.is_alone() and has_logins  # The log is not replayed yet.
+        # The log is not replayed yet.
+        may_differ = self.is_alone() and (has_logins or server.disabled.is_pending or self._disabling())
         if not (may_differ or self._changes()):
             self.opened.set()
 
@@ -42,7 +44,8 @@ class ConfiguredState:
         """Wait until the node has caught up, and store what differs."""
         server, logged = self._server, ""
         while True:
-            if not server.replica.has_session:
+            awaits_disabled = self.is_alone() and (server.disabled.is_pending or self._disabling())
+            if not server.replica.has_session or awaits_disabled:
                 await asyncio.sleep(LOOK_S)
                 continue
             try:
@@ -55,6 +58,26 @@ class ConfiguredState:
                 await asyncio.sleep(RETRY_S)
             else:
                 return
+
+    async def run(self) -> None:
+        """Keep the disabled commands in step with the members, until the task is cancelled."""
+        server = self._server
+        while True:
+            if server.replica.has_session:
+                try:
+                    for command in self._disabling():
+                        await server.groups.run(command)
+                except ReplyError as error:
+                    server.limited_log.warn(f"cannot store the disabled commands yet: {error}", "DISABLE")
+                    await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(LOOK_S if self.unready or server.disabled.is_pending else RETRY_S)
+
+    def _disabling(self) -> list[Args]:
+        server, node_id = self._server, self._server.node.node_id
+        members = server.replica.membership.newest
+        if members is None or node_id not in members.ids() or not server.replica.compat.disables_commands:
+            return []
+        return server.disabled.changes(node_id, members.ids())
 
     async def report(self) -> None:
         """Warn of what does not count. Call this when `opened` is set."""

@@ -17,6 +17,7 @@ from respraft.config import OFF, REPLICA, Config, parse_address
 from respraft.config.outside import OutsidePath
 from respraft.config.schema import socket_mode
 from respraft.engine.catalog.table import CommandTable
+from respraft.engine.effects import USERS_CHANGED
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
 from respraft.engine.state_machine import KeyspaceMachine
@@ -48,6 +49,7 @@ from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.cache_guard import CacheGuard
+from respraft.server.clients.disabled import DisabledCommands
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.drivers import Drivers
 from respraft.server.clients.held import HeldClients
@@ -263,8 +265,15 @@ class Server(Upstream):
         self.bus.receive(Topic.WATCH_HISTORY, self.history_fetch)
 
     def _create_client_state(self) -> None:
+        stored = self._keyspace.disabled_commands if self._keyspace else dict
+        self.disabled = DisabledCommands(
+            self.config.redis.disabled, stored, self._allows, self.clients.renew_checks
+        )
+        if self._keyspace is not None:
+            self.effects.listen(self.disabled, USERS_CHANGED)
+        usable = self.disabled.usable
         self.accounts = Accounts(
-            lambda client: self._standalone_table if self.is_standalone(client) else self.table,
+            lambda client: usable(self._standalone_table if self.is_standalone(client) else self.table),
             effects=self.effects,
             users=lambda: None if self._keyspace is None else self._keyspace.users,
             requirepass=self.config.client.requirepass,
@@ -281,7 +290,7 @@ class Server(Upstream):
             wall_ms=self.stats.wall_ms,
             log_max=lambda: self.config.client.acl_log_max,
         )
-        self.login_check = LoginCheck(self.config.client, self.table, self.accounts)
+        self.login_check = LoginCheck(self.config.client, partial(usable, self.table), self.accounts)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.draining = Draining(lambda: self.slots, self._other_leader, self.table.check)
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)

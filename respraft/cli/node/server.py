@@ -245,6 +245,7 @@ async def _run(
         server.bus.receive(Topic.ADDRESSES, announcer)
         waits += [announcer] if auto_join is None else [auto_join, announcer]
         waits.append(UserReset(node, server.groups, server.accounts, configured.opened))
+        _in_background(configured.run(), undo)
         _in_background(_open(server, configured, end), undo)
         for each in waits:
             _in_background(each.run(), undo)

@@ -95,7 +95,7 @@ _SETTINGS: Final = """
 _SPECIAL: Final = """
     aclfile bind client-output-buffer-limit client-query-buffer-limit cluster-enabled databases dir include
     loadmodule maxclients maxmemory maxmemory-policy min-replicas-to-write port protected-mode
-    proto-max-bulk-len tls-auth-clients tls-port unixsocketperm user
+    proto-max-bulk-len rename-command tls-auth-clients tls-port unixsocketperm user
 """
 
 _RULES: Final = {
@@ -135,11 +135,6 @@ _RULES: Final = {
     "import-mode": _refused("keys always expire. Remove it, and use `respraft import`", unless="no"),
     "lua-enable-deprecated-api lua-enable-insecure-api": _refused(
         "the Lua sandbox cannot be opened. Remove it, and test your scripts", unless="no"
-    ),
-    "rename-command": _refused(
-        "the command would stay open under its own name. Remove it, and deny the command with an ACL rule, "
-        "as in `user default on >PASSWORD ~* &* +@all -flushall`. With SYNC, SHUTDOWN or REPLICAOF, also "
-        "deny the RAFT commands that --check then names"
     ),
     "replicaof": _refused(
         "a node cannot follow a Redis. Remove it. `respraft import` copies the data of a Redis, and --join "

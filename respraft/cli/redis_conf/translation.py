@@ -38,6 +38,8 @@ _SIZE: Final = Limits(0, 1 << 64, is_size=True)
 _COUNT: Final = Limits(0, INT32_MAX)
 _EVICTION: Final = re.compile(r"(allkeys|volatile)-(lru|lfu|lrm|random)|volatile-ttl")
 _BUILT_IN: Final = re.compile(r"(lib)?(rejson|redisjson|redisearch|(valkey[-_]?)?(json|search|lua))\.so")
+_OTHER_COMMANDS: Final = (b"CLUSTERSCAN", b"COMMANDLOG", b"HOST:", b"POST", b"STRALGO", b"TRIMSLOTS")
+"""Some Redis or Valkey has these, and no table of a node."""
 
 
 def translated(in_file: Iterable[Directive] | None, flags: Iterable[Directive]) -> Translated:
@@ -58,6 +60,7 @@ class _Translation:
         self._flags: dict[str, Given] = {}
         self._replicated: dict[str, int] = {}
         self._users: dict[bytes, tuple[bytes, ...]] = {}
+        self._disabled: set[bytes] = set()
         self._missing_dir: Path | None = None
         self._saves_on: dict[str, bool] = {}
         self._idle: set[str] = set()
@@ -84,6 +87,7 @@ class _Translation:
             replicated=self._replicated,
             users=self._users if self._has_own_users() else None,
             has_password=bool(self._value("requirepass")),
+            disabled=frozenset(self._disabled),
             missing_dir=self._missing_dir,
             saves_on=self._saves_on,
         )
@@ -192,6 +196,28 @@ class _Translation:
         if not re.fullmatch("0+|0?[67][0-7][0-7]", each.value):
             raise ConfigError("it must be three octal digits from 600 to 777, or 0 for the umask")
         self._set(each, "client.unixsocketperm", each.value)
+
+    def _on_rename_command(self, each: Directive) -> None:
+        from respraft.server.commands.table import COMMANDS  # Slow.
+
+        words = each.values if len(each.values) > 1 else each.value.split()  # A flag may have both in one.
+        if len(words) != 2 or words[1] not in ("", '""', "''"):
+            raise ConfigError(
+                'a command cannot get another name. Turn it off with `rename-command NAME ""`, or leave it '
+                "to some users with an ACL rule"
+            )
+        name = as_bytes(words[0]).upper()
+        if name.startswith(b"RAFT"):
+            raise ConfigError("nodes and tools need the RAFT commands. Deny them with an ACL rule")
+        if COMMANDS.lookup(name) or name in COMMANDS.refused:
+            self._disabled.add(name)
+        elif b"".join(name.partition(b".")[:2]) not in (*COMMANDS.absent, *_OTHER_COMMANDS):
+            raise ConfigError("there is no such command. Correct its name")
+        if name == b"SYNC":
+            self._warnings.append(
+                "SYNC is turned off, but `respraft export` can still copy all data. The ACL rule "
+                "-raft.backup denies that"
+            )
 
     def _on_user(self, each: Directive) -> None:
         if self._value("aclfile"):

@@ -532,6 +532,8 @@ class Scripting(Host):
         ctx.budget.count_script_call()
         if len(name) > NAME_BYTES_PER_UNIT and ctx.compat.charges_script_overhead:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
+        if ctx.keyspace.settings.is_disabled(name):
+            return _unknown()
         definition = self._resolver.find(args) or own_command(name.upper(), ctx.compat)
         if definition is None:
             refusal = _refuse(args, ctx.compat)
@@ -589,6 +591,8 @@ class Scripting(Host):
 
     def is_allowed(self, args: Args) -> bool | None:
         """Tell whether a command may be called. None: there is no such command."""
+        if self._ctx.keyspace.settings.is_disabled(args[0]):
+            return None
         definition = self._resolver.find(args)
         user = self._resolver.user
         if self._ctx.compat.acl_checks_all_script_calls and (
@@ -653,12 +657,16 @@ def _refuse(args: Args, compat: Compat) -> ReplyError:
     as_redis = compat.redis_edge_replies
     facts, name = published_at(compat), _published_name(args if as_redis else args[:1])
     if name not in facts or not compat.has_commands_of(facts[name].get("level", 1)):
-        return ReplyError("ERR", "Unknown Redis command called from script")
+        return _unknown()
     arity = facts[name]["arity"]
     if as_redis and (len(args) < -arity or len(args) != arity > 0):
         return _wrong_number()
     refusal = not_allowed_inside()
     return ReplyError(refusal.code, refusal.text, refuses_whole="noscript" not in facts[name]["flags"])
+
+
+def _unknown() -> ReplyError:
+    return ReplyError("ERR", "Unknown Redis command called from script")
 
 
 def _wrong_number() -> ReplyError:

@@ -16,6 +16,7 @@ _NO_DATA: Final = (
     [b"SCRIPT", b"LOAD"],
     [b"SHORTAGE"],
     [b"EVENTS"],
+    [b"DISABLE"],
     [b"PUBLISH"],
 )
 """The beginnings of what a node logs by itself, as for its redis.conf, and of what no client can miss."""

@@ -5,6 +5,7 @@ it has none, the node serves only clients on its own host, unless `client.trust_
 get an error and are closed.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from respraft.config import KIB, ClientConfig, is_loopback
@@ -44,8 +45,8 @@ class LoginCheck:
     """The rules of one node. While a client has not logged in, `check` replaces the check of the command
     table."""
 
-    def __init__(self, config: ClientConfig, table: CommandTable, accounts: Accounts) -> None:
-        """Take the rules from `config` and `accounts`. `table` has all commands of the server."""
+    def __init__(self, config: ClientConfig, table: Callable[[], CommandTable], accounts: Accounts) -> None:
+        """Take the rules from `config` and `accounts`. `table` returns the commands of the server."""
         self._table = table
         self._accounts = accounts
         self._trusts_network = config.trust_network
@@ -75,7 +76,7 @@ class LoginCheck:
                 "set client.requirepass in the configuration of every node and start it again. Or set "
                 "client.trust_network = true, which lets everybody read, change and delete everything.",
             )
-        definition = self._table.check(args)
+        definition = self._table().check(args)
         if isinstance(definition, ReplyError) or definition.flags & NO_AUTH:
             return definition
         return not_authenticated()

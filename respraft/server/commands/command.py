@@ -54,28 +54,28 @@ _HELP: Final = (
 @command("COMMAND", arity=-1, flags=LOADING | STALE)
 def command_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Describe all commands."""
-    return [_described(server, definition) for definition in server.table.commands]
+    return [_described(server, definition) for definition in _table(server).commands]
 
 
 @command("COMMAND|COUNT", arity=2, flags=LOADING | STALE)
 def count(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Return the number of commands."""
-    return len(server.table.commands)
+    return len(_table(server).commands)
 
 
 @command("COMMAND|INFO", arity=-2, flags=LOADING | STALE)
 def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Describe some commands, or all. The reply has nil for an unknown command."""
     if len(args) == 2:
-        return [_described(server, definition) for definition in server.table.commands]
-    definitions = [server.table.named(name) for name in args[2:]]
+        return [_described(server, definition) for definition in _table(server).commands]
+    definitions = [_table(server).named(name) for name in args[2:]]
     return [None if definition is None else _described(server, definition) for definition in definitions]
 
 
 @command("COMMAND|DOCS", arity=-2, flags=LOADING | STALE)
 def docs(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Return the documentation of some commands, or all. Unknown commands are left out."""
-    table = server.table
+    table = _table(server)
     named = (table.named(name) for name in args[2:])
     definitions = (
         table.commands if len(args) == 2 else [definition for definition in named if definition is not None]
@@ -92,7 +92,7 @@ def list_(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     matches = _filter(args, server.compat)
     return [
         definition.full_name.encode("ascii")
-        for definition in _with_subcommands(server.table)
+        for definition in _with_subcommands(_table(server))
         if matches(definition)
     ]
 
@@ -100,19 +100,26 @@ def list_(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
 @command("COMMAND|GETKEYS", arity=-3, flags=LOADING | STALE, level=3, earlier_arity=-4)
 def getkeys(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Return the keys among the arguments of a command."""
-    return [use.key for use in _uses(server.table, args[2:])]
+    return [use.key for use in _uses(_table(server), args[2:])]
 
 
 @command("COMMAND|GETKEYSANDFLAGS", arity=-3, flags=LOADING | STALE, level=3, earlier_arity=-4)
 def getkeysandflags(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Return the keys among the arguments of a command, and what the command does with each of them."""
-    return [[use.key, SetReply(list(map(SimpleString, use.flags)))] for use in _uses(server.table, args[2:])]
+    return [
+        [use.key, SetReply(list(map(SimpleString, use.flags)))] for use in _uses(_table(server), args[2:])
+    ]
 
 
 @command("COMMAND|HELP", arity=2, flags=LOADING | STALE)
 def help_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Explain the subcommands."""
     return help_reply("COMMAND", _HELP, server.compat)
+
+
+def _table(server: ServerView) -> CommandTable:
+    """Drivers keep the reply, so it must not lack the scripts that a starting node refuses."""
+    return server.table if server.disabled.is_pending else server.disabled.usable(server.table)
 
 
 def _described(server: ServerView, definition: Definition, *, as_docs: bool = False) -> Encoded:

@@ -21,6 +21,7 @@ from respraft.server.belonging.members import Cluster
 from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
+from respraft.server.clients.disabled import DisabledCommands
 from respraft.server.clients.drivers import Driver, Drivers
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
@@ -218,6 +219,7 @@ class ServerView(Protocol):
 
     config: Config
     table: CommandTable
+    disabled: DisabledCommands
     descriptions: dict[tuple[bytes, Compat | None], Encoded]
     """The cache of COMMAND, by name and feature level. COMMAND DOCS has no level."""
     stop: Callable[[], None] | None

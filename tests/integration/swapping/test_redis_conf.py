@@ -8,7 +8,7 @@ import pytest
 import redis
 
 from respraft.cli import health
-from tests.integration.commands import done
+from tests.integration.commands import done, in_process
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_base
 
@@ -42,6 +42,13 @@ class Node:
             "127.0.0.1", self.port, username=user, password=password, protocol=3, retry=None
         ) as client:
             return client.execute_command(*line.split())
+
+    def lacks(self, line):
+        try:
+            self.ask(line, None)
+        except redis.ResponseError as error:
+            return "unknown" in str(error).lower()
+        return False
 
     def logs(self, text):
         eventually(lambda: text in self.log.read_text())
@@ -126,3 +133,38 @@ def test_no_cluster_is_founded_in_a_missing_dir(nodes):
     node.logs("Mount its volume")
     assert not node.file.with_name("gone").exists()
     assert node.start("dir gone", "--dir", node.file.with_name("gone")).ask("PING", None)
+
+
+def test_a_disabled_command_is_off_on_each_route_and_in_a_replay_without_its_line(nodes):
+    names = ("flushall", "CONFIG", "INFO", "TIME")
+    node = nodes[0].start("".join(f'rename-command {name} ""\n' for name in names))
+    assert node.ask("SET a x", None)
+    for line in ("FlushAll", "CONFIG GET port", "INFO", "RAFT.ONCE c 1 FLUSHALL", "RAFT.IF b 0 FLUSHALL"):
+        assert node.lacks(line)
+    assert node.lacks("EVAL_RO redis.call('time') 0")
+    with redis.Redis("127.0.0.1", node.port) as client:
+        client.function_load(
+            "#!lua name=l\nredis.register_function('f', function() redis.call('flushall') end)"
+        )
+        assert node.lacks("FCALL f 0")
+        with pytest.raises(redis.ResponseError, match="Unknown Redis command"):  # It needs a worker.
+            client.eval("for i = 1, 1e8 do end redis.call('flushall')", 0)
+        with pytest.raises(redis.ResponseError, match="unknown command"):
+            client.pipeline().delete("a").flushall().execute()
+        assert b"flushall" not in client.command_list()
+    assert node.lacks("EVAL redis.call('flushall') 0")
+    done("status", node.address)
+    assert node.start("").ask("GET a", None) == b"x"
+    assert node.ask("EVAL redis.call('flushall') 0", None) is None
+
+
+def test_a_command_is_off_on_all_nodes_while_one_member_disables_it(nodes):
+    first, second, _ = nodes
+    assert first.start("").ask("SET a x", None)
+    second.start('rename-command DEL ""', "--join", first.address, "--node-id", "2")
+    for node in (first, second):
+        eventually(lambda node=node: node.lacks("DEL b") and node.lacks("EVAL redis.call('del','a') 0"))
+        assert node.ask("GET a", None) == b"x"
+    eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
+    assert first.ask("RAFT.NODE REMOVE 2", None)
+    eventually(lambda: not first.lacks("DEL a"))

@@ -159,6 +159,8 @@ def test_one_error_has_all_refusals_with_their_lines_and_no_secret():
     lines = {
         "maxmemory-policy volatile-lru": "never evicted",
         "rename-command CONFIG hunter2": "ACL rule",
+        "rename-command FLUSHAL ''": "no such command",
+        "rename-command raft.node ''": "ACL rule",
         "slaveof a 1": "respraft import",
         "databases 32": "there are 16",
         "min-slaves-to-write 1": "--join",
@@ -185,6 +187,13 @@ def test_one_error_has_all_refusals_with_their_lines_and_no_secret():
     for number, (line, remedy) in enumerate(zip(said, lines.values(), strict=True), 1):
         assert line.startswith(f"  redis.conf:{number}: ") and remedy in line
     assert last.startswith("  --masterauth: it takes one value")
+
+
+def test_commands_are_turned_off_in_each_spelling():
+    text = "rename-command keys ''\nrename-command MIGRATE \"\"\nrename-command BF.ADD ''"
+    flags = """--rename-command DEL '' '--rename-command SET ""' --rename-command 'GET ""'"""
+    assert configured(text, flags).redis.disabled == {b"KEYS", b"MIGRATE", b"DEL", b"SET", b"GET"}
+    assert "Remove one of the two" in refusal(text, "--cluster-feature-level-max 6")
 
 
 def test_what_would_open_more_than_redis_is_refused():

@@ -150,7 +150,9 @@ def visitors(
     keyspace = Keyspace()
     assert keyspace.apply([b"ACL", b"SETUSER", b"reader", b"on", b">secret", b"+@read", b"~*"]) == OK
     accounts = make_accounts(requirepass, users=keyspace.machine.users)
-    found = Visitors(accounts, LoginCheck(ClientConfig(listen="0.0.0.0:7001"), COMMANDS, accounts), warn)
+    found = Visitors(
+        accounts, LoginCheck(ClientConfig(listen="0.0.0.0:7001"), lambda: COMMANDS, accounts), warn
+    )
     return lambda host, authorization: found.admits(host, site, authorization)
 
 

@@ -23,6 +23,7 @@ from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
+from respraft.server.clients.disabled import DisabledCommands
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.drivers import Driver, Drivers
 from respraft.server.clients.held import HeldClients
@@ -413,7 +414,8 @@ class FakeServer(Upstream):
         self.accounts = make_accounts(config.client.requirepass, table)
         self.draining = Draining(lambda: None, lambda: 0, COMMANDS.check)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
-        self.login_check = LoginCheck(config.client, table, self.accounts)
+        self.login_check = LoginCheck(config.client, lambda: table, self.accounts)
+        self.disabled = DisabledCommands(frozenset(), dict, lambda _level: True, lambda: None)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
         self.held = HeldClients(timers, self.effects)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
