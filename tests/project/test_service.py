@@ -87,3 +87,18 @@ def test_two_instances_of_the_template_share_one_configuration(tmp_path: Path) -
             lambda: main.main(["shard", "create", f"{LOOPBACK}:{port}", f"{LOOPBACK}:{port + 10}"]) == 0
         )
     assert sorted(each.parent.name for each in tmp_path.glob("*/raft")) == ["group-1", "group-2"]
+
+
+@pytest.mark.requires_tool("systemd-analyze")
+@pytest.mark.parametrize("own", ["", "SystemCallFilter=@system-service\nSystemCallFilter=~@resources\n"])
+def test_the_drop_in_allows_a_node_its_calls_in_a_unit_of_redis(tmp_path: Path, own: str) -> None:
+    unit = tmp_path / "old.service"
+    unit.write_text(f"[Service]\nType=forking\nExecStart=/gone\nExecStop=/gone\nPIDFile=/run/gone\n{own}")
+    drop_in = (REPOSITORY / "conf/redis-drop-in.conf").read_text()
+    (tmp_path / "old.service.d").mkdir()
+    (tmp_path / "old.service.d/new.conf").write_text(re.sub(r"(?m)^(Exec\w+=)/\S+", r"\1/bin/true", drop_in))
+    words = ["env", "SYSTEMD_LOG_LEVEL=debug", "systemd-analyze", "verify", str(unit)]
+    merged = subprocess.run(words, capture_output=True, text=True, check=True).stdout
+    [calls] = re.findall(r"SystemCallFilter: (.*)", merged)
+    assert {"openat", "socket", "fdatasync", "setpriority"} <= set(calls.split())
+    assert "Type: notify" in merged and "TimeoutStopSec: infinity" in merged and "gone" not in merged
