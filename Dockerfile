@@ -7,8 +7,11 @@
 #
 #   docker run -v ./respraft.toml:/etc/respraft/respraft.toml:ro -v respraft-1:/data respraft
 #
-# In place of a Redis, on its volume: docs/redis-conf.md
 # Three of them: docker compose -f conf/compose.yaml up
+#
+# In place of `image: redis` (docs/redis-image.md):
+#
+#   docker build --target redis -t respraft-redis .
 
 # In the official image, Python is built with --enable-optimizations. Without that, respraft is 17 % slower.
 FROM python:3.11-slim AS build
@@ -22,6 +25,31 @@ COPY . .
 RUN RESPRAFT_COMPILE=release \
     /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
 
+FROM python:3.11-slim AS redis
+# The ids are those of the image `redis`. The user comes first, because redis-tools would create it with others.
+RUN groupadd --system --gid 999 redis \
+    && useradd --system --uid 999 --gid redis --home-dir /data redis \
+    && install --directory --owner=redis --group=redis /data
+RUN apt-get update && apt-get install -y --no-install-recommends redis-tools && rm -rf /var/lib/apt/lists/*
+COPY --from=build /opt/respraft /opt/respraft
+COPY conf/containers/redis/redis.conf /etc/respraft/
+COPY conf/containers/redis/redis-server /usr/local/bin/
+COPY conf/containers/redis/docker-entrypoint.sh /usr/local/bin/
+RUN chmod -R a+rX /etc/respraft \
+    && chmod 755 /usr/local/bin/redis-server /usr/local/bin/docker-entrypoint.sh \
+    && ln -s /opt/respraft/bin/respraft /usr/bin/redis-cli /usr/local/bin/ \
+    && ln -s redis-server /usr/local/bin/valkey-server \
+    && ln -s redis-cli /usr/local/bin/valkey-cli
+# Under `sh -c "redis-server ..."`, Debian's dash would stay the first process, and the node would get no SIGTERM.
+RUN ln -sf bash /bin/sh
+ENV PYTHONDONTWRITEBYTECODE=1 RESPRAFT_CONFIG=/etc/respraft/redis.conf
+WORKDIR /data
+VOLUME /data
+EXPOSE 6379
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["redis-server"]
+
+# The last stage is the default target.
 FROM python:3.11-slim
 # A fixed user id, so that the owner of a volume is the same for each version of the image.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /data --shell /usr/sbin/nologin respraft \

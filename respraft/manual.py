@@ -33,6 +33,7 @@ FILES: Final = {
     "conf/compose-proxy.yaml": "an application and its proxy in Compose",
     "conf/containers/node-[123].toml": "a node's configuration for compose.yaml",
     "conf/containers/respraft.toml": "the configuration in the image",
+    "conf/containers/redis/*": "",
     "conf/kubernetes.yaml": "three nodes in Kubernetes",
     "conf/kubernetes-sharded.yaml": "a sharded cluster in Kubernetes",
     "conf/kubernetes-proxy.yaml": "the proxy as a sidecar",
