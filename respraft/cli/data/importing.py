@@ -304,9 +304,16 @@ class _Import:
                     part.late_writes = self._late_writes
                 warn(
                     f"{reason}. Until then, the cluster expires keys during an import. Those that "
-                    "may be lost by that will be listed"
+                    "may be lost by that will be listed. Nor does it know of this import, so REPLICAOF "
+                    "NO ONE answers OK without ending it"
                 )
         self._importer.compat = self.target.compat()
+
+    def _progress(self, advance: Callable[[int], object], size: int) -> None:
+        """Stop once the cluster takes the import for ended. It would still accept keys without a TTL."""
+        for hold in self._holds:
+            hold.check()
+        advance(size)
 
     def _import_files(self) -> list[Checked]:
         files, name = self.checked_files(), self._arguments.source
@@ -316,10 +323,11 @@ class _Import:
             self._refuse_other_databases(name, {number for file in files for number in file.databases})
         with _naming(name):
             self._begin(with_commands=has_commands(files))
+            self._warn_of_present_keys()
             if has_commands(files):
                 delete_named_keys(files, self.target)
             with shown(f"Importing {name}", sum(file.size for file in files)) as advance:
-                import_files(files, self._importer, advance)
+                import_files(files, self._importer, partial(self._progress, advance))
         return files
 
     def _follow(self, source: Source) -> list[Checked] | Snapshots:
@@ -367,7 +375,7 @@ class _Import:
             importer = ShardImporter(shard, self.target, self._scratch)
             importer.compat = self._importer.compat
         with shown(f"Importing {shard.server.address}", None) as advance:
-            importer.load(RdbReader(replica.file), advance)
+            importer.load(RdbReader(replica.file), partial(self._progress, advance))
         return Feed(replica, importer)
 
     def _follow_to_snapshots(self, source: Source, feeds: list[Feed]) -> Snapshots:

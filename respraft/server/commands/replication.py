@@ -20,13 +20,14 @@ from respraft.engine.catalog.definition import (
     command,
 )
 from respraft.engine.parsing.numbers import parse_int64
+from respraft.keyspace.imports import LEASE_MS
 from respraft.raft.ready import Role
 from respraft.replica.health import UNREADY
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import info_value
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.sentinel import names_of
-from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import NodeState, NodeStatus
 
@@ -111,15 +112,26 @@ def _replicas_of(status: NodeStatus) -> list[tuple[str, int, int]]:
 
 @command("REPLICAOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
 @command("SLAVEOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
-def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Accept only NO ONE, which does nothing. `respraft import` follows a Redis."""
+def replicaof(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+    """Accept only NO ONE, which does nothing. It is refused while `respraft import` follows a Redis."""
     if [arg.lower() for arg in args[1:]] == [b"no", b"one"]:
-        return OK
+        return Ask(lambda _replies: _unless_importing(server))  # Another node may serve the importer.
     raise ReplyError(
         "ERR",
         "nodes are no replicas of each other, or of a Redis. To copy and follow a Redis, run "
         "`respraft import`. To add this node to a cluster, use RAFT.CLUSTER JOIN",
     )
+
+
+def _unless_importing(server: ServerView) -> Reply:
+    """Only the importer can end an import well: it first copies the source's last writes."""
+    if server.stats.raft_status().imports:
+        raise ReplyError(
+            "ERR",
+            "an import is running, so its source can still change and delete keys here. End `respraft "
+            f"import` with Ctrl-C (SIGINT). If it was killed, try again in {LEASE_MS // 1000} s",
+        )
+    return OK
 
 
 @command("WAIT", arity=3, flags=NO_SCRIPT, differs=True)

@@ -71,6 +71,6 @@ def test_every_node_is_a_master_without_replicas() -> None:
 
 def test_no_node_can_become_a_replica() -> None:
     server = FakeServer()
-    assert server.run(b"REPLICAOF no ONE") is OK
+    assert server.wire(b"REPLICAOF no ONE") == b"+OK\r\n"
     assert str(server.run(b"SLAVEOF 127.0.0.1 6379")).startswith("ERR nodes are no replicas of each other")
     assert "`respraft import`" in str(server.run(b"REPLICAOF 127.0.0.1 6379"))
