@@ -39,7 +39,7 @@ from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
 from respraft.config.loader import naming_origins
 from respraft.config.memory import fitted, host_bytes, shortage
-from respraft.config.open_files import raise_limit
+from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.config.printing import effective, example
 from respraft.config.secrets import others_can_read
 from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
@@ -225,7 +225,8 @@ def _add_server_parser(commands: "argparse._SubParsersAction[argparse.ArgumentPa
     server.add_argument(
         "--check",
         action="store_true",
-        help="check the settings and their files, print them as TOML without secrets, and exit",
+        help="check the settings and their files, print them as TOML without secrets, and exit. Before a "
+        "first start, also load the data of Redis into a temporary directory (TMPDIR, or /var/tmp)",
     )
     server.add_argument(
         "--example-config", action="store_true", help="print a TOML file that explains every key, and exit"
@@ -401,9 +402,9 @@ def _server(arguments: argparse.Namespace) -> int:
     with naming_origins(config.origins, config.file):
         check_data_dir(config)
         certificates = certificates_of(config)
+        _refuse_missing_dir(config)
         if arguments.check:
             return _check(config, certificates.warnings() if certificates else [])
-        _refuse_missing_dir(config)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Until the node runs. It reads its files anyway.
         check_listeners(config)
         log_to_stderr()
@@ -432,18 +433,31 @@ def _refuse_missing_dir(config: Config) -> None:
 
 
 def _check(config: Config, of_certificates: list[str]) -> int:
-    """Print the settings, and what a start would warn of. The node may be running."""
+    """Print the settings, and what a start would warn of. The node, or Redis, may be running."""
     host = host_bytes()
-    warnings = [*_warnings(config), shortage(fitted(config, host), host), *foreign_addresses(config)]
+    raise_limit()
+    _, few_files = with_room_for_clients(fitted(config, host), shares())
+    warnings = [
+        *_warnings(config),
+        shortage(fitted(config, host), host),
+        few_files,
+        *foreign_addresses(config),
+    ]
     for warning in filter(None, (*warnings, *of_certificates, socket_warning(config))):
         print(f"respraft: warning: {warning}", file=sys.stderr)
     if config.redis.idle:
         print(f"respraft: {_idle(config)}", file=sys.stderr)
-    from respraft.migration.redis_files import decide
-
-    source = decide(config).source
     with printing():
         print(effective(config), end="")
+    from respraft.migration.redis_files import decide
+    from respraft.migration.trial_start import try_load, unsaved
+
+    if source := decide(config).source:
+        signal.signal(signal.SIGTERM, signal.default_int_handler)  # The temporary files must go.
+        logging.basicConfig(level=logging.INFO, format="respraft: %(message)s")
+        try_load(config, source)
+    if warning := unsaved(config, source):
+        warn(f"warning: {warning}")
     if source:
         warn(f"the first start will load {source}")
     return 0

@@ -8,7 +8,8 @@ import logging
 import secrets
 import shutil
 import time
-from contextlib import closing
+from collections.abc import Callable
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -18,7 +19,7 @@ import msgspec
 from respraft.backup.new_cluster import founder
 from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
-from respraft.migration.import_files import Checked, check, find_files, size_of
+from respraft.migration.import_files import Checked, check, hold_files, size_of
 from respraft.migration.redis_directory import NOTE, redis_in
 from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide
 from respraft.migration.replay import build_state
@@ -77,30 +78,10 @@ def _load(config: Config, source: Path) -> None:
     founder(config)  # A wrong address is refused before the work.
     _log.info("this is the first start, so the node loads %s before it serves", source)
     stamps = RedisFiles.of(config).stamps()
-    if source == RedisFiles.of(config).rdb and (size := size_of(source)):
-        files = [Checked(source, size, size)]  # The load finds any damage, and has no effect until its end.
-    else:
-        files = _checked(source, may_be_cut=config.storage.aof_load_truncated)
     make_directory(state.parent)
-    try:
-        keys, omissions = build_state(
-            files,
-            state,
-            _Progress("loaded", sum([file.size for file in files])),
-            time_ms=time.time_ns() // 1_000_000,
-        )
-    except BadValue as error:
-        raise _damaged(source, error) from error
+    keys = build(config, source, state)
     if RedisFiles.of(config).stamps() != stamps:
         raise StartRefused(f"{source} has changed during the load. Stop Redis first. Nothing was changed")
-    if omissions.counts:
-        for line in omissions.lines():
-            _log.error("%s", line)
-        raise StartRefused(
-            f"{source} has data that would be left out, as listed above. Delete that in Redis, and let it "
-            "rewrite its files. Or move them away, start the node, and run `respraft import "
-            "--allow-incomplete` before clients connect. Nothing was changed"
-        )
     restore_state(state, secrets.token_hex(16), replace(config, node=replace(config.node, data_dir=result)))
     with new_file(result / NOTE) as note:
         note.write(msgspec.json.encode(stamps))
@@ -109,17 +90,46 @@ def _load(config: Config, source: Path) -> None:
     _log.info("loaded %s in %.1f s. Keys: %d", source, time.monotonic() - began_s, keys)
 
 
-def _checked(source: Path, *, may_be_cut: bool) -> list[Checked]:
-    """Return the files of a source. As in Redis, only the last one may lack its end."""
-    path, files = source, []
+def build(config: Config, source: Path, state: Path, watch: Callable[[], object] = int) -> int:
+    """Make a state of the files as they are now, and return its number of keys. It calls `watch` often.
+
+    Raises:
+        StartRefused: The files cannot be loaded whole.
+        StorageFailed, OSError: The disk is full or fails.
+    """
+    with ExitStack() as stack:
+        files = _checked(config, source, stack)
+        progress = _Progress("loaded", sum([file.size for file in files]), watch)
+        try:
+            keys, omissions = build_state(files, state, progress, time_ms=time.time_ns() // 1_000_000)
+        except BadValue as error:
+            raise _damaged(source, error) from error
+    if omissions.counts:
+        for line in omissions.lines():
+            _log.error("%s", line)
+        raise StartRefused(
+            f"{source} has data that would be left out, as listed above. Delete that in Redis, and let it "
+            "rewrite its files. Or move them away, start the node, and run `respraft import "
+            "--allow-incomplete` before clients connect. Nothing was changed"
+        )
+    return keys
+
+
+def _checked(config: Config, source: Path, stack: ExitStack) -> list[Checked]:
+    """Return the files of a source, open in `stack`. As in Redis, only the last one may lack its end."""
+    path, files, may_be_cut = source, [], config.storage.aof_load_truncated
     try:
-        paths = find_files(source)
-        progress = _Progress("checked", sum(map(size_of, paths)))
-        for path in paths:
-            files.append(check(path, progress, may_be_cut=may_be_cut and path == paths[-1]))
+        opened = hold_files(source, stack)
+        sizes, last = [size_of(*each) for each in opened], opened[-1][1]
+        if source == RedisFiles.of(config).rdb and sizes[0]:
+            # The load finds any damage, and has no effect until its end.
+            return [Checked(source, sizes[0], sizes[0], held=last)]
+        progress = _Progress("checked", sum(sizes))
+        for path, file in opened:
+            files.append(check(path, progress, may_be_cut=may_be_cut and file is last, held=file))
     except (BadValue, ConfigError) as error:
         raise _damaged(path, error) from error
-    if may_be_cut and (cut := size_of(path) - files[-1].size):
+    if may_be_cut and size_of(path, last) == sizes[-1] and (cut := sizes[-1] - files[-1].size):
         _log.warning("%s is truncated. Its last %d bytes are not loaded (aof-load-truncated)", path, cut)
     return files
 
@@ -144,11 +154,13 @@ def _move_in(data_dir: Path) -> None:
 
 
 class _Progress:
-    def __init__(self, verb: str, size: int) -> None:
+    def __init__(self, verb: str, size: int, watch: Callable[[], object] = int) -> None:
+        self._watch = watch
         self._verb, self._size, self._done = verb, max(size, 1), 0
         self._told_s = time.monotonic()
 
     def __call__(self, size: int) -> None:
+        self._watch()
         self._done += size
         if time.monotonic() - self._told_s >= REPORT_S:
             self._told_s = time.monotonic()

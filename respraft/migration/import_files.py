@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
@@ -30,6 +30,8 @@ class Checked(NamedTuple):
     databases: frozenset[int] = frozenset()
     """Those in which it has or names keys."""
     is_shard: bool = False
+    held: BinaryIO | None = None
+    """The open file, if a running Redis may replace or delete `path`."""
 
 
 def find_files(source: Path) -> list[Path]:
@@ -54,20 +56,32 @@ def find_files(source: Path) -> list[Path]:
     raise ConfigError(f"{source} is only a part of an AOF. Import its directory, {source.parent}")
 
 
-def size_of(path: Path) -> int:
+def hold_files(source: Path, stack: ExitStack) -> list[tuple[Path, BinaryIO]]:
+    """Open the files of `find_files`, which a Redis may be rewriting. Raises ConfigError and BadValue."""
+    while True:
+        paths = find_files(source)
+        try:
+            return [(path, stack.enter_context(_opened(path))) for path in paths]
+        except ConfigError:
+            if find_files(source) == paths:
+                raise
+
+
+def size_of(path: Path, held: BinaryIO | None = None) -> int:
     """Return the size of a file. Raises ConfigError."""
-    with _opened(path) as file:
+    with _opened(path, held) as file:
         return file.seek(0, 2)
 
 
-def check(path: Path, advance: Advance, *, may_be_cut: bool = False) -> Checked:
+def check(path: Path, advance: Advance, *, may_be_cut: bool = False, held: BinaryIO | None = None) -> Checked:
     """Read a file to its end. Raises BadValue if it is damaged.
 
-    With `may_be_cut`, the result leaves out an incomplete last command or transaction.
+    With `may_be_cut`, the result leaves out an incomplete last command or transaction. So it does if a
+    `held` file is growing.
     """
-    size, position, database, is_shard = size_of(path), 0, 0, False
+    size, position, database, is_shard = size_of(path, held), 0, 0, False
     databases: set[int] = set()
-    with _opened(path) as file:
+    with _opened(path, held) as file:
         head = file.read(6)
         file.seek(0)
         if head.startswith(MAGIC):
@@ -79,7 +93,7 @@ def check(path: Path, advance: Advance, *, may_be_cut: bool = False) -> Checked:
                 size = position
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
-    checked = Checked(path, position, size, is_shard=is_shard)
+    checked = Checked(path, position, size, is_shard=is_shard, held=held)
     try:
         for args in _commands(checked, advance):
             if args[0].upper() == b"SELECT":
@@ -87,7 +101,7 @@ def check(path: Path, advance: Advance, *, may_be_cut: bool = False) -> Checked:
             elif database not in databases and keys_named(database, args):
                 databases.add(database)
     except Truncated as cut:
-        if not may_be_cut:
+        if not may_be_cut and (held is None or size_of(path, held) == size):
             raise
         checked = checked._replace(size=cut.whole_bytes)
     return checked._replace(databases=frozenset(databases))
@@ -101,7 +115,7 @@ def import_files(files: list[Checked], importer: Importer, advance: Advance) -> 
     """Import files that were checked. Raises ServerFailed."""
     for file in files:
         if file.commands_at:
-            with _opened(file.path) as opened:
+            with _opened(file.path, file.held) as opened:
                 importer.load(RdbReader(opened, file.size), advance)
         importer.database = 0
         for args in _commands(file, advance):
@@ -129,7 +143,7 @@ def delete_named_keys(files: list[Checked], target: Target | Router) -> None:
 
 
 def _commands(file: Checked, advance: Advance) -> Iterator[list[bytes]]:
-    with _opened(file.path) as opened:
+    with _opened(file.path, file.held) as opened:
         position = opened.seek(file.commands_at)
         for count, args in enumerate(read_commands(opened, file.size)):
             yield args
@@ -145,7 +159,11 @@ def _listed(manifest: Path) -> list[Path]:
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[BinaryIO]:
+def _opened(path: Path, held: BinaryIO | None = None) -> Iterator[BinaryIO]:
+    if held is not None:
+        held.seek(0)
+        yield held
+        return
     try:
         file = path.open("rb")
     except OSError as error:
