@@ -6,6 +6,7 @@ The commands of an entry are idempotent: they replace its key.
 import struct
 import tempfile
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import IO, Final, TypeAlias
 
@@ -104,6 +105,9 @@ def divided(args: list[bytes]) -> Iterator[Command]:
     name = args[0].upper()
     if name == b"XADD":
         yield from _xadd(args)
+    elif name == b"XTRIM":
+        options, at = _stream_options(args)
+        yield [*args[:2], *chain(*options.values()), *args[at:]]
     elif name in _WITH_FIELDS:
         yield _fields_last(args, _WITH_FIELDS[name])
     elif len(args) <= PART_ELEMENTS and sum(map(len, args)) <= TEXT_BYTES_MAX:
@@ -187,10 +191,10 @@ def _fields_last(args: list[bytes], step: int) -> Command:
     return [*args[:at], *args[end:], *args[at:end]]
 
 
-def _xadd(args: list[bytes]) -> Iterator[Command]:
-    """Redis passes IDMP on with the id that it has chosen. A client may not send both.
+def _stream_options(args: list[bytes]) -> tuple[dict[bytes, list[bytes]], int]:
+    """Return the options of XADD or XTRIM, and where they end.
 
-    It passes on a duplicate too, with `*`. That has changed nothing, but a copy that lags would add it.
+    Redis passes a trim with `~` on as an exact one. Its LIMIT stays, and a replica ignores it.
     """
     options: dict[bytes, list[bytes]] = {}
     at = 2
@@ -198,7 +202,20 @@ def _xadd(args: list[bytes]) -> Iterator[Command]:
         end = at + 1 + _XADD_OPTIONS[word]
         end += word in (b"MAXLEN", b"MINID") and args[at + 1 : at + 2] in ([b"="], [b"~"])
         options[word], at = args[at:end], end
+    options.pop(b"LIMIT", None)
+    return options, at
+
+
+def _xadd(args: list[bytes]) -> Iterator[Command]:
+    """Redis passes IDMP on with the id that it has chosen. A client may not send both.
+
+    It passes on a duplicate too, with `*`. That has changed nothing, but a copy that lags would add it.
+    """
+    options, at = _stream_options(args)
     idempotent = options.pop(b"IDMP", None) or options.pop(b"IDMPAUTO", None)
+    if idempotent is None and at > 3:
+        yield [*args[:2], *chain(*options.values()), *args[at:]]
+        return
     if idempotent is None or len(args) < at + 3 or (len(args) - at) % 2 == 0:
         yield [*args]
         return
@@ -208,7 +225,7 @@ def _xadd(args: list[bytes]) -> Iterator[Command]:
     yield [b"XADD", key, *options.pop(b"NOMKSTREAM", []), entry_id, *fields]
     yield [b"XIDMPRECORD", key, idempotent[1], *(idempotent[2:] or [iid_of(fields)]), entry_id]
     if b"MAXLEN" in options or b"MINID" in options:  # This may remove the new entry, so it comes last.
-        yield [b"XTRIM", key, *[word for option in options.values() for word in option]]
+        yield [b"XTRIM", key, *chain(*options.values())]
 
 
 def _in_parts(args: list[bytes], start: int, step: int) -> Iterator[Command]:
