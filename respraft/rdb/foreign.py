@@ -10,6 +10,10 @@ _LETTERS: Final = ascii_uppercase + ascii_lowercase + digits + "-_"
 """The id of a module's type has a name of such letters, 6 bits each, and then a version."""
 
 _TYPE_NAMES: Final = {"vectorset": "vector set"}
+_MEANINGS: Final = {
+    "ft_index0": " (search indexes: FT._LIST names them, and FT.DROPINDEX keeps their documents)",
+    "scdtype00": " (dictionaries of FT.DICTADD)",
+}
 
 _END, _SIGNED, _UNSIGNED, _FLOAT, _DOUBLE, _STRING = range(6)
 """Each part of a module's data begins with one of these."""
@@ -61,9 +65,16 @@ def decode_json(reader: Reader, *, takes_cbor: bool = True) -> bytes:
 
 
 def skip_module_data(reader: Reader) -> str | None:
-    """Skip data that belongs to no key, such as the definitions of search indexes. None: it is empty."""
+    """Skip data that belongs to no key, such as the definitions of search indexes. None: it is empty.
+
+    A module without such data writes nothing, or zeros: RediSearch counts its indexes and dictionaries, and
+    RedisGraph has a placeholder.
+    """
     name = _name(reader.length() >> 10, 9)
-    return f"data of the module type {name}" if _skip_parts(reader) > 1 else None  # One says when to load it.
+    if reader.length() not in (_SIGNED, _UNSIGNED):
+        raise BadValue("the data of a module is damaged")
+    reader.length()  # Whether it is loaded before or after the keys.
+    return f"data of the module type {name}{_MEANINGS.get(name, '')}" if _skip_parts(reader) else None
 
 
 def skip_key_metadata(reader: Reader) -> str:
@@ -92,20 +103,21 @@ def skip_array(reader: Reader) -> str:
     return "array"
 
 
-def _skip_parts(reader: Reader) -> int:
-    """Skip what a module has written. Return the number of parts."""
-    count = 0
+def _skip_parts(reader: Reader) -> bool:
+    """Skip what a module has written. Tell whether it has anything but integers that are 0."""
+    has_data = False
     while (kind := reader.length()) != _END:
-        count += 1
         if kind in (_SIGNED, _UNSIGNED):
-            reader.length()
-        elif kind in (_FLOAT, _DOUBLE):
+            has_data |= reader.length() != 0
+            continue
+        has_data = True
+        if kind in (_FLOAT, _DOUBLE):
             reader.take(4 if kind == _FLOAT else 8)
         elif kind == _STRING:
             reader.skip_string()
         else:
             raise BadValue("the data of a module is damaged")
-    return count
+    return has_data
 
 
 def _name(bits: int, letters: int) -> str:

@@ -88,3 +88,12 @@ def test_each_key_has_its_own_revision_below_all_later_ones(tmp_path):
         revisions = {revision_in(record) for _, record in keyspace.databases[0].records.items()}
         assert len(revisions) == 2500
         assert 1000 * NOON_MS <= min(revisions) < max(revisions) <= keyspace.revisions.last
+
+
+@pytest.mark.parametrize(
+    ("parts", "is_empty"),
+    [(b"", True), (b"\2\0", True), (b"\2\0\1\0", True), (b"\2\1", False), (b"\2\0\5\1x", False)],
+)
+def test_a_module_that_only_counts_zero_things_has_no_data(tmp_path, parts, is_empty):
+    section = b"\xf7\x81%b\2\1%b\0" % (bytes(range(8)), parts)
+    assert (loaded(tmp_path, unchecked(section + entry(b"k", SMALL)))[1] == []) == is_empty
