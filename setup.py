@@ -133,6 +133,7 @@ MODULES: Final = (
     "respraft/lua/strings.py",
     "respraft/lua/values.py",
     "respraft/migration/export.py",
+    "respraft/migration/large_keys.py",
     "respraft/migration/local_state.py",
     "respraft/migration/summaries.py",
     "respraft/node/driver.py",

@@ -182,7 +182,7 @@ class Comparison:
             elif isinstance(item, Library):  # Its first line has its name.
                 yield _LIBRARIES, item.code.partition(b"\n")[0], summary_of_text(item.code)
             elif isinstance(item, Unknown):
-                self.omissions.add(item.name)
+                self.omissions.add(item.name, item.database, item.key)
 
     def _count(self) -> int:
         return int(self._table.execute("SELECT count(*) FROM differences").fetchone()[0])

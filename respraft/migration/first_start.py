@@ -19,10 +19,12 @@ import msgspec
 from respraft.backup.new_cluster import founder
 from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
+from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.import_files import Checked, check, hold_files, size_of
 from respraft.migration.redis_directory import NOTE, redis_in
 from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide
 from respraft.migration.replay import build_state
+from respraft.rdb.file_reader import MEMBER_TTL
 from respraft.rdb.primitives import BadValue
 from respraft.storage.directory import DataDirectory, make_directory, new_file, sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
@@ -104,14 +106,17 @@ def build(config: Config, source: Path, state: Path, watch: Callable[[], object]
             keys, omissions = build_state(files, state, progress, time_ms=time.time_ns() // 1_000_000)
         except BadValue as error:
             raise _damaged(source, error) from error
-    if omissions.counts:
+    if omissions.counts.keys() - {MEMBER_TTL}:  # Redis drops those, too.
         for line in omissions.lines():
             _log.error("%s", line)
         raise StartRefused(
-            f"{source} has data that would be left out, as listed above. Delete that in Redis, and let it "
-            "rewrite its files. Or move them away, start the node, and run `respraft import "
-            "--allow-incomplete` before clients connect. Nothing was changed"
+            f"{source} has data that would be left out, as listed above. Delete that in Redis, or MOVE the "
+            f"keys of higher databases into 0 to {DATABASES - 1}. Then send BGREWRITEAOF or SAVE; for a "
+            "refused command, that alone may do. Or move the files away, start the node, and run `respraft "
+            "import --allow-incomplete` before clients connect. Nothing was changed"
         )
+    for line in (*omissions.lines(), *omissions.remarks()):
+        _log.warning("%s", line)
     return keys
 
 

@@ -6,6 +6,7 @@ Each entry replaces its key, and other keys stay. So an import can be repeated.
 import io
 import time
 from collections.abc import Callable, Iterable
+from itertools import chain
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -21,6 +22,7 @@ from respraft.rdb.file_reader import (
     Item,
     Json,
     Library,
+    Parts,
     RdbReader,
     Script,
     Text,
@@ -107,8 +109,8 @@ class Importer:
                     target.send(0, [b"FUNCTION", b"LOAD", b"REPLACE", code], ordered=False)
                 case Script(body):
                     target.send(0, [b"SCRIPT", b"LOAD", body], ordered=False)
-                case Unknown(name):
-                    target.omissions.add(name)
+                case Unknown(name, database, key):
+                    target.omissions.add(name, database, key)
         target.finish()
         self.database = file.stream_database
 
@@ -140,6 +142,11 @@ class Importer:
 
     def _create(self, entry: Entry, counts_as: str) -> None:
         omissions, value = self.target.omissions, entry.value
+        if isinstance(value, Parts):
+            if (first := next(value.parts, None)) is None:
+                omissions.empty_keys += 1
+                return
+            entry.value = Parts(chain([first], value.parts))
         if entry.database >= DATABASES:
             omissions.add(f"key {NO_DATABASE}", entry.database, entry.key)
         elif isinstance(value, Unknown):
@@ -153,12 +160,20 @@ class Importer:
                 commands = list(commands)
                 is_one = len(commands) == 1
             held = not is_one or entry.expire_at != 0
-            self._send(entry.database, commands, counts_as, ordered=not is_one, held=held)
+            self._send(entry.database, commands, counts_as, ordered=not is_one, held=held, creates=True)
 
     def _send(
-        self, database: int, commands: Iterable[Command], counts_as: str, *, ordered: bool, held: bool
+        self,
+        database: int,
+        commands: Iterable[Command],
+        counts_as: str,
+        *,
+        ordered: bool,
+        held: bool,
+        creates: bool = False,
     ) -> None:
         for command in commands if self.compat.newer_payloads else map(without_active_times, commands):
+            self.target.omissions.large_keys.see(database, command, creates=creates)
             self.target.send(database, command, ordered=ordered, held=held, counts_as=counts_as)
             counts_as = ""
 

@@ -3,13 +3,20 @@
 from collections import Counter
 from typing import Final
 
-from respraft.logs import printable
+from respraft.engine.budget import COMMAND_BYTES_MAX
+from respraft.logs import plural, printable
 from respraft.migration.commands import Command, name_of
+from respraft.migration.large_keys import LargeKeys
 
 LISTED_MAX: Final = 100
 """Omissions of each kind that are named. All are counted."""
 
 NAME_BYTES_MAX: Final = 200
+
+_TOO_LARGE: Final = (
+    f"key that is too large for one reply ({COMMAND_BYTES_MAX >> 20} MiB). GET, DUMP and other commands that "
+    "return all of it are refused. Read it in parts, as with GETRANGE, LRANGE or HSCAN"
+)
 
 
 class Omissions:
@@ -19,6 +26,9 @@ class Omissions:
         self.counts: Counter[str] = Counter()
         """By their kind."""
         self._listed: dict[str, list[str]] = {}
+        self.empty_keys = 0
+        """Collections without elements. They are no omissions, because Redis skips them too."""
+        self.large_keys: Final = LargeKeys()
 
     def add(self, kind: str, database: int | None = 0, key: bytes | None = None, reason: str = "") -> None:
         """Note an omission, with its key if it has one."""
@@ -35,6 +45,14 @@ class Omissions:
         key = command[2 if name in ("XGROUP", "BITOP", "MSETEX") else 1 :][:1]
         shown = key[0] if key and isinstance(key[0], bytes) else b""
         self.add(f"{name}, which the cluster has refused", database, shown, reason)
+
+    def remarks(self) -> list[str]:
+        """Return what the operator should know even of a complete copy."""
+        large = Omissions("Copied")
+        for (database, key), size in self.large_keys.found.items():
+            large.add(_TOO_LARGE, database, key, f"{size >> 20} MiB")
+        empty = f"Skipped {plural(self.empty_keys, 'empty collection')}, as Redis does."
+        return [*([empty] if self.empty_keys else []), *large.lines()]
 
     def lines(self) -> list[str]:
         """Return the list for the operator."""

@@ -20,6 +20,7 @@ from respraft.rdb.primitives import (
     VALUE_BYTES_MAX,
     BadFile,
     BadValue,
+    EmptyValue,
     ForeignValue,
     Reader,
     as_integer,
@@ -75,6 +76,20 @@ _PACKED: Final = frozenset(
 
 _NODES: Final = frozenset({Form.LIST_QUICKLIST, Form.LIST_QUICKLIST_ZIPLISTS})
 
+_EMPTY_BYTES: Final = {
+    Form.HASH_ZIPMAP: 2,
+    **dict.fromkeys(
+        (Form.HASH_LISTPACK, Form.SORTED_SET_LISTPACK, Form.SET_LISTPACK, Form.LIST_QUICKLIST), 7
+    ),
+    Form.SET_INTSET: 8,
+    **dict.fromkeys(
+        (Form.HASH_ZIPLIST, Form.SORTED_SET_ZIPLIST, Form.LIST_ZIPLIST, Form.LIST_QUICKLIST_ZIPLISTS), 11
+    ),
+}
+"""The size of a packed unit without elements."""
+
+MEMBER_TTL: Final = "TTL of a member, set by KeyDB's EXPIREMEMBER. The member no longer expires"
+
 _Part = TypeVar("_Part")
 
 _Element: TypeAlias = tuple[Sequence[bytes], float, int]
@@ -120,7 +135,7 @@ class Whole:
 
 
 class Parts(NamedTuple):
-    """A large collection, or a hash with TTLs. The parts can be read until the next item is."""
+    """A large or empty collection, or a hash with TTLs. The parts can be read until the next item is."""
 
     parts: Iterator[Value]
 
@@ -136,6 +151,9 @@ class Unknown(NamedTuple):
     """A value or other data that respraft cannot store."""
 
     name: str
+    database: int = 0
+    key: bytes | None = None
+    """The key to which an item of its own belongs."""
 
 
 AnyValue: TypeAlias = Text | Json | Whole | StreamValue | Parts | StreamParts | Unknown
@@ -289,7 +307,7 @@ class RdbReader:
     def _items(self) -> Iterator[Item]:
         reader = self._reader
         database = expire_at = 0
-        metadata = None
+        key, metadata = b"", None
         while (code := reader.byte()) != Code.END:
             match code:
                 case _ if code < Code.KEY_METADATA:
@@ -310,11 +328,11 @@ class RdbReader:
                 case Code.KEY_METADATA if not is_valkey(self._version):
                     metadata = Unknown(skip_key_metadata(reader))
                 case _:
-                    if (item := self._other(code)) is not None:
+                    if (item := self._other(code, database, key)) is not None:
                         yield item
         self._check()
 
-    def _other(self, code: int) -> Item | None:
+    def _other(self, code: int, database: int, last_key: bytes) -> Item | None:
         """Read what is no part of an entry, or has no use here."""
         reader = self._reader
         match code:
@@ -332,6 +350,8 @@ class RdbReader:
                 self.is_shard |= name in (SHARD_FIELD, b"slot-info")
                 if name == b"repl-stream-db":
                     self.stream_database = max(0, as_integer(value) or 0)
+                if name == b"keydb-subexpire-when":
+                    return Unknown(MEMBER_TTL, database, last_key)
                 return Script(value) if name == b"lua" else None
             case Code.LIBRARY:
                 return Library(reader.string())
@@ -441,9 +461,20 @@ def _collection(reader: FileReader, form: int) -> Whole | Parts:
     value = reader.since()
     if size > bytes_max:
         return Parts(_grouped(KINDS[form], _elements(form, Reader(value, reader.spend), units)))
+    whole = b"%b%b%b" % (BYTE[form], b"" if packed else encode_length(units), value)
+    if not units or (size == _EMPTY_BYTES.get(form, -1) * units and _is_empty(whole)):
+        return Parts(iter(()))
     if form == Form.SET_LISTPACK:  # RESTORE takes this form only from feature level 3.
         return Whole(encode_set(_unpacked(form, Reader(value, reader.spend)).elements, integers=False))
-    return Whole(b"%b%b%b" % (BYTE[form], b"" if packed else encode_length(units), value))
+    return Whole(whole)
+
+
+def _is_empty(value: bytes) -> bool:
+    try:
+        decode_value(value, spend_nothing, None, REDIS_8_8)
+    except BadValue as error:
+        return isinstance(error, EmptyValue)
+    return False
 
 
 def _skip_unit(reader: Reader, form: int) -> int:

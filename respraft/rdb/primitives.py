@@ -53,6 +53,10 @@ class BadFile(BadValue):
         super().__init__(f"at offset {offset}: {reason}")
 
 
+class EmptyValue(BadValue):
+    """A collection has no element. RESTORE refuses it, but Redis skips it in a file."""
+
+
 class ForeignValue(BadValue):
     """The value has a type that respraft lacks. The text names the type."""
 

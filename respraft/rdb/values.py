@@ -23,6 +23,7 @@ from respraft.rdb.listpack import (
 )
 from respraft.rdb.primitives import (
     BadValue,
+    EmptyValue,
     ForeignValue,
     Reader,
     Spend,
@@ -285,7 +286,7 @@ def decode_value(
 
 def _check(value: Value) -> None:
     if value.kind is not Kind.STRING and not value.elements:
-        raise BadValue("a collection has no element")
+        raise EmptyValue("a collection has no element")
     if value.kind is not Kind.LIST and len(value.elements) > 1:
         names = value.elements[::2] if value.kind is Kind.HASH else value.elements
         if len(set(names)) != len(names):

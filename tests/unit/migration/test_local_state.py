@@ -12,6 +12,7 @@ from respraft.keyspace.rows.record import revision_in
 from respraft.migration.export import export
 from respraft.migration.import_files import check
 from respraft.migration.importer import Importer
+from respraft.migration.large_keys import LargeKeys
 from respraft.migration.local_state import BUFFER_BYTES, LocalState
 from respraft.migration.replay import build_state
 from respraft.net.client import packed
@@ -97,3 +98,45 @@ def test_each_key_has_its_own_revision_below_all_later_ones(tmp_path):
 def test_a_module_that_only_counts_zero_things_has_no_data(tmp_path, parts, is_empty):
     section = b"\xf7\x81%b\2\1%b\0" % (bytes(range(8)), parts)
     assert (loaded(tmp_path, unchecked(section + entry(b"k", SMALL)))[1] == []) == is_empty
+
+
+def omissions_of(directory, file):
+    (directory / "file").write_bytes(file)
+    return build_state([check(directory / "file", int)], directory / "state", int)
+
+
+def test_empty_collections_are_skipped_in_every_encoding(tmp_path):
+    listpack, ziplist = b"\7\7\0\0\0\0\0\xff", b"\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff"
+    empty = [
+        *[b"%c\0" % form for form in (1, 2, 3, 4, 5, 14, 18, 22)],
+        *[b"%c%b" % (form, ziplist) for form in (10, 12, 13)],
+        *[b"%c%b" % (form, listpack) for form in (16, 17, 20, 23)],
+        *(b"\x09\2\0\xff", b"\x0b\x08\2" + bytes(7), b"\x18" + bytes(9), b"\x19" + bytes(8) + listpack),
+        *(b"\x0e\2" + ziplist * 2, b"\x12\2" + (b"\2" + listpack) * 2),
+    ]
+    plain_node = b"\x12\1\1" + listpack
+    file = b"".join(entry(b"%d" % at, value) for at, value in enumerate([*empty, plain_node]))
+    keys, omissions = omissions_of(tmp_path, unchecked(file))
+    assert (keys, omissions.lines(), omissions.empty_keys) == (1, [], len(empty))
+
+
+def test_a_member_ttl_of_keydb_is_named_with_its_key(tmp_path):
+    ttl = b"\xfa\x13keydb-subexpire-key\1a\xfa\x14keydb-subexpire-when\x011"
+    keys, omissions = omissions_of(tmp_path, unchecked(entry(b"k", SMALL) + ttl))
+    assert keys == 1 and "KeyDB" in omissions.lines()[0] and "'k'" in omissions.lines()[1]
+
+
+def test_a_string_that_exceeds_a_reply_is_loaded_and_named(tmp_path):
+    lines = [("SETBIT", key, (1 << 32) - 1, 1) for key in ("bits", "gone")]
+    lines += [("DEL", "gone"), ("SETRANGE", "fits", 255 << 20, "x")]
+    keys, omissions = omissions_of(tmp_path, b"".join(map(packed, lines)))
+    assert (keys, omissions.lines(), omissions.remarks()[1:]) == (2, [], ["  'bits' in database 0: 512 MiB"])
+
+
+def test_a_key_that_grows_among_many_others_is_found_unless_it_shrinks_or_is_overwritten():
+    large, value = LargeKeys(), bytes(100_000)
+    for number in range(3000):
+        large.see(0, [b"HSET", b"loaded", b"%d" % number, value], creates=True)
+        for line in (b"rpush list", b"RPUSH queue", b"LPOP queue", b"HSET hash f", b"SET %d" % number):
+            large.see(0, [*line.split(), value], creates=False)
+    assert large.found.keys() == {(0, b"loaded"), (0, b"list")}
