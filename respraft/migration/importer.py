@@ -122,15 +122,28 @@ class Importer:
         if name == b"SELECT":
             self.database = selected(args)
         elif self.database >= DATABASES and name not in (b"FLUSHALL", b"FUNCTION", b"SCRIPT", b"SWAPDB"):
-            self.target.omissions.add(f"command {NO_DATABASE}", self.database, b"".join(args[1:2]))
+            self._leave_out_command(args)
         elif name in (b"RESTORE", b"RESTORE-ASKING") and len(args) >= 4:
             try:
                 self._create(_restored(self.database, args), COMMANDS)
             except BadValue as error:
                 self.target.omissions.add("RESTORE that cannot be read", self.database, args[1], str(error))
         else:
+            if name == b"FLUSHALL":
+                self._forget_left_out()
             database = self.database if self.database < DATABASES else 0
             self._send(database, divided(args), COMMANDS, ordered=True, held=name not in _WITHOUT_KEYS)
+
+    def _leave_out_key(self, database: int, key: bytes) -> None:
+        """Note a key in a database that a node lacks."""
+        self.target.omissions.add(f"key {NO_DATABASE}", database, key)
+
+    def _leave_out_command(self, args: list[bytes]) -> None:
+        """Note a command in such a database."""
+        self.target.omissions.add(f"command {NO_DATABASE}", self.database, b"".join(args[1:2]))
+
+    def _forget_left_out(self) -> None:
+        """Note that these databases are empty again. What was reported stays."""
 
     def _expired_ms(self) -> int:
         """Return the last expire time with which a key is left out."""
@@ -148,7 +161,7 @@ class Importer:
                 return
             entry.value = Parts(chain([first], value.parts))
         if entry.database >= DATABASES:
-            omissions.add(f"key {NO_DATABASE}", entry.database, entry.key)
+            self._leave_out_key(entry.database, entry.key)
         elif isinstance(value, Unknown):
             omissions.add(value.name, entry.database, entry.key)
         else:

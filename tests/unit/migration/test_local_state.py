@@ -140,3 +140,21 @@ def test_a_key_that_grows_among_many_others_is_found_unless_it_shrinks_or_is_ove
         for line in (b"rpush list", b"RPUSH queue", b"LPOP queue", b"HSET hash f", b"SET %d" % number):
             large.see(0, [*line.split(), value], creates=False)
     assert large.found.keys() == {(0, b"loaded"), (0, b"list")}
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_whole"),
+    [
+        ("FLUSHDB", True),
+        ("SET a 1,SELECT 0,FLUSHALL", True),
+        ("MSET a 1 b 2,UNLINK a b,DEL k,SELECT 21", True),
+        ("MSET a 1 b 2,DEL a k", False),
+        ("SELECT 21,FLUSHDB", False),
+        ("MOVE k 0,FLUSHDB", False),
+        ("SWAPDB 0 20,FLUSHDB", False),
+    ],
+)
+def test_a_database_above_15_is_no_loss_once_it_is_emptied(tmp_path, lines, is_whole):
+    commands = b"".join(packed(line.split()) for line in ["SELECT 20", *lines.split(",")])
+    _, omissions = omissions_of(tmp_path, unchecked(b"\xfe\x14" + entry(b"k", SMALL)) + commands)
+    assert (not omissions.counts) == is_whole
