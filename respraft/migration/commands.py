@@ -81,7 +81,7 @@ def commands_of(entry: Entry, scratch: Path | None = None) -> Iterator[Command]:
             yield _restore(key, expire_at, payload)
             return
         case StreamValue():
-            yield _restore(key, expire_at, encode_stream(value, keeps_active=True))
+            yield _restore(key, expire_at, encode_stream(_with_entries_read(value), keeps_active=True))
             return
         case Json(text):
             yield _restore(key, expire_at, bytes((Form.MODULE,)) + encode_json(text))
@@ -278,12 +278,13 @@ def _stream(key: bytes, value: StreamParts, spool: IO[bytes]) -> Iterator[Comman
     Only RESTORE can make an entry pending that was deleted. But the groups follow the entries in the file, so
     the entries wait in `spool`.
     """
-    nodes = 0
+    nodes, first_id = 0, b""
     for node in value.nodes:
+        first_id = first_id or node.entries[0][0]
         data = msgpack.encode(node.entries)
         spool.write(len(data).to_bytes(8, "big") + data)
         nodes += 1
-    stream = value.rest()
+    stream = _with_entries_read(value.rest()._replace(first_id=first_id or _NO_ID))
     claimed: set[bytes] = set()  # Pending entries that are too many for one RESTORE.
     if sum([len(group.pending) for group in stream.groups]) > WHOLE_STREAM_ELEMENTS_MAX:
         pending = {each.id for group in stream.groups for each in group.pending}
@@ -300,6 +301,19 @@ def _stream(key: bytes, value: StreamParts, spool: IO[bytes]) -> Iterator[Comman
     yield [b"XSETID", key, _id(stream.last_id), b"MAXDELETEDID", _id(stream.max_deleted_id)]
     for group in stream.groups:
         yield from _claims(key, group, claimed)
+
+
+def _with_entries_read(stream: StreamValue) -> StreamValue:
+    """Give the groups of Redis 6 the count that a newer Redis derives when it loads them."""
+    groups = []
+    for group in stream.groups:
+        read = group.entries_read
+        if read is None and (not stream.length or group.last_id == stream.last_id):
+            read = stream.length
+        elif read is None and group.last_id <= stream.first_id:
+            read = int(group.last_id == stream.first_id)
+        groups.append(group._replace(entries_read=read))
+    return stream._replace(groups=groups) if groups else stream
 
 
 def _spooled(spool: IO[bytes], nodes: int) -> Iterator[tuple[bytes, list[bytes]]]:

@@ -116,3 +116,15 @@ def test_an_xadd_that_was_a_duplicate_in_the_source_adds_nothing(option):
 )
 def test_a_relative_ttl_begins_when_the_source_has_set_it(line: str, expected: str | None) -> None:
     assert with_expire_time(line.encode().split(), 7000) == (expected or line).encode().split()
+
+
+@pytest.mark.parametrize(("last", "read"), [(0, 0), (1, 1), (2, None), (3, 3), (4, None)])
+def test_a_group_of_redis_6_gets_the_entries_read_that_can_be_known(last: int, read: int | None) -> None:
+    ids = [number.to_bytes(16, "big") for number in range(5)]
+    node = StreamNode(ids[1], [b"f"], [(each, [b"f", b"v"]) for each in ids[1:4]])
+    rest = StreamValue([], 3, ids[3], ids[0], ids[0], 3, [GroupValue(b"g", ids[last], None, [], {})])
+    for value in (rest._replace(nodes=[node], first_id=ids[1]), StreamParts(iter([node]), lambda: rest)):
+        keyspace = Keyspace()
+        for command in commands_of(Entry(0, b"k", 0, value)):
+            keyspace.run(as_bytes(command))
+        assert f"b'entries-read': {read}," in str(keyspace("XINFO GROUPS k"))
