@@ -205,11 +205,6 @@ def encode_set(members: Sequence[bytes], *, integers: bool) -> bytes:
     return BYTE[Form.SET] + encode_length(len(members)) + b"".join([encode_string(each) for each in members])
 
 
-def encode_hash(pairs: Sequence[tuple[bytes, bytes]], *, packed: bool) -> bytes:
-    """Return a hash."""
-    return encode_fields([element for pair in pairs for element in pair], packed=packed)
-
-
 def encode_fields(elements: list[bytes], *, packed: bool) -> bytes:
     """Return a hash of alternating fields and values."""
     if packed:

@@ -15,7 +15,7 @@ from functools import cache
 from typing import Final
 
 from respraft.rdb.dump import seal
-from respraft.rdb.values import encode_hash, encode_list, encode_sorted_set
+from respraft.rdb.values import encode_fields, encode_list, encode_sorted_set
 
 DATABASES: Final = (2, 3)
 """The commands use these databases, because they also move and delete keys that belong to others."""
@@ -266,7 +266,7 @@ WORDS: Final[dict[str, Sequence[str]]] = {
 }
 
 _PAYLOADS: Final = {
-    b"<hash>": seal(encode_hash([(b"m1", b"1"), (b"m2", b"2")], packed=True)),
+    b"<hash>": seal(encode_fields([b"m1", b"1", b"m2", b"2"], packed=True)),
     b"<list>": seal(encode_list([b"%d" % number for number in range(20)])),
     b"<sorted>": seal(encode_sorted_set([(b"m%d" % number, 1.5) for number in range(20)], packed=False)),
     b"<near>": b"*=>[KNN 1 @v $v]",

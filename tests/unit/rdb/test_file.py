@@ -25,7 +25,7 @@ from respraft.rdb.primitives import BadValue, encode_length, encode_string
 from respraft.rdb.values import (
     Value,
     decode_value,
-    encode_hash,
+    encode_fields,
     encode_list,
     encode_set,
     encode_sorted_set,
@@ -69,7 +69,7 @@ def read(data: bytes) -> list[Item]:
 
 
 def test_what_is_written_is_read() -> None:
-    small = encode_hash([(b"a", b"1")], packed=True)
+    small = encode_fields([b"a", b"1"], packed=True)
     assert read(written((b"text", 0, encode_text(b"x" * 100)), (b"hash", 1234, small))) == [
         Library(b"#!lua name=mylib"),
         Entry(3, b"text", 0, Text(b"x" * 100)),
@@ -84,8 +84,16 @@ def test_what_is_written_is_read() -> None:
         (encode_list([b"same"] * 100_000), b"RPUSH"),
         (encode_set([b"member %d" % number for number in range(5000)], integers=False), b"SADD"),
         (encode_set([b"%d" % number for number in range(100_000)], integers=True), b"SADD"),
-        (encode_hash([(b"%d" % number, b"x") for number in range(5000)], packed=False), b"HSET"),
-        (encode_hash([(b"%d" % number, b"x" * 100) for number in range(5000)], packed=True), b"HSET"),
+        (
+            encode_fields([each for number in range(5000) for each in (b"%d" % number, b"x")], packed=False),
+            b"HSET",
+        ),
+        (
+            encode_fields(
+                [each for number in range(5000) for each in (b"%d" % number, b"x" * 100)], packed=True
+            ),
+            b"HSET",
+        ),
         (encode_sorted_set([(b"%d" % number, number / 3) for number in range(5000)], packed=False), b"ZADD"),
         (encode_list([b"x" * WHOLE_BYTES_MAX] * 3), b"RPUSH"),
     ],

@@ -20,7 +20,7 @@ from respraft.rdb.values import (
     Kind,
     Value,
     decode_value,
-    encode_hash,
+    encode_fields,
     encode_list,
     encode_set,
     encode_sorted_set,
@@ -119,8 +119,8 @@ def test_hashes_are_read_and_written_as_by_redis(redis: RedisServer, count: int)
         dict(pairs),
     )
     if count < 100:
-        assert encode_hash(pairs, packed=True) == data
-    assert read(encode_hash(pairs, packed=False)).elements == elements
+        assert encode_fields(elements, packed=True) == data
+    assert read(encode_fields(elements, packed=False)).elements == elements
 
 
 @pytest.mark.requires_tool("redis-server")
@@ -162,7 +162,7 @@ def test_listpacks_survive_their_encoding(elements: list[bytes]) -> None:
 
 @given(st.data())
 def test_damaged_values_are_refused_or_read_but_never_crash(data: st.DataObject) -> None:
-    value = encode_hash([(b"a", b"1"), (b"b" * 30, b"-70000")], packed=data.draw(st.booleans()))
+    value = encode_fields([b"a", b"1", b"b" * 30, b"-70000"], packed=data.draw(st.booleans()))
     place = data.draw(st.integers(0, len(value) - 1))
     damaged = value[:place] + data.draw(st.binary(max_size=3)) + value[place + 1 :]
     with suppress(BadValue):

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from respraft.rdb.dump import seal
 from respraft.rdb.streams import GroupValue, Pending, StreamNode, StreamValue, encode_stream
-from respraft.rdb.values import encode_hash, encode_list, encode_set, encode_sorted_set, encode_text
+from respraft.rdb.values import encode_fields, encode_list, encode_set, encode_sorted_set, encode_text
 from tests.unit.commands.lines.words import INTEGER, KEY, joined, line, one_of, options
 
 _NUMBER: Final = one_of(b"1 2 3 10 -5 1.5 44 45")
@@ -28,7 +28,7 @@ _PAYLOADS: Final = [
         encode_text(b"text"),
         encode_list([b"1", b"2", b"x" * 100]),
         encode_set([b"1", b"2"], integers=True),
-        encode_hash([(b"1", b"2"), (b"b", b"c")], packed=True),
+        encode_fields([b"1", b"2", b"b", b"c"], packed=True),
         encode_sorted_set([(b"a", 1.5), (b"b", 2.0)], packed=True),
         encode_stream(_STREAM),
     )
