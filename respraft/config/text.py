@@ -1,6 +1,8 @@
 """Decode text files as editors and shells save them: with a BOM, in UTF-16, and with any line ends."""
 
 import codecs
+import contextlib
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 _BOM: Final = "\ufeff"
@@ -42,3 +44,13 @@ def _encoding(content: bytes) -> str:
     if len(content) % 2 == 0 and content[:2].count(0) == 1:
         return "utf-16-le" if content[0] else "utf-16-be"
     return "utf-8"
+
+
+def lines_of(content: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the lines that are neither blank nor comments, with their numbers."""
+    with contextlib.suppress(UnicodeDecodeError):  # Redis takes any bytes, such as a comment in Latin-1.
+        content = decode(content)[0].encode()
+    for number, saved in enumerate(content.removesuffix(b"\x1a").splitlines(), 1):
+        line = saved.removeprefix(codecs.BOM_UTF8).strip()
+        if line and not line.startswith(b"#"):
+            yield number, line

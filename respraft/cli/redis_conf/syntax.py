@@ -1,7 +1,5 @@
 """Find the directives in a redis.conf, in the files that it includes, and on a command line."""
 
-import codecs
-import contextlib
 import glob
 import os
 import re
@@ -15,7 +13,7 @@ from respraft.cli.parser import STANDARD_STREAM
 from respraft.cli.redis_conf.table import SEVERAL_VALUES, rule_of, usual_name
 from respraft.config import KIB, MIB, ConfigError
 from respraft.config.file import content_of
-from respraft.config.text import decode
+from respraft.config.text import lines_of
 from respraft.resp.requests import split_inline
 
 INCLUDE_DEPTH_MAX: Final = 16
@@ -66,16 +64,6 @@ def is_redis_conf(path: Path, content: bytes, *, may_be_empty: bool = False) -> 
         return False
     names = (_text(line.split()[0]).lower() for line in lines if not _TOML_OR_YAML.match(line))
     return path.suffix == ".conf" or any(map(rule_of, names))
-
-
-def lines_of(content: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the lines that are neither blank nor comments, with their numbers."""
-    with contextlib.suppress(UnicodeDecodeError):  # Redis takes any bytes, such as a comment in Latin-1.
-        content = decode(content)[0].encode()
-    for number, saved in enumerate(content.removesuffix(b"\x1a").splitlines(), 1):
-        line = saved.removeprefix(codecs.BOM_UTF8).strip()
-        if line and not line.startswith(b"#"):
-            yield number, line
 
 
 def of_file(origin: str, content: bytes) -> Iterator[Directive]:

@@ -9,9 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.cli.redis_conf.syntax import Directive, Includes, as_bytes, lines_of
+from respraft.cli.redis_conf.syntax import Directive, Includes, as_bytes
 from respraft.cli.redis_conf.table import REPEATED, SEVERAL_VALUES, TABLE, Kind, Rule, rule_of
-from respraft.commands.internal import INT32_MAX, REPLICATED, USERS_MAX, Limits, parse_setting
+from respraft.commands.internal import INT32_MAX, REPLICATED, Limits, parse_setting
 from respraft.compat import CURRENT
 from respraft.config import MIB, REQUIRED, ConfigError, is_loopback
 from respraft.config.conversion import converted
@@ -20,13 +20,16 @@ from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.loader import Translated, host_of, parse
 from respraft.config.schema import OfRedis, save_points
 from respraft.config.values import PORT_MAX
-from respraft.engine.acl.rules import User, changed, has_spaces, stored_form
+from respraft.engine.acl.rules import User, changed
 from respraft.engine.acl.users import DEFAULT
+from respraft.engine.catalog.table import CommandTable
 from respraft.keyspace.rows.record import DATABASES
 from respraft.logs import printable
 from respraft.migration.redis_files import lists_other_nodes
 from respraft.resp.errors import ReplyError
+from respraft.server.acl_file import BadLine, UserLines
 from respraft.server.commands.settings import SETTINGS
+from respraft.server.raft_access import missing_rules
 
 REFUSALS_MAX: Final = 100
 """Lines of the error. A file with more is no redis.conf."""
@@ -59,7 +62,8 @@ class _Translation:
         self._file: dict[str, Given] = {}
         self._flags: dict[str, Given] = {}
         self._replicated: dict[str, int] = {}
-        self._users: dict[bytes, tuple[bytes, ...]] = {}
+        self._lines = UserLines(CURRENT)
+        self._users = self._lines.rules
         self._disabled: set[bytes] = set()
         self._missing_dir: Path | None = None
         self._saves_on: dict[str, bool] = {}
@@ -80,6 +84,8 @@ class _Translation:
             lines = list(self._refusals)
             lines[REFUSALS_MAX:] = ["and more"] if lines[REFUSALS_MAX:] else []
             raise ConfigError("\n  ".join(["these settings of Redis cannot be used:", *lines]))
+        for user in self._lines.users.values():
+            self._warn_of_raft_commands(user)
         ignored = [f"ignoring {', '.join(sorted(names))}: {why}" for why, names in self._ignored.items()]
         rest = OfRedis(
             has_file=self._has_file,
@@ -97,7 +103,7 @@ class _Translation:
     def _refusing(self, each: Directive) -> Iterator[None]:
         try:
             yield
-        except (ConfigError, ReplyError) as error:
+        except (BadLine, ConfigError, ReplyError) as error:
             reason = error.text.rpartition("') - ")[2] if isinstance(error, ReplyError) else error
             name = f" {each.written}:" if rule_of(each.written) else ""
             place = f"{each.origin}:{each.line}:{name}" if each.line else f"{each.origin}:"
@@ -198,20 +204,18 @@ class _Translation:
         self._set(each, "client.unixsocketperm", each.value)
 
     def _on_rename_command(self, each: Directive) -> None:
-        from respraft.server.commands.table import COMMANDS  # Slow.
-
         words = each.values if len(each.values) > 1 else each.value.split()  # A flag may have both in one.
         if len(words) != 2 or words[1] not in ("", '""', "''"):
             raise ConfigError(
                 'a command cannot get another name. Turn it off with `rename-command NAME ""`, or leave it '
                 "to some users with an ACL rule"
             )
-        name = as_bytes(words[0]).upper()
+        name, table = as_bytes(words[0]).upper(), _commands()
         if name.startswith(b"RAFT"):
             raise ConfigError("nodes and tools need the RAFT commands. Deny them with an ACL rule")
-        if COMMANDS.lookup(name) or name in COMMANDS.refused:
+        if table.lookup(name) or name in table.refused:
             self._disabled.add(name)
-        elif b"".join(name.partition(b".")[:2]) not in (*COMMANDS.absent, *_OTHER_COMMANDS):
+        elif b"".join(name.partition(b".")[:2]) not in (*table.absent, *_OTHER_COMMANDS):
             raise ConfigError("there is no such command. Correct its name")
         if name == b"SYNC":
             self._warnings.append(
@@ -222,39 +226,21 @@ class _Translation:
     def _on_user(self, each: Directive) -> None:
         if self._value("aclfile"):
             raise ConfigError("aclfile has the users, as in Redis. Move this one there")
-        self._add_user([as_bytes(word) for word in each.values])
+        _commands()
+        self._lines.add([as_bytes(word) for word in each.values])
 
     def _on_aclfile(self, each: Directive) -> None:
         self._key(each, "client.acl_file")
         path = self._includes.path(each.value)
-        for number, line in lines_of(content_of(path) if each.value else b""):
-            with self._refusing(Directive("", (), str(path), number)):
-                first, *words = line.split()
-                self._add_user(words if first == b"user" else [])
+        _commands()
+        for number, error in self._lines.read(content_of(path) if each.value else b""):
+            self._refusals[printable(f"{path}:{number}: {error}")] = None
 
-    def _add_user(self, words: list[bytes]) -> None:
-        from respraft.cli.redis_conf.access import missing_rules  # Slow. Rules may name any command.
-
-        if not words or has_spaces(words[0]):
-            raise ConfigError("the line must begin with `user` and a name")
-        name, rules = words[0], tuple(word for word in words[1:] if word != b"alldbs")  # Valkey writes that.
-        if name in self._users:
-            raise ConfigError("this user is there twice. Keep one line")
-        if len(self._users) >= USERS_MAX:
-            raise ConfigError(f"at most {USERS_MAX} users are possible")
-        try:
-            user = changed(User(name, compat=CURRENT), rules, known_only=True)
-            stored_form(user)
-        except ReplyError as error:  # Any other word may be a part of a password.
-            unknown = re.search(r"modifier '([+-][\w@|.-]+)': Unknown command", error.text)
-            if unknown:
-                raise ConfigError(f"a node has no such command or category. Remove {unknown[1]}") from None
-            raise ConfigError("an ACL rule is not valid. ACL SETUSER with these rules says which") from None
-        self._users[name] = rules
+    def _warn_of_raft_commands(self, user: User) -> None:
         if missing := " ".join(missing_rules(user)):
             where = ", also in its selectors" if user.selectors[1:] else ""
             self._warnings.append(
-                f"the user {printable(name.decode(errors='replace'))} is denied SYNC, SHUTDOWN or REPLICAOF, "
+                f"the user {printable(user.name.decode(errors='replace'))} is denied SYNC, SHUTDOWN or REPLICAOF, "
                 "but a category gives it RAFT commands that can copy all data or change the cluster. Add "
                 f"these rules{where}, with + for those that it needs: {missing}"
             )
@@ -398,6 +384,13 @@ class _Translation:
                 self._setting(each, " ".join([kind, *limits]))
             elif kind == "normal" and limits[:2] != ["0", "0"]:
                 self._ignore(each, "the class normal shares --client-output-buffer-bytes-max")
+
+
+def _commands() -> CommandTable:
+    """Define all commands, and return them. That is slow, and most files name none."""
+    from respraft.server.commands.table import COMMANDS
+
+    return COMMANDS
 
 
 def _checked(each: Directive) -> Rule:

@@ -1,6 +1,5 @@
 """ACL: users and what they may do. `engine/acl/rules.py` has the rules."""
 
-import codecs
 import logging
 import secrets
 from collections.abc import Callable, Sequence
@@ -26,6 +25,7 @@ from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.slot_check import with_wrapped
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply
+from respraft.server.acl_file import UserLines
 from respraft.server.clients.auth import LogEntry
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.storage.directory import new_file
@@ -262,23 +262,11 @@ def _load(server: ServerView, path: Path, content: Reply) -> LocalReply:
 
 def users_in(server: ServerView, path: Path, content: bytes) -> dict[bytes, bytes]:
     """Return the rules of the users in an ACL file. Raises ReplyError."""
-    found: dict[bytes, bytes] = {}
-    compat = server.compat.for_acl_file()
-    for number, line in enumerate(content.removeprefix(codecs.BOM_UTF8).splitlines(), 1):
-        words = line.split()
-        if not words or words[0].startswith(b"#"):
-            continue
-        place = f"{path}:{number}"
-        if words[0] != b"user" or len(words) < 2 or has_spaces(words[1]):
-            raise ReplyError("ERR", f"{place}: a line must begin with 'user' and a name. Nothing was changed")
-        if words[1] in found:
-            raise ReplyError("ERR", f"{place}: user '{quoted(words[1])}' is there twice. Nothing was changed")
-        rules = [word for word in words[2:] if word != b"alldbs"]  # Valkey writes that.
-        try:
-            found[words[1]] = stored_form(changed(User(words[1], compat=compat), rules, known_only=True))
-        except ReplyError as error:
-            raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
-    return found
+    lines = UserLines(server.compat.for_acl_file())
+    for number, error in lines.read(content):
+        reason = error.__cause__.text if isinstance(error.__cause__, ReplyError) else error
+        raise ReplyError("ERR", f"{path}:{number}: {reason}. Nothing was changed")
+    return {name: stored_form(user) for name, user in lines.users.items()}
 
 
 @command("ACL|HELP", arity=2, flags=LOADING | STALE)

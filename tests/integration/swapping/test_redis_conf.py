@@ -83,7 +83,7 @@ def test_a_single_node_follows_its_file_at_each_start(nodes, monkeypatch):
 
     node.kill()
     done("reset-user", "bob", "--config", node.file, "--dir", node.file.parent)
-    node.file.with_name("users.acl").write_bytes(b"\xef\xbb\xbfuser default on >new ~* alldbs +@all\r\n")
+    node.file.with_name("users.acl").write_bytes(b"\xef\xbb\xbfuser default on >new ~* alldbs +@all\r\n\x1a")
     node.start("aclfile users.acl\n")
     with pytest.raises(redis.AuthenticationError):
         node.ask("GET a:1", "hers", "alice")
