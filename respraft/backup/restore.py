@@ -25,6 +25,7 @@ from respraft.storage.log import open_log
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_files import ArrivingState
+from respraft.storage.users_note import keep_stored_users
 
 MEMORY_BYTES: Final = 32 << 20
 """For the cache and the memtable of a state that is only checked."""
@@ -170,6 +171,7 @@ def _found(config: Config, old_cluster_id: str, number: int, node: Founder, chec
         log = open_log(data_dir, node.id, config.cluster.id or old_cluster_id, restores=True)
         try:
             note_others(data_dir, config.cluster.members, node)
+            keep_stored_users(config, log)
             refound(log, store, number, node)
         finally:
             log.close()

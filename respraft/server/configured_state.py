@@ -1,21 +1,17 @@
 """Stores the users, the password, the replicated settings and the disabled commands of a redis.conf.
 
 The only member of a cluster does that at each start, as Redis does, before clients can connect. A member of
-several must not undo what the others have stored: it only gives its users to a cluster that has none. It
-warns of other differences.
+several must not undo what the others have stored, and warns of differences.
 """
 
 import asyncio
 import logging
 from typing import Final
 
-from respraft.engine.acl.rules import User, changed, stored_form
-from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import Args
 from respraft.keyspace.settings import has_setting
 from respraft.resp.errors import ReplyError
-from respraft.server.commands.acl import rule_changes
-from respraft.server.overrides import has_users
+from respraft.server.configured_users import ConfiguredUsers
 from respraft.server.server import Server
 
 LOOK_S: Final = 0.02
@@ -30,9 +26,12 @@ class ConfiguredState:
         self._server = server
         self.opened = asyncio.Event()
         """Clients may connect. Unless it is set from the start, `store` must come first."""
-        has_logins = server.config.redis.users is not None or _password(server)
+        self._users = ConfiguredUsers(server)
+        server.overrides.user_lines_differ = self._users.differs
         # The log is not replayed yet.
-        may_differ = self.is_alone() and (has_logins or server.disabled.is_pending or self._disabling())
+        may_differ = self.is_alone() and (
+            self._users.may_change or server.disabled.is_pending or self._disabling()
+        )
         if not (may_differ or self._changes()):
             self.opened.set()
 
@@ -57,13 +56,23 @@ class ConfiguredState:
                     _log.warning("cannot store the users and settings yet; trying again: %s", error)
                 await asyncio.sleep(RETRY_S)
             else:
+                self._note_users()
                 return
 
+    def _note_users(self) -> None:
+        try:
+            self._users.note(is_alone=self.is_alone())
+        except OSError as error:
+            text = f"cannot note the users of the redis.conf, so the next start may miss a change: {error}"
+            self._server.limited_log.warn(text, "users")
+
     async def run(self) -> None:
-        """Keep the disabled commands in step with the members, until the task is cancelled."""
+        """Keep the disabled commands and the note of the users in step with the members, until cancelled."""
         server = self._server
         while True:
             if server.replica.has_session:
+                if self.opened.is_set():
+                    self._note_users()
                 try:
                     for command in self._disabling():
                         await server.groups.run(command)
@@ -82,20 +91,14 @@ class ConfiguredState:
     async def report(self) -> None:
         """Warn of what does not count. Call this when `opened` is set."""
         server = self._server
-        if server.config.redis.users is None and not server.config.redis.replicated:
+        if not server.config.redis.replicated:
             return
         await self.store()  # The replay of the log may have changed a setting.
-        users = None if server.config.client.acl_file else _users(server)  # `Overrides` watches that file.
-        if users is not None and not has_users(server, users):
-            _log.warning(
-                "the `user` lines of this node do not count: the cluster has stored other users. Change them "
-                "with ACL SETUSER and ACL DELUSER"
-            )
         if names := ", ".join(_differing_settings(server)):
             _log.warning("ignoring %s: the cluster has other values. CONFIG SET changes them", names)
 
     def is_alone(self) -> bool:
-        stored, config = self._server.replica.status().raft.configuration, self._server.config
+        stored, config = self._server.replica.membership.newest, self._server.config
         if stored is None:
             return config.cluster.init
         return [each.id for each in stored.members] == [self._server.node.node_id]
@@ -105,40 +108,12 @@ class ConfiguredState:
         commands: list[Args] = []
         if server.slots is not None:  # Group 1 keeps them for all.
             return commands
-        users = _users(server)
-        may_load = self.unready and (is_alone or not server.accounts.stored_names)
-        if users is not None and may_load and not _holds(server, users):
-            commands.append([b"ACL", b"LOAD", *(arg for pair in users.items() for arg in pair)])
-        password = _password(server)
-        if password and self.unready and is_alone and not server.accounts.has_configured_password:
-            commands += rule_changes(server, DEFAULT, [b"resetpass", b">" + password])
+        if self.unready:
+            commands += self._users.changes(is_alone=is_alone)
         if is_alone and (settings := _differing_settings(server)):
             pairs = (str(arg).encode() for pair in settings.items() for arg in pair)
             commands.append([b"CONFIG", b"SET", *pairs])
         return commands
-
-
-def _password(server: Server) -> bytes:
-    """Return the password that replaces a stored one. With `user` lines, ACL LOAD decides instead."""
-    redis = server.config.redis
-    counts = redis.has_password and redis.users is None and server.slots is None
-    return server.config.client.requirepass.encode() if counts else b""
-
-
-def _users(server: Server) -> dict[bytes, bytes] | None:
-    """Return the users of a redis.conf in their stored form, if it has some."""
-    users, compat = server.config.redis.users, server.compat.for_acl_file()
-    if users is None:
-        return None
-    return {
-        name: stored_form(changed(User(name, compat=compat), rules, known_only=False))
-        for name, rules in users.items()
-    }
-
-
-def _holds(server: Server, users: dict[bytes, bytes]) -> bool:
-    """Tell whether ACL LOAD would change nothing. Without a line for `default`, it resets that user."""
-    return has_users(server, users) and (DEFAULT in users or DEFAULT not in server.accounts.stored_names)
 
 
 def _differing_settings(server: Server) -> dict[str, int]:

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -28,15 +28,20 @@ class Overrides:
         self._server = server
         self._found: tuple[str, ...] = ()
         self._acl_file_differs = False
+        self._has_other_users = False
+        self.user_lines_differ: Callable[[], bool] = lambda: False
+        """See `ConfiguredUsers.differs`."""
 
     async def run(self) -> None:
         """Keep the log and the status up to date, until the task is cancelled."""
-        server, looks = self._server, 0
+        server, looks, examined = self._server, 0, -1
         compared: tuple[bytes, int] | None = None
         while True:
             if self._node.replica.has_session:
                 self.find()
                 changes, name = server.accounts.changes, server.config.client.acl_file
+                if examined != (examined := changes):
+                    self._has_other_users = self.user_lines_differ()
                 if name and (looks % FILE_LOOKS == 0 or (compared and compared[1] != changes)):
                     with suppress(OSError):
                         content = await server.acl_file.call(Path(name).read_bytes)
@@ -59,6 +64,8 @@ class Overrides:
             yield "client.requirepass"
         if self._acl_file_differs:
             yield "client.acl_file"
+        if self._has_other_users:
+            yield "`user`"
         events = config.client.notify_keyspace_events
         if events and server.settings().get(SETTING, 0) not in (0, to_number(events)):
             yield "client.notify_keyspace_events"

@@ -381,6 +381,7 @@ def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
 def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.restore import check_empty, restore
     from respraft.cli.data.points import later_point, restore_point
+    from respraft.cli.data.restored_users import RestoredUsers
     from respraft.cli.data.second_cluster import asking_members
     from respraft.cli.data.sources import Source, backup_in, source_of
     from respraft.node.preflight import check_data_dir
@@ -407,11 +408,13 @@ def _restore(arguments: argparse.Namespace) -> None:
     if not arguments.even_if_running:  # First: nobody should empty a directory only to be refused.
         refuse_if_running([config], warn)
     check_empty(config.node.data_dir)
+    users = RestoredUsers()
     with backup_in(arguments.file, f"Restoring into {config.node.data_dir}") as (backup, advance):
         later = later_point(arguments.file, backup.manifest.point)
-        node = restore(backup, config, advance, asking_members(arguments, config))
+        node = restore(backup, config, advance, asking_members(arguments, config, users.read))
     manifest = backup.manifest
     say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
+    users.tell(config)
     if later:
         warn(later)
     _say_how_to_start(arguments, node.id)

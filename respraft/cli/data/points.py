@@ -10,8 +10,9 @@ from respraft.backup.places import Place
 from respraft.backup.planner import Planner, Target
 from respraft.backup.point_in_time import Replayed
 from respraft.backup.points import Point, time_text
-from respraft.backup.restore import check_empty, restore_state, scratch_in
+from respraft.backup.restore import Check, check_empty, restore_state, scratch_in
 from respraft.cli.data.groups import found_groups
+from respraft.cli.data.restored_users import RestoredUsers
 from respraft.cli.data.second_cluster import asking_members
 from respraft.cli.data.sources import lenient_reader_of, planned, replayed, target_of
 from respraft.cli.output import plural, print_json, say, warn
@@ -48,8 +49,10 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
         if (known := states[0].map) is None:
             if arguments.nodes is not None:
                 raise ConfigError("--nodes is for a sharded cluster, and this one was not sharded then")
-            node = _found(arguments, states[0], config)
+            users = RestoredUsers()
+            node = _found(arguments, states[0], config, users.read)
             say(f"Restored the data of cluster {states[0].history.cluster_id!r} as of {as_of}.")
+            users.tell(config)
             return node
         numbers = sorted({*groups, *(known.groups() if point.group else ())})
         found_groups(
@@ -79,12 +82,14 @@ def later_point(file: Place, point: Point | None) -> str:
     return ""
 
 
-def _found(arguments: argparse.Namespace, state: Replayed, config: Config) -> Founder:
+def _found(
+    arguments: argparse.Namespace, state: Replayed, config: Config, first: Check = lambda _store: None
+) -> Founder:
     return restore_state(
         state.path,
         state.history.cluster_id,
         config,
-        asking_members(arguments, config, later=state.history.peers),
+        asking_members(arguments, config, first, later=state.history.peers),
     )
 
 

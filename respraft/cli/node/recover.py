@@ -34,6 +34,7 @@ from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
 from respraft.storage.rejoin import forget_rollback, read_yielded, remove_yielded
 from respraft.storage.state_files import read_stopped
+from respraft.storage.users_note import keep_stored_users
 
 _SHARDED: Final = (
     "\nThis is a group of a sharded cluster. It serves nothing until you run `respraft shard repair` with "
@@ -126,6 +127,7 @@ def recover(config: Config) -> str:
         )
         term = max(log.hard_state().term, survivor.term) + 1
         entry = Entry(survivor.index + 1, term, survivor.time_ms, KIND_CONFIGURATION, after.encode())
+        keep_stored_users(config, log)
         log.append(
             HardState(term=term, commit=log.hard_state().commit), [entry, *_abandoning(config, log, entry)]
         )

@@ -238,9 +238,10 @@ class _Translation:
 
     def _warn_of_raft_commands(self, user: User) -> None:
         if missing := " ".join(missing_rules(user)):
+            name = printable(user.name.decode(errors="replace"))
             where = ", also in its selectors" if user.selectors[1:] else ""
             self._warnings.append(
-                f"the user {printable(user.name.decode(errors='replace'))} is denied SYNC, SHUTDOWN or REPLICAOF, "
+                f"the user {name} is denied SYNC, SHUTDOWN or REPLICAOF, "
                 "but a category gives it RAFT commands that can copy all data or change the cluster. Add "
                 f"these rules{where}, with + for those that it needs: {missing}"
             )

@@ -36,6 +36,8 @@ OVERRIDES: Final = {
     "client.requirepass": "the cluster has stored other passwords for the user default, or none. Change them "
     "with CONFIG SET requirepass, or return to the configured one with `respraft reset-user`",
     "client.acl_file": "the cluster has stored other users. ACL LOAD reads the file, and ACL SAVE writes it",
+    "`user`": "the cluster has other users than these lines of redis.conf, or one whose line was removed. "
+    "Change them with ACL SETUSER and ACL DELUSER",
     "client.notify_keyspace_events": "CONFIG SET has stored another value for all nodes",
     "client.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",
     "peer.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",

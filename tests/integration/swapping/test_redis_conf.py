@@ -104,13 +104,18 @@ def test_founders_store_their_users_and_later_starts_undo_no_change(nodes):
         first.ask("JSON.GET a:2", "hers", "alice")
     assert first.ask("ACL DELUSER alice") == 1
     for node in (second.start(text, *members, "2"), third.start(text + "dir new", "--join", first.address)):
-        node.logs("`user` lines of this node do not count")
+        node.logs("`user` of this node does not count")
         node.logs("ignoring set-max-intset-entries")
         assert node.ask("ACL USERS") == [b"default"]
+    for node in nodes:
+        node.kill()
+    done("recover", "--dir", first.file.parent, "--port", first.port, "--yes")
+    assert first.start(text).ask("ACL USERS") == [b"default"]
 
 
 def test_requirepass_replaces_the_stored_password_of_a_single_node(nodes):
-    node = nodes[0].start("user default on nopass ~* &* +@all -flushall\n")
+    node = nodes[0].start("")
+    assert node.ask("ACL SETUSER default nopass -flushall", None)
     assert node.ask("SET a x", None)
     with pytest.raises(redis.AuthenticationError):
         node.start("requirepass secret\n").ask("GET a", None)
@@ -168,3 +173,36 @@ def test_a_command_is_off_on_all_nodes_while_one_member_disables_it(nodes):
     eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
     assert first.ask("RAFT.NODE REMOVE 2", None)
     eventually(lambda: not first.lacks("DEL a"))
+
+
+def test_removing_the_last_user_line_or_the_aclfile_removes_its_users(nodes):
+    node = nodes[0].start(USERS)
+    assert node.ask("ACL SETUSER bob")
+    assert node.start("requirepass new").ask("ACL USERS", "new") == [b"bob", b"default"]
+    node.file.with_name("users.acl").write_text(USERS)
+    assert node.start("aclfile users.acl").ask("ACL SETUSER carol") and node.ask("ACL SAVE")
+    assert node.start("").ask("ACL USERS", None) == [b"default"]
+
+
+def test_restored_users_stand_until_the_file_changes_but_leave_no_node_open(nodes, tmp_path):
+    old, new, _ = nodes
+    old.start("").ask("ACL SETUSER bob", None)
+    done("backup", old.address, tmp_path / "backup")
+    old.kill()
+    said = done("restore", tmp_path / "backup", "--dir", new.file.parent, "--port", new.port)
+    assert "Restored ACL users: bob." in said
+    for text in (USERS, USERS + "timeout 100"):
+        assert new.start(text).ask("ACL USERS") == [b"bob", b"default"]
+    with pytest.raises(redis.AuthenticationError):
+        new.ask("GET a", None)
+    assert new.start(USERS + "user carol").ask("ACL USERS") == [b"alice", b"carol", b"default"]
+
+
+def test_a_cluster_that_shrinks_to_one_node_keeps_a_user_deleted(nodes):
+    first, second, _ = nodes
+    assert first.start("user alice").ask("PING", None)
+    second.start("user alice", "--join", first.address, "--node-id", "2")
+    eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
+    eventually(lambda: '"keeps_stored":true' in first.file.with_name("users.json").read_text())
+    assert first.ask("ACL DELUSER alice", None) and first.ask("RAFT.NODE REMOVE 2", None)
+    assert first.start("user alice").ask("ACL USERS", None) == [b"default"]
