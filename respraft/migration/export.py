@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import BinaryIO, Final
 
 from respraft.commands.functions import library_codes
+from respraft.commands.types.of_redis import StreamType
 from respraft.commands.types.table import TYPES
 from respraft.engine.context import Context
 from respraft.keyspace.indexes import indexes_of
@@ -31,8 +32,9 @@ from respraft.keyspace.rows.record import (
 )
 from respraft.keyspace.slots import slot_of
 from respraft.migration.exported import Exported
-from respraft.rdb.file_format import SHARD_FIELD
+from respraft.rdb.file_format import NARROW_FIELD, SHARD_FIELD
 from respraft.rdb.file_writer import RdbWriter
+from respraft.rdb.listpack import NARROW, WIDE
 from respraft.rdb.versions import REDIS_7_0, REDIS_8_8, is_valkey
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.sharding.owners import holders_of
@@ -80,6 +82,10 @@ def export_groups(
         writer.field(b"redis-ver", exported.server.removeprefix("Redis ").encode() + b".0")
     writer.field(b"respraft-ver", VERSION.encode())
     writer.field(b"ctime", b"%d" % (exported.time_ms // 1000))
+    exported.is_narrow = _is_narrow(stores[0], version, newest)
+    if exported.is_narrow:
+        writer.field(NARROW_FIELD, b"1")
+    streams = StreamType(NARROW if exported.is_narrow else WIDE)
     slots = states[0][1].slots
     if len(states) == 1 and slots and any(each.group != slots.group for each in slots.map.ranges):
         exported.only_group = slots.group
@@ -102,9 +108,9 @@ def export_groups(
                     key = row[key_at:]
                     holder = holders[slot_of(key)] if holders else None
                     if holder is None or keyspace.slots is None or holder.group == keyspace.slots.group:
-                        _write(writer, ctx, key, decode_record(stored), version)
+                        _write(writer, ctx, key, decode_record(stored), version, streams)
                         keys += 1
-    exported.keys = keys
+    exported.keys, exported.disputed_stream = keys, streams.disputed_key
     writer.end()
     return exported
 
@@ -116,6 +122,13 @@ def export_libraries(store: StateStore, file: BinaryIO) -> Exported:
         writer.library(code)
     writer.end()
     return Exported()
+
+
+def _is_narrow(store: StateStore, version: int, newest: int) -> bool:
+    """Choose the back-lengths for the server that is named, or else for the one that was replaced."""
+    if newest != REDIS_8_8:
+        return is_valkey(newest)
+    return version == REDIS_8_8 or store.get(META + NARROW_FIELD) is not None
 
 
 def _opened(store: StateStore) -> tuple[Context, Keyspace]:
@@ -165,8 +178,10 @@ def _records(
     advance(count)
 
 
-def _write(writer: RdbWriter, ctx: Context, key: bytes, record: Record, version: int) -> None:
-    parts = TYPES[record.type].export(ctx, key, record, version)
+def _write(
+    writer: RdbWriter, ctx: Context, key: bytes, record: Record, version: int, streams: StreamType
+) -> None:
+    parts = (streams if record.type == STREAM else TYPES[record.type]).export(ctx, key, record, version)
     if len(record.reference):
         parts = _trimming(parts, ctx.keyspace)
     writer.entry(key, ctx.unix_time.from_log(record.expire_at), parts)

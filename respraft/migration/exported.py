@@ -34,6 +34,22 @@ class Exported(msgspec.Struct):
     """A group has other function libraries than the file."""
     only_group: int = 0
     """The group whose keys it has, if other groups have slots too."""
+    disputed_stream: bytes | None = None
+    """A stream with an element that servers encode differently (`rdb/listpack.py`)."""
+    is_narrow: bool = False
+
+    @property
+    def warning(self) -> str:
+        """Return which servers would crash on the file, or ""."""
+        if self.disputed_stream is None:
+            return ""
+        old, new = "Redis 7 and Valkey 8", "Redis 8.8 and Valkey 9.1"
+        readers, others, flag = (new, old, "redis-7.0") if self.is_narrow else (old, new, "valkey")
+        return (
+            f"the stream {repr(self.disputed_stream[:200])[1:]} has a value of a length that servers encode "
+            f"differently, such as 16378 bytes. This file suits {readers}. {others} would crash on it: for "
+            f"them, run `respraft export --for {flag}`, or delete such entries"
+        )
 
     @property
     def server(self) -> str:

@@ -20,6 +20,7 @@ from respraft.keyspace.rows.record import DATABASES, JSON, STREAM
 from respraft.migration.commands import TEXT_BYTES_MAX, Command
 from respraft.migration.omissions import Omissions
 from respraft.migration.target import BATCH_BYTES
+from respraft.rdb.file_format import NARROW_FIELD
 from respraft.rdb.file_reader import WHOLE_BYTES_MAX, AnyValue, Entry, Item, Json, Text, Whole
 from respraft.rdb.primitives import spend_nothing
 from respraft.rdb.streams import FORM, StreamValue, checked_stream
@@ -42,7 +43,8 @@ BATCH_KEYS: Final = 1000
 class LocalState:
     """A `Destination` in this process."""
 
-    def __init__(self, store: StateStore, time_ms: int) -> None:
+    def __init__(self, store: StateStore, time_ms: int, *, is_narrow: bool = False) -> None:
+        self._is_narrow = is_narrow
         self.omissions = Omissions()
         self.keyspace = Keyspace(store, read_bytes_max=BUFFER_BYTES, changed_bytes_max=BUFFER_BYTES)
         self._meter = Meter()
@@ -87,6 +89,8 @@ class LocalState:
             META_APPLIED: encode_applied(self._index, 0, self._time_ms),
             META_LEVEL: b"%d" % CURRENT.level,
         }
+        if self._is_narrow:
+            meta[NARROW_FIELD] = b"1"
         self.keyspace.flusher.commit(with_fingerprint(meta, self._index, 0))
         self.keyspace.flusher.begin_flush()()
 

@@ -16,7 +16,7 @@ from respraft.migration.import_files import Advance, Checked, has_commands, impo
 from respraft.migration.importer import Importer
 from respraft.migration.local_state import BUFFER_BYTES, LocalState
 from respraft.migration.omissions import Omissions
-from respraft.rdb.file_reader import Item
+from respraft.rdb.file_reader import Item, fields_of, is_narrow
 from respraft.storage.state_load import LoadStateStore
 
 BEYOND_BYTES_MAX: Final = 16 << 20
@@ -83,7 +83,7 @@ def build_state(
         StorageFailed, OSError: The disk is full or fails.
     """
     with closing(LoadStateStore(path, buffer_bytes=BUFFER_BYTES)) as store:
-        state = LocalState(store, time_ms)
+        state = LocalState(store, time_ms, is_narrow=is_narrow(fields_of(files[0].path)))
         loader = _Loader(state, path.parent, keeps_expired=has_commands(files))
         import_files(files, loader, advance)
         loader.finish()

@@ -5,6 +5,10 @@ from typing import Final
 SHARD_FIELD: Final = b"respraft-shard"
 """An auxiliary field: the file has only the keys of this group of a sharded cluster."""
 
+NARROW_FIELD: Final = b"respraft-narrow"
+"""An auxiliary field, and a meta row of a state that was loaded from such a file: the server that had the
+data reads narrow back-lengths (`listpack.py`)."""
+
 
 class Code:
     """An opcode: what follows in the file. It is no enum, so that compiled code compares integers."""

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from respraft.byte_strings import BYTE, total_length
 from respraft.rdb.dump import crc64
-from respraft.rdb.file_format import SHARD_FIELD, Code
+from respraft.rdb.file_format import NARROW_FIELD, SHARD_FIELD, Code
 from respraft.rdb.foreign import decode_json, skip_array, skip_key_metadata, skip_module_data
 from respraft.rdb.primitives import (
     VALUE_BYTES_MAX,
@@ -414,6 +414,15 @@ def fields_of(path: Path) -> dict[bytes, bytes]:
                 name = reader.string()
                 fields[name] = reader.string()
     return fields
+
+
+def is_narrow(fields: dict[bytes, bytes]) -> bool:
+    """Tell by the fields of a file whether its server reads narrow back-lengths (`listpack.py`)."""
+    for name, first in ((b"valkey-ver", [9, 1]), (b"redis-ver", [8, 8])):
+        release = [as_integer(part) or 0 for part in fields.get(name, b"").split(b".")]
+        if first <= release < [255]:  # Unreleased builds of any age say 255.
+            return True
+    return NARROW_FIELD in fields
 
 
 def read_value(reader: FileReader, byte: int, version: int) -> AnyValue:

@@ -4,6 +4,11 @@
 
 An element is an integer or a string; the first bits say which, and how long it is. Integers are
 little-endian.
+
+Servers disagree about the *back-length* behind an element if it is 2^14-1, 2^21-1 or 2^28-1. Redis 7 writes
+it *wide*, with a zero byte in front. Redis 8.8 and Valkey 9.1 write it *narrow*. Each crashes on the
+other's form, and such a *disputed* element has no second encoding. `wide_max` is the highest back-length that
+is written wide.
 """
 
 from collections.abc import Iterable
@@ -17,6 +22,13 @@ OVERHEAD_BYTES: Final = 7
 
 ELEMENTS_UNKNOWN: Final = 0xFFFF
 """Stands for a number of elements that does not fit."""
+
+NARROW: Final = 0
+WIDE: Final = (1 << 28) - 1
+BEFORE_LEVEL_7: Final = (1 << 14) - 1
+"""Values of `wide_max`. RESTORE takes the last one at every feature level."""
+
+_LONG_HEAD_BYTES: Final = 5
 
 _SMALL: Final = 1 << 7
 """A lower integer takes one byte, and so does a lower length behind an element."""
@@ -33,12 +45,17 @@ _INT_BYTES: Final = [2, 3, 4, 8]
 _ZIPLIST_INT_BYTES: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
-def encode_listpack(elements: Iterable[bytes | int]) -> bytes:
+def has_disputed(elements: list[bytes]) -> bool:
+    """Tell whether some servers cannot read a listpack of these elements."""
+    return any(_is_disputed(_LONG_HEAD_BYTES + len(element)) for element in elements)
+
+
+def encode_listpack(elements: Iterable[bytes | int], wide_max: int = BEFORE_LEVEL_7) -> bytes:
     """Return a listpack. Strings that spell integers are stored as integers, as in Redis."""
-    return join_elements([encode_element(element) for element in elements])
+    return join_elements([encode_element(element, wide_max) for element in elements])
 
 
-def encode_element(element: bytes | int) -> bytes:
+def encode_element(element: bytes | int, wide_max: int = BEFORE_LEVEL_7) -> bytes:
     """Return one element as it lies in a listpack."""
     if isinstance(element, int):
         return _encode_integer(element)
@@ -52,7 +69,7 @@ def encode_element(element: bytes | int) -> bytes:
         head = (0xE000 | length).to_bytes(2, "big")
     else:
         head = b"\xf0" + length.to_bytes(4, "little")
-    return b"%b%b%b" % (head, element, _length_behind(len(head) + length))
+    return b"%b%b%b" % (head, element, _length_behind(len(head) + length, wide_max))
 
 
 def join_elements(parts: list[bytes]) -> bytes:
@@ -63,8 +80,8 @@ def join_elements(parts: list[bytes]) -> bytes:
     return b"%b%b%b%b" % (size, count.to_bytes(2, "little"), body, BYTE[0xFF])
 
 
-def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
-    """Return the elements of a listpack."""
+def decode_listpack(data: bytes, spend: Spend, *, takes_both: bool = True) -> list[bytes]:
+    """Return the elements of a listpack. Without `takes_both`, back-lengths are as `BEFORE_LEVEL_7`."""
     if len(data) >= 4 and data[0] | data[1] << 8 | data[2] << 16 | data[3] << 24 != len(data):
         raise BadValue("a listpack has another length than it says")
     if len(data) < 6:
@@ -87,7 +104,11 @@ def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
             else:
                 element, length = _decode_long_element(data, at)
                 elements.append(element)
-                at += length + len(_length_behind(length))
+                at += length
+                wide_max = BEFORE_LEVEL_7
+                if takes_both and _is_disputed(length):
+                    wide_max = WIDE if at < end and data[at] == 0 else NARROW
+                at += len(_length_behind(length, wide_max))
     finally:
         spend(unpaid)
     if at >= end:
@@ -95,6 +116,11 @@ def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
     if at + 1 < end or count not in (len(elements), ELEMENTS_UNKNOWN):
         raise BadValue("a listpack has another number of elements than it says")
     return elements
+
+
+def read_listpack(reader: Reader) -> list[bytes]:
+    """Return the elements of the listpack in the next string."""
+    return decode_listpack(reader.string(), reader.spend, takes_both=reader.takes_both_lengths)
 
 
 def decode_ziplist(data: bytes, spend: Spend) -> list[bytes]:
@@ -160,12 +186,16 @@ def _encode_integer(number: int) -> bytes:
     raise AssertionError(f"{number} needs more than 64 bits")
 
 
-def _length_behind(length: int) -> bytes:
+def _is_disputed(length: int) -> bool:
+    return length >= BEFORE_LEVEL_7 and length in (BEFORE_LEVEL_7, (1 << 21) - 1, WIDE)
+
+
+def _length_behind(length: int, wide_max: int) -> bytes:
     """Return the length that follows an element. It is read backwards, 7 bits a byte."""
-    if length == (1 << 14) - 1:  # As in Redis, which takes three bytes for it.
-        return b"\x00\xff\xff"
     if length < _SMALL:
         return BYTE[length]
+    if length <= wide_max and _is_disputed(length):
+        return b"\0" + b"\xff" * (length.bit_length() // 7)
     lower = b""
     while length >= _SMALL:
         lower, length = BYTE[length & 127 | 128] + lower, length >> 7

@@ -64,7 +64,7 @@ class ForeignValue(BadValue):
 class Reader:
     """Reads a value from its beginning. Every method raises BadValue where the bytes end too early."""
 
-    __slots__ = ("_at", "_data", "_spend_bytes", "spend", "takes_wrapped")
+    __slots__ = ("_at", "_data", "_spend_bytes", "spend", "takes_both_lengths", "takes_wrapped")
 
     def __init__(self, data: bytes, spend: Spend, spend_bytes: Spend | None = None) -> None:
         """Begin to read. `spend_bytes` gets the length of each string before it is decompressed."""
@@ -72,6 +72,8 @@ class Reader:
         self._data = data
         self._at = 0
         self.spend = spend
+        self.takes_both_lengths = True
+        """Whether the back-lengths of a listpack may be wide or narrow."""
         self.takes_wrapped = True
         """Whether the counters of a stream may have passed 2^63-1."""
 

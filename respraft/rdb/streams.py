@@ -21,7 +21,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.byte_strings import BYTE
-from respraft.rdb.listpack import decode_listpack, encode_listpack
+from respraft.rdb.listpack import BEFORE_LEVEL_7, encode_listpack, read_listpack
 from respraft.rdb.primitives import BadValue, Reader, as_integer, encode_length, encode_string
 from respraft.rdb.versions import REDIS_8_6, REDIS_8_8, holds
 
@@ -152,19 +152,28 @@ def reduce_stream(stream: StreamValue, version: int) -> StreamValue:
     return stream
 
 
-def encode_stream(stream: StreamValue, *, keeps_active: bool = False) -> bytes:
+def encode_stream(
+    stream: StreamValue, *, keeps_active: bool = False, wide_max: int = BEFORE_LEVEL_7
+) -> bytes:
     """Return a stream in the form that `form_of_stream` chooses."""
-    return b"".join(stream_parts(stream, len(stream.nodes), stream.nodes, keeps_active=keeps_active))
+    return b"".join(
+        stream_parts(stream, len(stream.nodes), stream.nodes, keeps_active=keeps_active, wide_max=wide_max)
+    )
 
 
 def stream_parts(
-    stream: StreamValue, nodes_count: int, nodes: Iterable[StreamNode], *, keeps_active: bool = False
+    stream: StreamValue,
+    nodes_count: int,
+    nodes: Iterable[StreamNode],
+    *,
+    keeps_active: bool = False,
+    wide_max: int = BEFORE_LEVEL_7,
 ) -> Iterator[bytes]:
     """Yield the parts of what `encode_stream` returns. The nodes come one by one, and not from `stream`."""
     form = form_of_stream(stream, keeps_active=keeps_active)
     yield BYTE[form] + encode_length(nodes_count)
     for node in nodes:
-        yield encode_string(node.first_id) + encode_string(encode_listpack(_node_elements(node)))
+        yield encode_string(node.first_id) + encode_string(encode_listpack(_node_elements(node), wide_max))
     ids = _encode_id(stream.last_id) + _encode_id(stream.first_id) + _encode_id(stream.max_deleted_id)
     yield encode_length(stream.length) + ids + encode_length(stream.added) + encode_length(len(stream.groups))
     for group in stream.groups:
@@ -228,7 +237,7 @@ def decode_nodes(reader: Reader) -> Iterator[StreamNode]:
         node_id = reader.string()
         if len(node_id) != _ID_BYTES:
             raise BadValue("a node has no id")
-        node = _decode_node(node_id, decode_listpack(reader.string(), reader.spend))
+        node = _decode_node(node_id, read_listpack(reader))
         for entry_id, _ in node.entries:
             if entry_id <= last_id:
                 raise BadValue("the entries of a stream are not in the order of their ids")

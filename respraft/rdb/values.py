@@ -13,13 +13,13 @@ from respraft.rdb.foreign import module_type, skip_key_metadata
 from respraft.rdb.listpack import (
     OVERHEAD_BYTES,
     decode_intset,
-    decode_listpack,
     decode_ziplist,
     decode_zipmap,
     encode_element,
     encode_intset,
     encode_listpack,
     join_elements,
+    read_listpack,
 )
 from respraft.rdb.primitives import (
     BadValue,
@@ -264,10 +264,12 @@ def decode_value(
     version: int = REDIS_7_0,
     *,
     takes_wrapped: bool = True,
+    takes_both_lengths: bool = True,
 ) -> Value | StreamValue:
     """Return the value that fills all of the bytes. Raises BadValue, and what the two functions raise."""
     reader = Reader(data, spend, spend_bytes)
     reader.takes_wrapped = takes_wrapped
+    reader.takes_both_lengths = takes_both_lengths
     form = form_of(reader.byte(), version)
     if version <= REDIS_7_0 and (form > FORM or form == Form.MODULE):
         raise BadValue(f"the form {form} is unknown")
@@ -327,7 +329,7 @@ def _decode(reader: Reader, form: int) -> Value:
 def _decode_pairs(reader: Reader, form: int) -> list[bytes]:
     """Return the elements of a packed hash or sorted set."""
     if form in (Form.HASH_LISTPACK, Form.SORTED_SET_LISTPACK):
-        elements = decode_listpack(reader.string(), reader.spend)
+        elements = read_listpack(reader)
     elif form == Form.HASH_ZIPMAP:
         elements = decode_zipmap(reader.string(), reader.spend)
     else:
@@ -345,7 +347,7 @@ def _decode_newer(reader: Reader, form: int) -> Value:
         return Value(Kind.HASH, elements, (), [field[2] for field in fields])
     match form:
         case Form.SET_LISTPACK:
-            return Value(Kind.SET, decode_listpack(reader.string(), reader.spend))
+            return Value(Kind.SET, read_listpack(reader))
         case Form.MODULE:
             raise ForeignValue(module_type(reader))
         case Form.ARRAY:
@@ -361,7 +363,7 @@ def decode_fields(reader: Reader, form: int) -> Iterator[Field]:
     if form in (Form.HASH_TTLS, Form.HASH_LISTPACK_TTLS):
         first_ms = int.from_bytes(reader.take(8), "little")
     if form in (Form.HASH_LISTPACK_TTLS, Form.HASH_LISTPACK_TTLS_EARLY):
-        flat = decode_listpack(reader.string(), reader.spend)
+        flat = read_listpack(reader)
         if len(flat) % 3:
             raise BadValue("a field has no expire time")
         for at in range(0, len(flat), 3):
@@ -386,10 +388,9 @@ def _expire_time(number: int | None) -> int:
 def decode_node(reader: Reader, *, packed: bool) -> list[bytes]:
     """Return the elements of the next node of a list. `packed`: the node says what it is."""
     container = reader.length() if packed else 0
-    node = reader.string()
     if container == _PLAIN:
-        return [node]
-    return decode_listpack(node, reader.spend) if container == _PACKED else decode_ziplist(node, reader.spend)
+        return [reader.string()]
+    return read_listpack(reader) if container == _PACKED else decode_ziplist(reader.string(), reader.spend)
 
 
 def decode_score(reader: Reader, form: int) -> float:

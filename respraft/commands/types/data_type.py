@@ -49,7 +49,14 @@ class DataType:
     def decode(self, ctx: Context, data: bytes, version: int) -> Any:
         """Return what `restore` needs of a payload. Raises BadValue."""
         touch = partial(touch_payload, ctx)
-        return decode_value(data, ctx.budget.spend, touch, version, takes_wrapped=ctx.compat.redis_7_4)
+        return decode_value(
+            data,
+            ctx.budget.spend,
+            touch,
+            version,
+            takes_wrapped=ctx.compat.redis_7_4,
+            takes_both_lengths=ctx.compat.portable_listpacks,
+        )
 
     def has_expired(self, ctx: Context, value: Any) -> bool:
         """Tell whether nothing is left of a decoded value, because its parts have expired."""

@@ -1,7 +1,7 @@
 """The data types of Redis 7.4."""
 
 from collections.abc import Callable, Container, Iterable, Iterator
-from itertools import chain, starmap
+from itertools import chain
 from typing import ClassVar, Final, TypeVar
 
 from respraft.byte_strings import uint64_at
@@ -28,6 +28,7 @@ from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.keyspace.types.streams import Stream
 from respraft.keyspace.types.strings import length_of, read
 from respraft.rdb import streams, values
+from respraft.rdb.listpack import BEFORE_LEVEL_7, NARROW, WIDE, has_disputed
 from respraft.rdb.primitives import as_integer, encode_length, encode_string
 from respraft.rdb.values import KINDS, Form, Kind, Value
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, holds, is_valkey
@@ -120,11 +121,14 @@ class ListType(DataType):
         return ctx.open(List, key).encoding if ctx.compat.listpacks else b"quicklist"  # Opening is a charge.
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        return self._whole(ctx, ctx.open(List, key))
+        return self._whole(ctx, ctx.open(List, key), portable=ctx.compat.portable_listpacks)
 
-    def _whole(self, ctx: Context, found: List) -> bytes:
+    def _whole(self, ctx: Context, found: List, *, portable: bool = True) -> bytes:
         ctx.budget.spend(len(found))
-        return values.encode_list(found.elements(), ctx.data.settings.list_max_listpack_size)
+        elements = list(found.elements())
+        if portable and has_disputed(elements):
+            return b"".join(_in_parts(Form.LIST, len(elements), elements, encode_string))
+        return values.encode_list(elements, ctx.data.settings.list_max_listpack_size)
 
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
         new = ctx.open(List, key)
@@ -191,20 +195,25 @@ class HashType(_MembersType):
     collection: ClassVar[type[Hash]] = Hash
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        return self._whole(ctx, ctx.open(Hash, key), version)
+        return self._whole(ctx, ctx.open(Hash, key), version, portable=ctx.compat.portable_listpacks)
 
-    def _whole(self, ctx: Context, found: Hash, version: int) -> bytes:
+    def _whole(self, ctx: Context, found: Hash, version: int, *, portable: bool = True) -> bytes:
         ctx.budget.spend(len(found))
         if found.first_expiry != NEVER and version >= REDIS_7_4:
             ctx.budget.spend(len(found))
-            return b"".join(self._with_ttls(ctx, found, version))
+            return b"".join(self._with_ttls(ctx, found, version, portable=portable))
         packed = found.encoding != b"hashtable" and found.first_expiry == NEVER
-        return values.encode_fields(found.flat(), packed=packed)
+        flat = found.flat()
+        return values.encode_fields(flat, packed=packed and not (portable and has_disputed(flat)))
 
-    def _with_ttls(self, ctx: Context, found: Hash, version: int) -> Iterator[bytes]:
-        timed = self._timed(ctx, found, found.items())
+    def _with_ttls(
+        self, ctx: Context, found: Hash, version: int, *, portable: bool = True
+    ) -> Iterator[bytes]:
+        timed: Iterable[values.Field] = self._timed(ctx, found, found.items())
         if found.encoding == b"listpackex" and len(found) <= LISTPACK_MAX and not is_valkey(version):
-            return iter([values.encode_packed_fields(timed)])
+            timed = list(timed)
+            if not (portable and has_disputed([part for each in timed for part in (each[0], each[1])])):
+                return iter([values.encode_packed_fields(timed)])
         return values.hash_parts(timed, len(found), ctx.unix_time.from_log(found.first_expiry), version)
 
     def _timed(
@@ -266,12 +275,14 @@ class SortedSetType(_MembersType):
     collection: ClassVar[type[SortedSet]] = SortedSet
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        return self._whole(ctx, ctx.open(SortedSet, key))
+        return self._whole(ctx, ctx.open(SortedSet, key), portable=ctx.compat.portable_listpacks)
 
-    def _whole(self, ctx: Context, found: SortedSet) -> bytes:
+    def _whole(self, ctx: Context, found: SortedSet, *, portable: bool = True) -> bytes:
         ctx.budget.spend(len(found))
         entries = [(entry[SCORE_BYTES:], decode_score(entry)) for entry in found.entries()]
-        packed = found.encoding == b"listpack"
+        packed = found.encoding == b"listpack" and not (
+            portable and has_disputed([name for name, _ in entries])
+        )
         return values.encode_sorted_set(entries, packed=packed, shortest=ctx.compat.redis_7_4)
 
     def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
@@ -292,6 +303,12 @@ class StreamType(DataType):
     letter: ClassVar[str] = "t"
     event: ClassVar[int] = STREAM_EVENT
 
+    def __init__(self, wide_max: int = WIDE) -> None:
+        """A stream has no form without listpacks. So an export makes an instance with its back-lengths."""
+        self._wide_max = wide_max
+        self.disputed_key: bytes | None = None
+        """An exported stream for which they matter."""
+
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return b"stream"
 
@@ -302,16 +319,29 @@ class StreamType(DataType):
         ]
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
-        return streams.encode_stream(streams.reduce_stream(read_stream(ctx, key), version))
+        stream = streams.reduce_stream(read_stream(ctx, key), version)
+        wide_max = NARROW if streams.form_of_stream(stream) == streams.FORM_8_8 else WIDE
+        return streams.encode_stream(
+            stream, wide_max=wide_max if ctx.compat.portable_listpacks else BEFORE_LEVEL_7
+        )
 
     def restore(self, ctx: Context, key: bytes, value: streams.StreamValue, form: int) -> None:
         create_stream(ctx, key, value)
 
     def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterable[bytes]:
         found = Stream(ctx.data, _number(record), record.value)
-        nodes = starmap(streams.StreamNode, found.runs())
+        nodes = self._nodes(key, found)
         rest = streams.reduce_stream(describe_stream(ctx, found, []), version)
-        return streams.stream_parts(rest, found.nodes, nodes, keeps_active=version > REDIS_7_0)
+        return streams.stream_parts(
+            rest, found.nodes, nodes, keeps_active=version > REDIS_7_0, wide_max=self._wide_max
+        )
+
+    def _nodes(self, key: bytes, found: Stream) -> Iterator[streams.StreamNode]:
+        for run in found.runs():
+            node = streams.StreamNode(*run)
+            if has_disputed(node.names) or any(has_disputed(fields) for _, fields in node.entries):
+                self.disputed_key = key
+            yield node
 
     def exported_as(self, ctx: Context, record: Record, newest: int) -> tuple[int, bool]:
         if not record.reference:  # Groups and producers have rows.
