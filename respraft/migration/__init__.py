@@ -2,6 +2,7 @@
 
 export.py        writes an RDB file from a snapshot of a node or from a backup
 exported.py      describes that file
+write_counts.py  finds the writes that a cluster takes during an export
 redis_directory.py  puts that file where a Redis loads it
 dump_file.py     the RDB file that SAVE keeps in a data directory
 commands.py      turns the entries of an RDB file into commands, and divides large commands

@@ -32,6 +32,8 @@ class Exported(msgspec.Struct):
     """Search indexes, which are left out."""
     libraries_differ: bool = False
     """A group has other function libraries than the file."""
+    users: list[bytes] = []
+    """The stored ACL users, which are left out."""
     only_group: int = 0
     """The group whose keys it has, if other groups have slots too."""
     disputed_stream: bytes | None = None

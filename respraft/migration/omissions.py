@@ -1,6 +1,7 @@
 """What an import has left out. Without omissions, the copy equals the source."""
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Final
 
 from respraft.engine.budget import COMMAND_BYTES_MAX
@@ -23,6 +24,8 @@ class Omissions:
     def __init__(self, verb: str = "Left out") -> None:
         """Begin an empty list. The heading of each kind begins with `verb`."""
         self._verb = verb
+        self.tell: Callable[[str], object] | None = None
+        """Gets a line for each omission at once, however many there are."""
         self.counts: Counter[str] = Counter()
         """By their kind."""
         self._listed: dict[str, list[str]] = {}
@@ -34,10 +37,15 @@ class Omissions:
         """Note an omission, with its key if it has one."""
         self.counts[kind] += 1
         listed = self._listed.setdefault(kind, [])
-        if key is not None and len(listed) < LISTED_MAX:
+        line = ""
+        if key is not None:
             name = repr(key[:NAME_BYTES_MAX])[1:]
             place = "" if database is None else f" in database {database}"
-            listed.append(name + place + (f": {reason}" if reason else ""))
+            line = name + place + (f": {reason}" if reason else "")
+            if len(listed) < LISTED_MAX:
+                listed.append(line)
+        if self.tell is not None:
+            self.tell(f"{self._verb}: {kind}" + (f": {line}" if line else ""))
 
     def add_refused(self, database: int, command: Command, reason: str) -> None:
         """Note a command that was not executed."""

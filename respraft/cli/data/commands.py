@@ -498,10 +498,12 @@ def _export_once(arguments: argparse.Namespace) -> None:
         live_states,
         redis_directory,
         refuse_running_redis,
+        report_gaps,
         saved_states,
         write_rdb,
     )
     from respraft.cli.data.sources import names_point
+    from respraft.migration.write_counts import WriteCounts
 
     backup = _backup_file(arguments)
     servers = [] if backup else _servers_before_file(arguments)
@@ -510,7 +512,7 @@ def _export_once(arguments: argparse.Namespace) -> None:
     if not backup and names_point(arguments):
         raise ConfigError("--until, --before and --history need a backup.directory in place of the address")
     tell = warn if str(arguments.file) == STANDARD_STREAM else say
-    directory = redis_directory(arguments)
+    directory, writes = redis_directory(arguments), WriteCounts()
     with directory.replacing() if directory else _new_file(arguments.file) as file:
         if backup:
             states = partial(saved_states, backup, arguments, tell)
@@ -518,7 +520,9 @@ def _export_once(arguments: argparse.Namespace) -> None:
             server = reach_for_all_databases(servers)
             if arguments.one_group:
                 _warn_of_other_groups(server)
-            states = partial(live_states, [server, *servers], SPEED_MIB * MIB, one_group=arguments.one_group)
+            states = partial(
+                live_states, [server, *servers], SPEED_MIB * MIB, one_group=arguments.one_group, writes=writes
+            )
         exported = write_rdb(states, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
         if directory:
             refuse_running_redis(directory)  # It may have started meanwhile.
@@ -535,6 +539,7 @@ def _export_once(arguments: argparse.Namespace) -> None:
     if exported.reduced_streams:
         tell(f"Streams that lose what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}.")
     advise(arguments, directory, tell)
+    report_gaps(exported, writes)
 
 
 def _backup_file(arguments: argparse.Namespace) -> "Place | None":

@@ -15,14 +15,17 @@ from respraft.backup.restore import open_state, open_to_scan, unpack
 from respraft.cli.connect import is_sharded
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.sources import Source, backup_in, planned, replayed, source_of, target_of
-from respraft.cli.output import warn
+from respraft.cli.output import plural, warn
 from respraft.cli.parser import STANDARD_STREAM
 from respraft.cli.progress import counted, shown
 from respraft.config import ConfigError
 from respraft.config.schema import StorageConfig
+from respraft.engine.acl.users import Users
+from respraft.keyspace.keyspace import Keyspace
 from respraft.migration.export import export_groups
 from respraft.migration.exported import Exported
 from respraft.migration.redis_directory import MANIFEST, RedisDirectory, aofs_in, redis_in
+from respraft.migration.write_counts import WriteCounts
 from respraft.net.client import Server
 from respraft.rdb.versions import REDIS_8_8
 from respraft.storage.state_directory import StateDirectories
@@ -37,6 +40,7 @@ def write_rdb(
         stores = [stack.enter_context(closing(open_to_scan(path))) for path in list(states(Path(scratch)))]
         with counted("Exporting keys", None) as advance:
             exported = export_groups(stores, file, advance, newest)
+        exported.users = Users(Keyspace(stores[0]).users).names()
     if exported.libraries_differ:
         warn(
             "the groups have different function libraries. Only those of the first group with slots are taken"
@@ -45,11 +49,18 @@ def write_rdb(
 
 
 def live_states(
-    servers: Sequence[Server], bytes_per_second: int, scratch: Path, *, one_group: bool = False
+    servers: Sequence[Server],
+    bytes_per_second: int,
+    scratch: Path,
+    *,
+    one_group: bool = False,
+    writes: WriteCounts | None = None,
 ) -> Iterator[Path]:
     """Yield the states of the first server's cluster. The others may be nodes of other groups."""
 
     def fetch(server: Server) -> Path:
+        if writes is not None:
+            writes.begin(server)
         directories = _new_directories(scratch)
         with (
             download.opened(server, bytes_per_second=bytes_per_second) as snapshot,
@@ -133,6 +144,25 @@ def refuse_running_redis(directory: RedisDirectory) -> None:
             f"a Redis (process {pid}) runs in {path}, and would overwrite the export. Stop it first. "
             "Nothing was changed"
         )
+
+
+def report_gaps(exported: Exported, writes: WriteCounts) -> None:
+    """Name the users and the writes that the cluster has, and Redis will not have."""
+    if exported.users:
+        names = b", ".join(exported.users).decode(errors="replace")
+        warn(
+            f"warning: an export has no ACL users, and the cluster has stored these: {names}. Redis will "
+            "have the users and passwords of its redis.conf or aclfile. Update them from ACL LIST"
+        )
+    if later := writes.end():
+        names = ", ".join(f"{count} {name}" for name, count in later.most_common())
+        warn(
+            f"warning: the cluster has run {plural(later.total(), 'write')} during the export ({names}). The "
+            "file lacks those after its snapshot. For a final export, stop all clients that write, and "
+            "repeat it. CLIENT PAUSE pauses only one node"
+        )
+    for failure in writes.failures:
+        warn(f"warning: cannot tell whether writes came after the snapshot: {failure}")
 
 
 def advise(

@@ -232,7 +232,7 @@ class _Import:
         imported = self._import_files() if source is None else self._follow(source)
         for hold in self._holds:
             hold.end()
-        self._has_ended = True
+        self._has_ended, self.target.omissions.tell = True, None
         if advises:
             say(_STANDALONE)
         code = self._show_result(follows=source is not None)
@@ -345,6 +345,9 @@ class _Import:
             self._take_over(settings)
             self._warn_of_present_keys()
             feeds = [self._load(replica) for replica in replicas]
+            for line in self.target.omissions.lines():
+                say(line)
+            self.target.omissions.tell = say
             follower = Follower(source, feeds)
             if behind := self._follow_to_the_end(source, follower):
                 lag = f"the copy is {plural(behind, 'byte')} of commands behind {source.name}"
@@ -418,8 +421,6 @@ class _Import:
                 told = True
                 for hold in self._holds:
                     hold.confirm()
-                for line in target.omissions.lines():
-                    print(line)
                 state = "Incomplete, but caught up" if omitted else "Up to date"
                 print(f"{state} with {source.name}, and following it. Ctrl-C ends this.", flush=True)
             lag = f"{behind_s:.1f} s and {plural(behind, 'byte')} behind"
