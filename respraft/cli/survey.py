@@ -97,6 +97,12 @@ def survey(server: Server) -> list[NodeView]:
         return [replace(first.own, address=server.address)]
     if not members:
         raise no_member(server)
+    if (
+        server.path
+        and [each.id for each in members] == [first.own.id]
+        and first.info.get("tcp_port", "0") == "0"
+    ):
+        return [replace(first.own, address=server.address, voter=members[0].voter)]
     with ThreadPoolExecutor(len(members)) as threads:
         found = threads.map(lambda member: _ask_at(server, member.address), members)
         picture = _Survey(first, members, dict(zip([member.id for member in members], found, strict=True)))

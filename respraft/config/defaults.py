@@ -13,6 +13,7 @@ from respraft.config.keys import BIND, PORT
 from respraft.config.schema import REQUIRED, MemberConfig
 from respraft.config.values import (
     ALL_HOSTS,
+    NO_ADDRESS,
     PORT_MAX,
     ConfigError,
     address_of,
@@ -38,6 +39,8 @@ NOTES: Final = {
     "http.listen": f"By default, the HTTP port is {HTTP_OFFSET} above {PORT}; --http-listen sets another one",
 }
 """For errors about keys that nobody has set."""
+
+NEEDS_PORTS: Final = f"port 0 is only for a single node. In a cluster, name a port with {PORT}"
 
 _SIOCGIFADDR: Final = 0x8915
 """Asks Linux for the IPv4 address of an interface."""
@@ -126,6 +129,17 @@ def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) ->
     return values
 
 
+def without_ports(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Do what `completed` does for `port 0`: only the ports that somebody has named are opened."""
+    if any(map(given.get, ("cluster.members", "cluster.join", "node.group", "node.sharded"))):
+        raise ConfigError(NEEDS_PORTS)
+    closed = {"peer.listen": NO_ADDRESS, "http.listen": NO_ADDRESS}
+    values: dict[str, Any] = {"node.data_dir": DATA_DIR, "cluster.init": True, "client.standalone": True}
+    values |= {**closed, **given, "client.listen": NO_ADDRESS, "client.more_hosts": ()}
+    _announce(values)
+    return values
+
+
 def _may_open_peer_port(values: Mapping[str, Any]) -> bool:
     proved = values.get("cluster.secret") or values.get("peer.tls") == REQUIRED
     return bool(proved or values.get("peer.trust_network"))
@@ -140,6 +154,8 @@ def _above(key: str, host: str, client_port: int, offset: int) -> str:
 def _announce(values: dict[str, Any]) -> None:
     """Choose the address that others get for a port that listens on all addresses."""
     for section in ("client", "peer"):
+        if values[f"{section}.listen"] == NO_ADDRESS:
+            continue
         check_address(f"{section}.listen", values[f"{section}.listen"])
         host, port = parse_address(values[f"{section}.listen"])
         is_told = values.get(f"{section}.announce") or values.get(f"{section}.advertise")

@@ -128,15 +128,23 @@ def _configure(
         origins["client.listen"] = ", ".join(dict.fromkeys(parts))
     with _from(BIND):
         client_host = host_of(host.value) if host else ""
-    client_port = _port_of(port)
+    lacks_port = port is not None and whole_number(port.value) == 0
+    client_port = 0 if lacks_port else _port_of(port)
     values = _converted(given, client_port, warnings)
+    if port is not None and lacks_port and not values.get("client.unixsocket"):
+        raise ConfigError(
+            _said(port.origin, "with port 0, no client could connect. Name a port, or a unixsocket")
+        )
     raw_password = _read_secret_files(values, origins, warnings)
     with naming_origins(origins, path):
         if redis is not None:
             values = defaults.of_redis(values, has_file=redis.rest.has_file) | values
         if "node.data_dir" not in values:
             warnings += defaults.overlooked_data(values)
-        values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
+        if lacks_port:
+            values = defaults.without_ports(values)
+        else:
+            values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
         values = for_group(values)
         tables: dict[str, dict[str, Any]] = {section: {} for section in SECTIONS}
         for key, value in values.items():

@@ -183,7 +183,7 @@ class ClientConfig:
 
     unixsocket: str = ""
     """Path of a Unix socket for Redis clients, in addition to `listen`. It has the same users and passwords,
-    and never uses TLS. "": no socket."""
+    and never uses TLS. With --port 0, a single node has only this socket. "": no socket."""
 
     unixsocketperm: int = 0
     """Permissions of `unixsocket`, in octal digits as for chmod: 700 for the user of the node, 770 for its
@@ -441,7 +441,8 @@ class PeerConfig:
 
     def __post_init__(self) -> None:
         check_ranges("peer", self)
-        check_address("peer.listen", self.listen)
+        if self.listen != NO_ADDRESS:
+            check_address("peer.listen", self.listen)
         if self.advertise:
             check_address("peer.advertise", self.advertise)
         if self.announce:

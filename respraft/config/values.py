@@ -18,8 +18,8 @@ ALL_HOSTS: Final = "*"
 """As the host of an address to listen on: all addresses of IPv4 and of IPv6."""
 
 NO_ADDRESS: Final = ""
-"""Address of a port that a node does not open. Only possible in configurations that are made in code: a node
-of the library needs no Redis port and has no HTTP port."""
+"""Address of a port that a node does not open. It has none with `port 0`, and a node of the library needs no
+Redis port and has no HTTP port."""
 
 PORT_MAX: Final = 65535
 _RANGE: Final = "range"

@@ -210,7 +210,8 @@ class ConsensusNode(Generic[M]):
             self.replica.health, log=data_dir / "raft", state=data_dir / STATES, flush=self._flush_under_way
         )
         self._has_driver = True
-        await self.network.start(self.config.peer.listen)
+        if self.config.peer.listen:
+            await self.network.start(self.config.peer.listen)
 
     def attach(
         self,

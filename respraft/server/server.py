@@ -294,13 +294,14 @@ class Server(Upstream):
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.draining = Draining(lambda: self.slots, self._other_leader, self.table.check)
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
+        peer = self.config.announced[0]
         self.proxies = Proxies(
             self.replica,
             self._keyspace,
             self.subscriptions,
             node_id=lambda: self.node.node_id,
             is_lone_founder=partial(founded_alone, self.node),
-            peer_port=parse_address(self.config.announced[0])[1] if self.config.cluster.secret else 0,
+            peer_port=parse_address(peer)[1] if peer and self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
             has_automatic_timers=self.config.automatic_timers,
             call_soon=self._loop.call_soon,

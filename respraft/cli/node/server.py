@@ -26,6 +26,7 @@ from respraft.cli.node import repair
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import MIB, Config, ConfigError
+from respraft.config.defaults import NEEDS_PORTS
 from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.engine.catalog.documentation import published
@@ -282,9 +283,10 @@ async def _open(server: Server, configured: ConfiguredState, end: Callable[[int]
             end(EXIT_WRONG)
             return
         configured.opened.set()
+    address = node.config.client.listen or node.config.client.unixsocket
     name = f"node {node.node_id}" if node.node_id else "a new node"
     name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
-    _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, node.config.client.listen)
+    _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, address)
     systemd.notify_started()
     await configured.report()
     await server.overrides.run()
@@ -352,6 +354,9 @@ async def _start(
     config = node.config
     with naming_address("peer.listen", config.peer.listen):
         await node.listen()
+    stored = node.replica.membership.newest
+    if not config.client.listen and stored is not None and len(stored.members) > 1:
+        raise StartRefused(f"this node is one of {len(stored.members)} members, and {NEEDS_PORTS}")
 
     def fellows() -> list[BackupStatus] | None:
         return server.reports.backups()
@@ -383,8 +388,9 @@ async def _start(
         page=page if config.http.status_page else None,
     )
     undo.push_async_callback(http.close)
-    with naming_address("http.listen", config.http.listen):
-        await http.start(config.http, node.certificates)
+    if config.http.listen:
+        with naming_address("http.listen", config.http.listen):
+            await http.start(config.http, node.certificates)
 
     def pins() -> list[Pin]:
         sent = [Pin(path, node.states.abort_sending) for path in node.states.sent_checkpoints()]
@@ -445,8 +451,9 @@ async def _listen_for_clients(server: Server) -> None:
         with naming_address(UNIX_SOCKET, client.unixsocket):
             await server.listen_on_unix_socket()
         _log.info("listening for clients on the Unix socket %s", client.unixsocket)
-    with naming_address("client.listen", client.listen):
-        await server.listen(client.listen)
+    if client.listen:
+        with naming_address("client.listen", client.listen):
+            await server.listen(client.listen)
     if client.sentinel_listen:
         with naming_address("client.sentinel_listen", client.sentinel_listen):
             await server.listen(client.sentinel_listen, as_sentinel=True)

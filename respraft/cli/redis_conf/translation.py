@@ -171,13 +171,8 @@ class _Translation:
         self._set(each, "client.more_hosts", more)
 
     def _on_port(self, each: Directive) -> None:
-        if _number(each, Limits(0, PORT_MAX)):
+        if _number(each, Limits(0, PORT_MAX)) or not self._is_on("tls-port"):
             self._set(each, PORT, each.value)
-        elif not self._is_on("tls-port"):
-            raise ConfigError(
-                "a node needs a TCP port, also beside a Unix socket. Name one, and guard it with "
-                "`bind 127.0.0.1` and requirepass"
-            )
 
     def _on_tls_port(self, each: Directive) -> None:
         if not _number(each, Limits(0, PORT_MAX)):

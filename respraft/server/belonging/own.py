@@ -86,7 +86,7 @@ def own_addresses(node: ConsensusNode[Any]) -> tuple[str, str]:
     """Return the addresses for other nodes and for clients. Raises ReplyError if nobody can use them."""
     addresses = node.config.announced
     for key, address in zip(("peer", "client"), addresses, strict=True):
-        if is_wildcard(address):
+        if address and is_wildcard(address):
             raise ReplyError(
                 "ERR",
                 f"invalid node address: {key}.listen is {address}, which others cannot connect to. Set "

@@ -82,8 +82,8 @@ class _Shard(NamedTuple):
 
 
 def host_and_port(address: str) -> tuple[bytes, bytes]:
-    """Return both parts of a client address."""
-    host, port = parse_address(address)
+    """Return both parts of a client address. A node with `port 0` has none."""
+    host, port = parse_address(address) if address else ("", 0)
     return host.encode(), b"%d" % port
 
 
@@ -295,7 +295,7 @@ def _host(node: GroupNode) -> bytes:
 
 
 def _port(node: GroupNode) -> int:
-    return parse_address(node.client)[1]
+    return int(host_and_port(node.client)[1])
 
 
 def _node(shard: _Shard, node: GroupNode) -> dict[bytes, Any]:

@@ -455,7 +455,7 @@ def _reports(server: ServerView) -> Fields:
 
 
 def _raft_member(member: MemberStatus) -> str:
-    host, port = parse_address(member.peer)
+    host, port = parse_address(member.peer) if member.peer else ("", 0)
     since = -1 if member.last_conn_secs is None else member.last_conn_secs
     return (
         f"id={member.id},state={'connected' if member.connected else 'disconnected'},"

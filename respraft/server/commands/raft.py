@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from respraft.config import ConfigError, parse_address
+from respraft.config.defaults import NEEDS_PORTS
 from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Function
 from respraft.engine.catalog.documentation import argument, help_reply, own_command
 from respraft.raft.configuration import Member
@@ -223,6 +224,8 @@ def server_list(server: ServerView, _client: ClientView, args: list[bytes]) -> R
 def _add(server: ServerView, name: str, rest: list[bytes]) -> Deferred:
     """Run ADD. An operator sends `id|0 client`. A node that joins sends `id|0 peer client INCARNATION
     hex`."""
+    if not server.config.peer.listen:
+        raise ReplyError("ERR", NEEDS_PORTS)
     rest, options = _options(rest, {b"INCARNATION": 1, b"REPLACES": 1, b"LEARNER": 0})
     if len(rest) != (3 if b"INCARNATION" in options else 2):
         raise wrong_arity(f"{name}|add")

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from respraft.commands.moves import NO_MOVE
 from respraft.commands.shards import Shared
 from respraft.compat import HOW_TO_RAISE
+from respraft.config.defaults import NEEDS_PORTS
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
 from respraft.keyspace.shard_map import Plan, ShardMap
@@ -38,6 +39,8 @@ _RENAMING_LEVEL: Final = 5
 )
 def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     """Show or change this group of a sharded cluster. Use the program `respraft shard`."""
+    if not server.config.peer.listen:
+        raise ReplyError("ERR", NEEDS_PORTS)
     if not server.compat.has_commands_of(LEVEL):
         raise ReplyError("ERR", f"sharding needs feature level {LEVEL}. {HOW_TO_RAISE}")
     match [arg.upper() if place == 0 else arg for place, arg in enumerate(split_name(args)[1])]:

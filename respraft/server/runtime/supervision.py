@@ -107,7 +107,7 @@ def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]
         config: Has the limit, and where clients connect.
         hosts: The numeric addresses of the client port.
     """
-    _, port = parse_address(config.client.listen)
+    port = parse_address(config.client.listen)[1] if hosts else 0
     arguments = [str(config.node.watchdog_s), config.client.unixsocket, str(port), *hosts]
     # Both handlers are C functions, which need no interpreter lock.
     libc = ctypes.CDLL(None)

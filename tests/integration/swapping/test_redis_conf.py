@@ -206,3 +206,24 @@ def test_a_cluster_that_shrinks_to_one_node_keeps_a_user_deleted(nodes):
     eventually(lambda: '"keeps_stored":true' in first.file.with_name("users.json").read_text())
     assert first.ask("ACL DELUSER alice", None) and first.ask("RAFT.NODE REMOVE 2", None)
     assert first.start("user alice").ask("ACL USERS", None) == [b"default"]
+
+
+def test_a_node_with_only_a_socket_serves_the_tools_and_grows_once_it_has_a_port(
+    nodes, monkeypatch, tmp_path
+):
+    first, second, _ = nodes
+    monkeypatch.chdir(first.file.parent)
+    text = "port 0\nunixsocket s"
+    first.start(text).logs("serves clients on s")
+    with redis.Redis(unix_socket_path="s") as client:
+        assert client.set("a", "x") and client.info("everything")["tcp_port"] == 0
+        with pytest.raises(redis.ResponseError, match="name a port"):
+            client.execute_command("RAFT.NODE", "ADD", 0, second.address)
+    for tool, *rest in (["status"], ["backup", tmp_path / "backup"], ["export", tmp_path / "rdb"]):
+        assert in_process(tool, "-s", "s", *rest).returncode == 0
+    assert first.start(text, "--port", str(first.port)).ask("PING", None)
+    second.start("", "--join", first.address)
+    eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
+    assert second.ask("GET a", None) == b"x"
+    assert first.start(text).process.wait(60) == 2
+    first.logs("only for a single node")

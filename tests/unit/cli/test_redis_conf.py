@@ -196,8 +196,16 @@ def test_commands_are_turned_off_in_each_spelling():
     assert "Remove one of the two" in refusal(text, "--cluster-feature-level-max 6")
 
 
+def test_port_0_leaves_only_the_ports_that_are_named():
+    text = "port 0\nunixsocket s"
+    assert configured(text).listeners == of_line("server --port 0 --unixsocket s").listeners == {}
+    assert configured(text, "--http-listen 127.0.0.1:1").listeners == {"http.listen": "127.0.0.1:1"}
+    assert len(configured(text, "--port 1").listeners) == 3
+    assert "no client could connect" in refusal("port 0")
+    assert "only for a single node" in refusal(text, "--join 127.0.0.1:1")
+
+
 def test_what_would_open_more_than_redis_is_refused():
-    assert "needs a TCP port" in refusal("port 0\nunixsocket s")
     assert "1 to 16 addresses" in refusal("bind ''")
     assert "cannot be read" in refusal("aclfile gone")
     assert "ACL LOAD" in refusal("user default off", "--group 1")

@@ -184,7 +184,7 @@ def test_a_misspelt_variable_gets_a_warning(variable, meant):
         ("--chek", "did you mean --check?"),
         ("--requirepass my hunter2", "--requirepass takes one value"),
         ("a.toml hunter2", "too many arguments"),
-        ("--port 0", "--port: '0' is no port"),
+        ("--port 0", "--port: with port 0, no client could connect"),
         ("--port 65500", "--port: client.listen has the port 65500, so peer.listen cannot be 100 above it"),
         ("--bind :hunter2@a", "--bind: '...@a' is not one host"),
         ("--client-announce bob:hunter2@a:1", "'...@a:1' is not an address"),
