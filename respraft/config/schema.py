@@ -873,6 +873,8 @@ class OfRedis:
     """The ACL rules of all users. None: they say nothing about users."""
     has_password: bool = False
     """They have `requirepass`."""
+    has_more_databases: bool = False
+    """`databases` is higher than a node allows."""
     disabled: frozenset[bytes] = frozenset()
     """The commands that `rename-command` turns off, in upper case."""
     missing_dir: Path | None = None

@@ -93,6 +93,7 @@ class _Translation:
             replicated=self._replicated,
             users=self._users if self._has_own_users() else None,
             has_password=bool(self._value("requirepass")),
+            has_more_databases=int(self._value("databases", "0")) > DATABASES,
             disabled=frozenset(self._disabled),
             missing_dir=self._missing_dir,
             saves_on=self._saves_on,
@@ -265,8 +266,8 @@ class _Translation:
     def _on_databases(self, each: Directive) -> None:
         count = _number(each, Limits(1, INT32_MAX))
         if count > DATABASES:
-            raise ConfigError(f"there are {DATABASES}. Remove it if no application selects a higher one")
-        if count < DATABASES:
+            self._ignore(each, f"there are {DATABASES}, so a client that selects a higher one gets an error")
+        elif count < DATABASES:
             self._ignore(each, f"there are always {DATABASES}")
         else:
             self._idle.add(each.written)

@@ -15,9 +15,10 @@ from respraft.engine.catalog.definition import (
     Args,
     command,
 )
-from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int32, parse_int64
 from respraft.engine.slot_check import selected_database
-from respraft.resp.errors import ReplyError, quoted, syntax_error
+from respraft.keyspace.rows.record import DATABASES
+from respraft.resp.errors import ReplyError, database_out_of_range, quoted, syntax_error
 from respraft.resp.replies import OK, RESP2, RESP3, Reply, SimpleString
 from respraft.server.commands.client import check_printable
 from respraft.server.commands.replication import is_replica
@@ -90,6 +91,9 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
 @command("SELECT", arity=2, flags=LOADING | STALE | FAST)
 def select(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     """Choose the database for the commands that follow."""
+    if server.config.redis.has_more_databases and parse_int32(args[1]) >= DATABASES:
+        why = f"respraft has {DATABASES} databases, whatever redis.conf says. Select one below that"
+        raise ReplyError("ERR", f"{database_out_of_range().text}: {why}")
     client.database = selected_database(args[1], server.slots)
     return OK
 

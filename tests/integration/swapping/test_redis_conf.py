@@ -140,6 +140,12 @@ def test_no_cluster_is_founded_in_a_missing_dir(nodes):
     assert node.start("dir gone", "--dir", node.file.with_name("gone")).ask("PING", None)
 
 
+def test_a_database_above_15_is_refused_when_a_client_selects_it(nodes):
+    assert nodes[0].start("databases 32").ask("SELECT 15", None)
+    with pytest.raises(redis.ResponseError, match="out of range: respraft has 16"):
+        nodes[0].ask("SELECT 16", None)
+
+
 def test_a_disabled_command_is_off_on_each_route_and_in_a_replay_without_its_line(nodes):
     names = ("flushall", "CONFIG", "INFO", "TIME")
     node = nodes[0].start("".join(f'rename-command {name} ""\n' for name in names))

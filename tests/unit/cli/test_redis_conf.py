@@ -162,7 +162,7 @@ def test_one_error_has_all_refusals_with_their_lines_and_no_secret():
         "rename-command FLUSHAL ''": "no such command",
         "rename-command raft.node ''": "ACL rule",
         "slaveof a 1": "respraft import",
-        "databases 32": "there are 16",
+        "databases 0": "between 1 and",
         "min-slaves-to-write 1": "--join",
         "loadmodule redisbloom.so": "no modules",
         "tls-port 1": "`port 0`",
