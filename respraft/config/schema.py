@@ -875,6 +875,8 @@ class OfRedis:
     """They have `requirepass`."""
     has_more_databases: bool = False
     """`databases` is higher than a node allows."""
+    wants_peer_tls: bool = False
+    """They have `tls-replication` or `tls-cluster`."""
     disabled: frozenset[bytes] = frozenset()
     """The commands that `rename-command` turns off, in upper case."""
     missing_dir: Path | None = None

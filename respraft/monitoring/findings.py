@@ -396,6 +396,18 @@ class Kind(Enum):
         "The certificate of a client is enough to act as a node.",
         "Require a cluster secret: see docs/security.md.",
     )
+    RAFT_COMMANDS_ALLOWED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "A user who is denied SYNC, SHUTDOWN or REPLICAOF can do as much with RAFT commands.",
+        "Deny those too: see docs/redis-conf.md.",
+    )
+    PEERS_WITHOUT_TLS = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "A redis.conf asks for TLS between servers, and the peer port does not require it.",
+        "Set peer.tls: see docs/security.md.",
+    )
     SETTING_OVERRIDDEN = (
         Weight.NOTE,
         Onset.PASSING,

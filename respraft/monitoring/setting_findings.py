@@ -6,14 +6,14 @@ from typing import Final
 from respraft.monitoring.findings import Finding, Kind
 from respraft.monitoring.link_findings import named
 from respraft.server.stats.node_view import OVERRIDES, NodeView
-from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS, SHARED_CA
+from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS, PLAIN_PEERS, SHARED_CA
 
 ROTATION_MS: Final = 3_600_000
 """A change of the password that takes longer counts as forgotten."""
 
 
 def setting_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_overrides, _backups, _shared_ca, _old_password):
+    for check in (_overrides, _backups, _shared_ca, _raft_users, _plain_peers, _old_password):
         yield from check(nodes)
 
 
@@ -49,6 +49,25 @@ def _shared_ca(nodes: Sequence[NodeView]) -> Iterator[Finding]:
             Kind.CLIENTS_AS_PEERS,
             f"The peer port of {named(ids)} accepts the certificates of clients, so a client can act as a "
             "node and bypass all ACLs. Require a cluster.secret: see docs/security.md.",
+        )
+
+
+def _raft_users(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if names := sorted({name for node in nodes for name in node.raft_users}):
+        yield Finding(
+            Kind.RAFT_COMMANDS_ALLOWED,
+            "Some ACL users are denied SYNC, SHUTDOWN or REPLICAOF, but can export all keys or change the "
+            f"cluster with RAFT commands: {', '.join(names)}. Add -@admin to their rules, and then allow "
+            "by name what they need.",
+        )
+
+
+def _plain_peers(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if ids := [node.id for node in nodes if PLAIN_PEERS in node.risks]:
+        yield Finding(
+            Kind.PEERS_WITHOUT_TLS,
+            f"tls-replication and tls-cluster have no effect on {named(ids)}, so traffic between nodes can "
+            "be unencrypted. Set --peer-tls required: see docs/security.md.",
         )
 
 

@@ -1,4 +1,7 @@
-"""Finds the settings of a node that do not count, because the cluster has stored something else."""
+"""Finds the settings of a node that do not count, because the cluster has stored something else.
+
+On a node that stands in for a Redis, it also finds the ACL rules that RAFT commands get around.
+"""
 
 import asyncio
 import logging
@@ -8,16 +11,20 @@ from pathlib import Path
 from typing import Any, Final
 
 from respraft.engine.acl.users import DEFAULT
+from respraft.logs import printable
 from respraft.node.node import ConsensusNode
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, quoted
 from respraft.server.commands.acl import users_in
 from respraft.server.commands.views import ServerView
 from respraft.server.pubsub.keyspace_notifications import SETTING, to_number
+from respraft.server.raft_access import missing_rules
 from respraft.server.stats.node_view import OVERRIDES
 
 LOOK_S: Final = 0.25
 FILE_LOOKS: Final = 40
 """The ACL file is read at each such look, and when the users have changed."""
+
+USERS_SHOWN: Final = 5
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -29,6 +36,8 @@ class Overrides:
         self._found: tuple[str, ...] = ()
         self._acl_file_differs = False
         self._has_other_users = False
+        self.raft_users: tuple[str, ...] = ()
+        """See `NodeView.raft_users`."""
         self.user_lines_differ: Callable[[], bool] = lambda: False
         """See `ConfiguredUsers.differs`."""
 
@@ -42,6 +51,8 @@ class Overrides:
                 changes, name = server.accounts.changes, server.config.client.acl_file
                 if examined != (examined := changes):
                     self._has_other_users = self.user_lines_differ()
+                    if server.config.redis.has_file or server.config.redis.users is not None:
+                        self.raft_users = await self._find_raft_users()
                 if name and (looks % FILE_LOOKS == 0 or (compared and compared[1] != changes)):
                     with suppress(OSError):
                         content = await server.acl_file.call(Path(name).read_bytes)
@@ -49,6 +60,14 @@ class Overrides:
                             self._acl_file_differs = not self._has_users_of(Path(name), content)
                 looks += 1
             await asyncio.sleep(LOOK_S)
+
+    async def _find_raft_users(self) -> tuple[str, ...]:
+        accounts, found = self._server.accounts, list[str]()
+        for name in accounts.stored_names:
+            if len(found) < USERS_SHOWN and (user := accounts[name]) and missing_rules(user):
+                found.append(printable(quoted(name)))
+            await asyncio.sleep(0)  # There may be thousands.
+        return tuple(found)
 
     def find(self) -> tuple[str, ...]:
         """Return keys of `OVERRIDES`, and log the new ones."""

@@ -187,6 +187,7 @@ class Server(Upstream):
             standing=self.standing,
             rivals=self.place.rivals,
             overridden=self.overrides.find if keyspace else tuple,
+            raft_users=lambda: self.overrides.raft_users,
             old_password_ms=self.password_file.outdated_ms,
             backups=backups.status if backups else None,
             reports=self.reports if keyspace else None,

@@ -94,6 +94,7 @@ class _Translation:
             users=self._users if self._has_own_users() else None,
             has_password=bool(self._value("requirepass")),
             has_more_databases=int(self._value("databases", "0")) > DATABASES,
+            wants_peer_tls=TABLE["tls-replication"].text in self._ignored,
             disabled=frozenset(self._disabled),
             missing_dir=self._missing_dir,
             saves_on=self._saves_on,

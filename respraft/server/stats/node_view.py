@@ -35,7 +35,7 @@ HOST_PROBLEMS: Final = (DNS, MEMORY, HARD_LINKS)
 OVERRIDES: Final = {
     "client.requirepass": "the cluster has stored other passwords for the user default, or none. Change them "
     "with CONFIG SET requirepass, or return to the configured one with `respraft reset-user`",
-    "client.acl_file": "the cluster has stored other users. ACL LOAD reads the file, and ACL SAVE writes it",
+    "client.acl_file": "its users are not those in use. ACL LOAD reads the file, and ACL SAVE writes it",
     "`user`": "the cluster has other users than these lines of redis.conf, or one whose line was removed. "
     "Change them with ACL SETUSER and ACL DELUSER",
     "client.notify_keyspace_events": "CONFIG SET has stored another value for all nodes",
@@ -182,6 +182,8 @@ class NodeView:
     """It has recently noticed that nodes have different data."""
     had_internal_error: bool = False
     """A command has recently failed because of a defect."""
+    raft_users: tuple[str, ...] = ()
+    """Some users who may do more than their rules for Redis intend (`server/raft_access.py`)."""
     risks: tuple[str, ...] = ()
     """See `risks.py`."""
     old_password_ms: int = 0

@@ -2,11 +2,12 @@
 
 from typing import Final
 
-from respraft.config import OFF, Config
+from respraft.config import OFF, REQUIRED, Config
 
 NO_BACKUPS: Final = "no_backups"
 KEEPS_ONE: Final = "keeps_one"
 SHARED_CA: Final = "shared_ca"
+PLAIN_PEERS: Final = "plain_peers"
 
 
 def risks_of(config: Config, *, has_keyspace: bool) -> tuple[str, ...]:
@@ -16,6 +17,7 @@ def risks_of(config: Config, *, has_keyspace: bool) -> tuple[str, ...]:
     risks = {
         NO_BACKUPS: has_keyspace and not config.backup.directory,
         KEEPS_ONE: config.backup.archive and config.backup.keep == 1,
+        PLAIN_PEERS: config.redis.wants_peer_tls and config.peer.tls != REQUIRED,
         SHARED_CA: has_one_ca and not needs_secret,
     }
     return tuple(name for name, found in risks.items() if found)

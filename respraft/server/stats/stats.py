@@ -50,6 +50,7 @@ class Stats:
         standing: Callable[[], Standing],
         rivals: Callable[[], tuple[int, ...]],
         overridden: Callable[[], tuple[str, ...]],
+        raft_users: Callable[[], tuple[str, ...]] = tuple,
         old_password_ms: Callable[[], int],
         backups: Callable[[], BackupStatus] | None,
         reports: Reports | None,
@@ -69,6 +70,7 @@ class Stats:
             standing: Returns whether the node may serve keys.
             rivals: Returns the nodes of other clusters that take this one's addresses for their own.
             overridden: Returns the settings that do not count, because the cluster has stored others.
+            raft_users: Returns `NodeView.raft_users`.
             old_password_ms: Returns how long the password file has had another password than the node.
             backups: Returns how much can be restored. None: this node makes no backups.
             reports: Has the reports of the other members. None: they send none.
@@ -84,6 +86,7 @@ class Stats:
         self._standing = standing
         self._rivals = rivals
         self._overridden = overridden
+        self._raft_users = raft_users
         self._old_password_ms = old_password_ms
         self._backups = backups
         self._reports = reports
@@ -151,6 +154,7 @@ class Stats:
             data_differed=self._differences.look(),
             had_internal_error=self._defects.look(),
             risks=risks_of(self._node.config, has_keyspace=keyspace is not None),
+            raft_users=self._raft_users(),
             old_password_ms=self._old_password_ms(),
             pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,

@@ -1,5 +1,6 @@
 """Nodes that start with a redis.conf."""
 
+import re
 import socket
 import subprocess
 import sys
@@ -233,3 +234,16 @@ def test_a_node_with_only_a_socket_serves_the_tools_and_grows_once_it_has_a_port
     assert second.ask("GET a", None) == b"x"
     assert first.start(text).process.wait(60) == 2
     first.logs("only for a single node")
+
+
+def test_intents_of_the_configuration_that_do_not_hold_are_findings(nodes):
+    node = nodes[0]
+    node.file.with_name("users.acl").write_text("user default off")
+    node.start("user app on >a +@all -sync", "--tls-replication", "yes", "--client-acl-file", "users.acl")
+
+    def found():
+        return set(re.findall(r"\[(\w+)\]", in_process("status", node.address).stdout))
+
+    eventually(lambda: found() >= {"raft_commands_allowed", "peers_without_tls", "setting_overridden"})
+    assert node.ask("ACL SETUSER app -@admin", None)
+    eventually(lambda: "raft_commands_allowed" not in found())
