@@ -196,7 +196,8 @@ def exposures(config: Config) -> list[str]:
     ):
         if is_exposed(address) and not has_login:
             others = (
-                f"client.trust_network is true, so anybody who can reach this port can {risk}"
+                "the node is open: it has no password, and client.trust_network is true, so anybody who can "
+                f"reach this port can {risk}. Set requirepass"
                 if config.client.trust_network
                 else "without a password, the node serves only clients on this host. Set client.requirepass "
                 "to serve others"
