@@ -4,7 +4,8 @@ export.py        writes an RDB file from a snapshot of a node or from a backup
 exported.py      describes that file
 write_counts.py  finds the writes that a cluster takes during an export
 redis_directory.py  puts that file where a Redis loads it
-dump_file.py     the RDB file that SAVE keeps in a data directory
+dump_file.py     the dump and the AOF that a save renews in a data directory
+known_files.py   tells them from files that others have put there
 commands.py      turns the entries of an RDB file into commands, and divides large commands
 target.py        sends commands to a node in batches, and repeats those that it has not executed
 router.py        sends each command to the group of a sharded cluster that owns its slot

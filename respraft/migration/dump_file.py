@@ -1,8 +1,4 @@
-"""The RDB file that SAVE keeps in a node's data directory, and the worker's job that writes an RDB file.
-
-    DIR/dump.rdb              the dump, or `storage.dbfilename`
-    DIR/saving/written.json   identifies the dumps of this node. Any other one is set aside, not replaced
-    DIR/saving/unfinished     exists from the beginning of a save until one succeeds
+"""The dump and the AOF that a node keeps for Redis, and the worker's job that writes an RDB file.
 
 A new file grows inside the checkpoint that it is made of. So whatever removes that also removes the file.
 """
@@ -11,17 +7,22 @@ import errno
 import gc
 import os
 import shutil
-from contextlib import suppress
+import threading
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple, cast
 
 import msgspec
 
-from respraft.config import MIB, Config
+from respraft.config import MIB, Config, ConfigError
 from respraft.migration.export import export, export_libraries
 from respraft.migration.exported import Exported
-from respraft.migration.redis_directory import hand_over, keep
-from respraft.storage.directory import make_directory, new_file, sync_directory
+from respraft.migration.known_files import KnownFiles, read_note
+from respraft.migration.redis_directory import RedisDirectory, hand_over, keep, locked, redis_in
+from respraft.migration.redis_files import INSTANCE, Instance, RedisFiles, foreign_files
+from respraft.rdb.versions import REDIS_8_8
+from respraft.storage.directory import new_file, sync_directory
 from respraft.storage.state_interface import StateStore
 
 SPARE_BYTES: Final = 32 * MIB
@@ -31,74 +32,148 @@ NICENESS: Final = 3
 """On top of that of a worker. An export then gets a third as much of a busy processor as its node."""
 
 
-class _Written(msgspec.Struct):
-    size: int
-    modified_ns: int
+class NotOurs(OSError):
+    """A save would replace files that somebody else means to use."""
+
+
+class Sight(NamedTuple):
+    """The files of Redis at one moment."""
+
+    foreign: tuple[Path, ...] = ()
+    has_dump: bool = False
+    has_aof: bool = False
+    has_single_aof: bool = False
+    dump_bytes: int = 0
+
+
+class Plan(NamedTuple):
+    """What a save writes."""
+
+    dump: bool = True
+    aof: bool = False
+    newest: int = REDIS_8_8
+    """The RDB version."""
 
 
 class DumpFile:
+    """Create it when the node has locked its directory. `look`, `plan` and `replace` block."""
+
     def __init__(self, config: Config) -> None:
-        directory = config.node.data_dir.absolute()
+        self._directory = directory = config.node.data_dir.absolute()
         self.path: Final = directory / config.storage.rdb_name
+        self.known: Final = KnownFiles(directory)
+        self.may_renew: Final = self.known.may_renew(config)
+        self.was_complete: Final = bool(self.known.complete)
+        self.sight = Sight()
+        self._config = config
         self._storage = config.storage
-        self._note = directory / "saving" / "written.json"
-        self._unfinished = self._note.with_name("unfinished")
-        self._written: list[_Written] = []
-        with suppress(OSError, msgspec.DecodeError):
-            self._written = msgspec.json.decode(self._note.read_bytes(), type=list[_Written])
+        self._newest = REDIS_8_8
+        self._changing = threading.RLock()
+        with suppress(OSError):  # A node starts on a full disk too. The next start tries again.
+            self._note_start()
+        self.look()
+
+    def _note_start(self) -> None:
+        self.known.complete.clear()
+        if self.may_renew:
+            self.known.renews.set()
+        if read_note(self._directory / INSTANCE, Instance) != (instance := Instance.of(self._config)):
+            with new_file(self._directory / INSTANCE) as note:
+                note.write(msgspec.json.encode(instance))
+        if not self.known.has_found:
+            files = RedisFiles.of(self._config)
+            self.known.note_found({*files.with_data()} - {*foreign_files(self._directory, files, self.known)})
+
+    @property
+    def renews_aof(self) -> bool:
+        """Redis 6 would start empty without its single file, and cannot read our RDB version."""
+        return self._storage.appendonly == "yes" and not self.sight.has_single_aof
+
+    @property
+    def is_named(self) -> bool:
+        """Whether the settings ask for a dump."""
+        storage = self._storage
+        return bool(storage.dbfilename or storage.save or (storage.appendonly == "yes" and self.may_renew))
 
     def is_wanted(self) -> bool:
-        return bool(self._storage.dbfilename) or os.path.lexists(self.path)
-
-    def is_unfinished(self) -> bool:
-        return os.path.lexists(self._unfinished)
+        return self.is_named or os.path.lexists(self.path)
 
     def modified_s(self) -> int:
         """Return the time of the dump. Without one: that of the last save, or of the node's first start."""
         with suppress(OSError):
             return self.path.stat().st_mtime_ns // 10**9
-        if self._written:
-            return self._written[-1].modified_ns // 10**9
         with suppress(OSError):
-            return int(self.path.with_name("lock").stat().st_mtime)
+            return self.known.written_s or int(self.path.with_name("lock").stat().st_mtime)
         return 0
 
     def is_own(self) -> bool:
-        return bool(self._own())
+        return self.known.is_own(self.path)
 
-    def begin(self) -> None:
-        with suppress(OSError):  # Then the save fails too.
-            self._unfinished.parent.mkdir(mode=0o700, exist_ok=True)
-            self._unfinished.touch(0o600)
+    def look(self) -> None:
+        """Renew `sight`. An AOF that Redis would ignore does not count."""
+        with self._changing, suppress(OSError):
+            files = RedisFiles.of(self._config)
+            if self._storage.appendonly == "no":
+                files = files._replace(aof=None)
+            self.sight = Sight(
+                foreign=tuple(map(Path.absolute, foreign_files(self._directory, files, self.known))),
+                has_dump=files.rdb is not None,
+                has_aof=files.aof is not None,
+                has_single_aof=files.has_single_aof,
+                dump_bytes=self.path.stat().st_size if self.path.exists() else 0,
+            )
 
-    def replace(self, new: Path) -> Path | None:
-        """Make a file the dump. Return where a foreign one was set aside. Blocks, and raises OSError."""
-        with new.open("rb") as file:
-            with suppress(FileNotFoundError):
-                old = self.path.stat()
-                hand_over(file.fileno(), old, old.st_mode & 0o666)
-            os.fsync(file.fileno())
-        status = new.stat()
-        written = [*self._own(), _Written(status.st_size, status.st_mtime_ns)]
-        make_directory(self._note.parent)
-        with new_file(self._note) as note:  # It has both, because a kill may come before the rename.
-            note.write(msgspec.json.encode(written))
-        aside = None
-        if self.path.exists() and not self.is_own():
-            aside = keep(self.path, lambda size: check_room(new, self._storage.free_bytes_min, size))
-        new.rename(self.path)
-        self._written = written
-        sync_directory(self.path.parent)
-        self._unfinished.unlink(missing_ok=True)
-        return aside
+    def plan(self, *, is_asked: bool, with_dump: bool = True) -> Plan:
+        """Decide what a save writes. Only one that a client has asked for replaces a foreign file.
 
-    def _own(self) -> list[_Written]:
+        Raises:
+            NotOurs: It may write nothing.
+        """
+        self.look()
+        if (self.renews_aof or not is_asked) and (pid := redis_in(self._directory)) is not None:
+            raise NotOurs(
+                f"a Redis (process {pid}) runs in {self._directory}. Stop it, or give it its own dir"
+            )
+        spared = () if is_asked else self.sight.foreign
+        self._newest = self.known.exported_for() or self._newest  # A stop must not undo `export --for`.
+        plan = Plan(with_dump and not spared, self.renews_aof and {*spared} <= {self.path}, self._newest)
+        if spared and not plan.aof:
+            raise NotOurs(f"{spared[0]} was put back, or written by Redis")
+        return plan
+
+    def replace(self, new: Path, plan: Plan, *, is_asked: bool) -> list[Path]:
+        """Put the files of `write_rdb` in place. Return where others were set aside. Raises OSError."""
         try:
-            status = self.path.stat()
-        except OSError:
-            return []
-        present = _Written(status.st_size, status.st_mtime_ns)
-        return [present] if present in self._written else []
+            with self._changing, locked(self._directory):
+                if self.plan(is_asked=is_asked, with_dump=plan.dump) != plan:
+                    raise NotOurs("another program has changed the files of Redis meanwhile")
+                return self._replace(new, plan)
+        except ConfigError as error:
+            raise NotOurs(str(error)) from error
+        finally:
+            self.look()
+
+    def _replace(self, new: Path, plan: Plan) -> list[Path]:
+        known, files = self.known, RedisFiles.of(self._config)
+        directory = RedisDirectory(self._directory, self._storage)
+        known.note_written(files.with_data(), [_base_of(new), new])
+        if plan.aof:
+            is_own = all(map(known.is_own, files.aof_parts()))
+            directory.replace_aof(partial(directory.move, _base_of(new)), keeps_old=not is_own)
+        if plan.dump:
+            if self.path.exists():
+                with new.open("rb") as file:
+                    hand_over(file.fileno(), old := self.path.stat(), old.st_mode & 0o666)
+                    os.fsync(file.fileno())
+                if not self.is_own():
+                    directory.set_aside.append(
+                        keep(self.path, partial(check_room, new, self._storage.free_bytes_min))
+                    )
+            new.rename(self.path)
+            sync_directory(self._directory)
+        known.note_replaced(RedisFiles.of(self._config).with_data())
+        known.unfinished.clear()
+        return directory.set_aside
 
 
 def check_room(path: Path, free_bytes_min: int, size: int = 0) -> None:
@@ -111,24 +186,38 @@ def check_room(path: Path, free_bytes_min: int, size: int = 0) -> None:
         )
 
 
-def write_rdb(path: Path, free_bytes_min: int, only_libraries: bool, store: StateStore) -> Exported | OSError:
-    """Runs in a worker."""
+def write_rdb(
+    path: Path, free_bytes_min: int, only_libraries: bool, plan: Plan, store: StateStore
+) -> Exported | OSError:
+    """Runs in a worker. The AOF gets a copy and no link, because `cp` onto the dump would change both."""
     gc.enable()
     with suppress(OSError):  # A sandbox may forbid it.
         os.nice(NICENESS)
     try:
-        with new_file(path) as file:
-            sparing = cast(BinaryIO, _SparingFile(file, path.parent, free_bytes_min))
-            return export_libraries(store, sparing) if only_libraries else export(store, sparing)
+        with ExitStack() as stack:
+            paths = [path] * plan.dump + [_base_of(path)] * plan.aof
+            files = [stack.enter_context(new_file(each)) for each in paths]
+            sparing = cast(BinaryIO, _SparingFiles(files, path.parent, free_bytes_min))
+            return (
+                export_libraries(store, sparing)
+                if only_libraries
+                else export(store, sparing, newest=plan.newest)
+            )
     except OSError as error:
         return error
 
 
-class _SparingFile(NamedTuple):
-    file: BinaryIO
+def _base_of(dump: Path) -> Path:
+    return dump.with_suffix(".base")
+
+
+class _SparingFiles(NamedTuple):
+    files: list[BinaryIO]
     directory: Path
     free_bytes_min: int
 
     def write(self, data: bytes) -> int:
-        check_room(self.directory, self.free_bytes_min, len(data))
-        return self.file.write(data)
+        check_room(self.directory, self.free_bytes_min, len(data) * len(self.files))
+        for file in self.files:
+            file.write(data)
+        return len(data)

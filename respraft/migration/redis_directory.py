@@ -9,8 +9,10 @@ import os
 import re
 import shutil
 import stat
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -24,6 +26,9 @@ MARK: Final = "log.mark"
 
 NOTE: Final = "loaded.json"
 """Shows that a node has shared its directory with a Redis. It has `RedisFiles.stamps` of what was loaded."""
+
+LOCK_S: Final = 2.0
+"""How long an export waits for a node that replaces its files, and the reverse."""
 
 _ASIDE: Final = ".before"
 
@@ -45,29 +50,46 @@ class RedisDirectory:
     @contextmanager
     def replacing(self) -> Iterator[BinaryIO]:
         """Yield the new RDB file. If the caller raises an exception, nothing is changed."""
-        with _locked(self.dump.parent), self._new(self.dump) as file:
+        with locked(self.dump.parent), self._new(self.dump) as file:
             yield file
             file.flush()
             if self.dump.with_name(MARK).exists() and not self.dump.with_name(NOTE).exists():
                 with self._new(self.dump.with_name(NOTE)) as note:
                     note.write(b"{}")
             if self._with_aof:
-                self._replace_aof(self.dump.with_name(self.dump.name + PARTIAL))
+                self.replace_aof(partial(self._copy, self.dump.with_name(self.dump.name + PARTIAL)))
             if self.dump.exists():
                 self.set_aside.append(keep(self.dump))
 
-    def _replace_aof(self, rdb: Path) -> None:
+    def move(self, source: Path, target: Path) -> None:
+        """Give a durable file a name in this directory. It keeps its time."""
+        with source.open("rb") as file:
+            self._hand_over(file.fileno(), self._mode)
+        try:
+            source.rename(target)
+        except OSError:  # The AOF is on another file system.
+            self._copy(source, target)
+        sync_directory(target.parent)
+
+    def _copy(self, source: Path, target: Path) -> None:
+        with self._new(target) as file, source.open("rb") as content:
+            shutil.copyfileobj(content, file)
+            file.flush()
+            with suppress(OSError):
+                os.utime(file.fileno(), ns=(time.time_ns(), source.stat().st_mtime_ns))
+
+    def replace_aof(self, put_base: Callable[[Path], object], *, keeps_old: bool = True) -> None:
+        """Begin a new AOF. `put_base` makes its RDB file. The caller holds `locked`."""
         directory, prefix = self.manifest.parent, self.single_aof.name
         self._make(directory)
         pattern = re.compile(re.escape(prefix) + r"(?:\.([0-9]+)\.(?:base|incr)\.(?:rdb|aof))?")
         old = {each: found[1] for each in directory.iterdir() if (found := pattern.fullmatch(each.name))}
         number = 1 + max(map(int, filter(None, old.values())), default=0)
         base, changes = f"{prefix}.{number}.base.rdb", f"{prefix}.{number}.incr.aof"
-        with self._new(directory / base) as file, rdb.open("rb") as source:
-            shutil.copyfileobj(source, file)
+        put_base(directory / base)
         with self._new(directory / changes):
             pass
-        if replaced := list(filter(Path.exists, (*old, self.manifest))):
+        if keeps_old and (replaced := list(filter(Path.exists, (*old, self.manifest)))):
             self._make(aside := _aside(directory))
             for each in replaced:
                 _link(each, aside / each.name)
@@ -151,15 +173,23 @@ def _opened(directory: Path) -> Iterator[int]:
 
 
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def locked(directory: Path) -> Iterator[None]:
+    """Keep other programs of respraft from replacing the files of Redis. Raises ConfigError."""
     with _opened(directory.resolve()) as descriptor:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise ConfigError(f"another export writes to {directory}. Wait until it ends") from error
-        except OSError:
-            pass  # The file system cannot lock a directory.
+        end_s = time.monotonic() + LOCK_S
+        while not _lock(descriptor):
+            if time.monotonic() > end_s:
+                raise ConfigError(f"another export writes to {directory}. Wait until it ends")
+            time.sleep(LOCK_S / 100)
         yield
+
+
+def _lock(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:  # Some file systems cannot lock a directory.
+        return not isinstance(error, BlockingIOError)
+    return True
 
 
 def _has_parts(manifest: Path) -> bool:

@@ -3,7 +3,7 @@
 the node                                       the start
 has never run, and founds a cluster alone      loads the files that Redis would load (`first_start.py`)
 has never run, and is any other node           is refused
-has run, or was restored or repaired           warns
+has run, or was restored or repaired           warns of files that it does not keep current
 has swapped, and a Redis has written since     is refused: only the operator knows which data is right
 """
 
@@ -15,8 +15,9 @@ import msgspec
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
+from respraft.config.defaults import SAVE_POINTS
 from respraft.config.file import content_of
-from respraft.migration.dump_file import DumpFile
+from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import MANIFEST, MARK, NOTE
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
@@ -28,7 +29,22 @@ NODE_DATA: Final = ("raft", STATES, MARK)
 LOADED: Final = "respraft-loaded"
 """A directory with the complete result of a load, until that is moved into the data directory."""
 
+INSTANCE: Final = "instance.json"
+
 Stamps: TypeAlias = dict[str, tuple[int, int]]
+
+
+class Instance(msgspec.Struct):
+    """What tells two instances of Redis in one `dir` apart. `INSTANCE` has that of the node's last start."""
+
+    dump: str
+    aof: str
+    address: str
+
+    @classmethod
+    def of(cls, config: Config) -> "Instance":
+        storage, address = config.storage, config.client.listen or config.client.unixsocket
+        return cls(storage.rdb_name, f"{storage.appenddirname}/{storage.appendfilename}", address)
 
 
 class RedisFiles(NamedTuple):
@@ -55,8 +71,15 @@ class RedisFiles(NamedTuple):
         """Return the files of the AOF that have data."""
         if self.aof is None:
             return []
-        paths = sorted(self.aof.parent.iterdir()) if self.aof.suffix == MANIFEST else [self.aof]
-        return [each for each in paths if each.suffix != MANIFEST and each.is_file() and each.stat().st_size]
+        paths = [self.aof]
+        if self.aof.suffix == MANIFEST:  # Other instances may share the directory.
+            part = re.compile(re.escape(self.aof.stem) + r"(\.[0-9]+(\.(base|incr)\.(rdb|aof))?)?")
+            paths = sorted(each for each in self.aof.parent.iterdir() if part.fullmatch(each.name))
+        return [each for each in paths if each.is_file() and each.stat().st_size]
+
+    @property
+    def has_single_aof(self) -> bool:
+        return self.aof is not None and self.aof.suffix != MANIFEST and self.aof.is_file()
 
     def with_data(self) -> list[Path]:
         return [*self.aof_parts(), *([self.rdb] if self.rdb and self.rdb.is_file() else [])]
@@ -101,6 +124,20 @@ def decide(config: Config) -> Decision:
         ) from error
 
 
+def save_points_of(config: Config, known: KnownFiles) -> str:
+    """Return the `storage.save` that counts. Flags alone that replace a Redis get its default."""
+    replaces_redis = config.storage.dbfilename or (config.node.data_dir / NOTE).exists()
+    has_default = replaces_redis and config.file is None and "storage.save" not in config.origins
+    return "" if not known.may_renew(config) else SAVE_POINTS if has_default else config.storage.save
+
+
+def foreign_files(data_dir: Path, files: RedisFiles, known: KnownFiles) -> list[Path]:
+    """Return the files that were put back, or that a Redis has written since the load. Raises OSError."""
+    if known.has_found:
+        return list(filter(known.is_foreign, files.with_data()))
+    return _written_by_redis(files, _noted(data_dir) or {})
+
+
 def _chosen(config: Config, files: RedisFiles) -> Path | None:
     """Return what Redis would load. Refuse where it would leave data out, or where its setting is unknown."""
     (rdb, aof), appendonly = files, config.storage.appendonly
@@ -122,7 +159,8 @@ def _chosen(config: Config, files: RedisFiles) -> Path | None:
             f"{source} has no {config.storage.appendfilename}.manifest. Give the node the appendfilename of "
             "Redis, or move the directory away. Nothing was changed"
         )
-    if rdb and _is_own(rdb) and all(each.stat().st_mtime < _saved_s(rdb) for each in files.aof_parts()):
+    changed_s = max([max(each.stat().st_mtime, _saved_s(each)) for each in files.aof_parts()], default=-1)
+    if rdb and _is_own(rdb) and changed_s < _saved_s(rdb):
         raise ConfigError(
             f"respraft has written {rdb} after the last change of {aof}. To load the newer data, start once "
             f"with --appendonly no. To load the AOF, move {rdb.name} away. Nothing was changed"
@@ -172,27 +210,31 @@ def _written_by_redis(files: RedisFiles, noted: Stamps) -> list[Path]:
 
 
 def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None:
-    data_dir = config.node.data_dir
-    if (noted := _noted(data_dir)) is not None and not _written_by_redis(files, noted):
+    known, noted = KnownFiles(config.node.data_dir), _noted(config.node.data_dir)
+    is_behind = known.renews and not known.complete and any(map(known.is_own, files.with_data()))
+    if (noted is not None or is_behind) and not _written_by_redis(files, noted or {}):
         raise ConfigError(
             f"a node has run beside {source}, and that node's data is gone. Put it back, or restore a "
-            f"backup. To load the file, which may lack the last writes, delete {data_dir / NOTE}. Nothing "
-            "was changed"
+            "backup. To load the file, which may lack the last writes, run `respraft adopt` with the same "
+            "file and flags. Nothing was changed"
         )
 
 
 def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
-    data_dir = config.node.data_dir
-    if (noted := _noted(data_dir)) is None or not (data_dir / MARK).exists():
+    data_dir, known = config.node.data_dir, KnownFiles(config.node.data_dir)
+    noted, takes_turns = _noted(data_dir), known.renews and (known.written_s or config.redis.has_file)
+    if (noted is None and not takes_turns) or not (data_dir / MARK).exists() or (data_dir / LOADED).exists():
         return
     last_write_s = int((data_dir / MARK).stat().st_mtime)
-    for path in _written_by_redis(files, noted):
-        if (_saved_s(path) if path == files.rdb else path.stat().st_mtime) >= last_write_s:
+    for path in _written_by_redis(files, noted or {}):
+        # A node's AOF gets commands only from a Redis, whatever the clocks say.
+        is_appended = path.suffix == ".aof" and any(map(known.is_own, files.aof_parts()))
+        if is_appended or (_saved_s(path) if path == files.rdb else path.stat().st_mtime) >= last_write_s:
+            doubt = "" if known.complete else " Unless you made an export, Redis may lack writes of the node."
             raise ConfigError(
-                f"Redis has written {path} after this node's last write. If Redis was started without "
-                "`respraft export`, it lacks the node's writes: move its files away, to go on with the "
-                f"node's data. If you had gone back to Redis, move {', '.join(NODE_DATA)} out of {data_dir}, "
-                "to found a new cluster with Redis's data. Nothing was changed"
+                f"Redis has written {path} after this node's last write.{doubt} To go on with the data of "
+                "Redis, run `respraft adopt` with the same file and flags, which sets the node's data aside. "
+                "To go on with the node's data, move the files of Redis away. Nothing was changed"
             )
 
 
@@ -202,6 +244,9 @@ def _unloaded(config: Config, files: RedisFiles) -> list[str]:
     found = [path for path in files if path] or sorted(
         [*data_dir.glob("*.rdb"), *data_dir.glob("appendonly*")]
     )[:1]
+    known = KnownFiles(data_dir)
+    renews_aof = config.storage.appendonly == "yes" and known.may_renew(config) and not files.has_single_aof
+    renews_dump = renews_aof or save_points_of(config, known) or (files.rdb and known.is_own(files.rdb))
     return [
         f"{path} has the data from before the swap, and this node does not keep it current. Do not import it "
         "or use it as a backup. The way back to Redis is in docs/back-to-redis.md"
@@ -209,7 +254,7 @@ def _unloaded(config: Config, files: RedisFiles) -> list[str]:
         else f"this node neither loads {path} nor keeps it current. `respraft import` gets its data, but "
         "overwrites keys with the same names. `respraft export` writes current files for Redis"
         for path in found
-        if path != files.rdb or not DumpFile(config).is_own()
+        if not (path == files.rdb and renews_dump) and not (path == files.aof and renews_aof)
     ]
 
 

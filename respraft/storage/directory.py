@@ -8,7 +8,9 @@
         state/N/      the state (`state_directory.py`)
         checkpoint/N/ copies of the state that are being sent to other nodes
         worker/N/     copies of the state on which long commands run (`worker/processes.py`)
-        saving/       what the node knows of its dump.rdb (`migration/dump_file.py`)
+        saving/       what the node knows of its dump and its AOF (`migration/known_files.py`)
+        exported.json what `respraft export` has put here (the same)
+        instance.json which instance of Redis it stands for (`migration/redis_files.py`)
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
         underway      its reads, and what its workers run (`watchdog/underway.py`)
         deaths.json   the work in which its processes have died (`replica/deaths.py`)

@@ -500,6 +500,7 @@ def _export_once(arguments: argparse.Namespace) -> None:
         refuse_running_redis,
         report_gaps,
         saved_states,
+        tell_node,
         write_rdb,
     )
     from respraft.cli.data.sources import names_point
@@ -526,6 +527,8 @@ def _export_once(arguments: argparse.Namespace) -> None:
         exported = write_rdb(states, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
         if directory:
             refuse_running_redis(directory)  # It may have started meanwhile.
+    if not backup:
+        tell_node(arguments, directory, EXPORT_VERSIONS[arguments.loader])
     aof = f" and {directory.manifest.parent}" if directory and arguments.appendonly != "no" else ""
     tell(f"Wrote {plural(exported.keys, 'key')} to {directory.dump if directory else arguments.file}{aof}.")
     condition = " if they have the module RedisJSON: it has JSON documents" if exported.has_json else ""

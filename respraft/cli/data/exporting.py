@@ -24,7 +24,9 @@ from respraft.engine.acl.users import Users
 from respraft.keyspace.keyspace import Keyspace
 from respraft.migration.export import export_groups
 from respraft.migration.exported import Exported
+from respraft.migration.known_files import KnownFiles, read_note
 from respraft.migration.redis_directory import MANIFEST, RedisDirectory, aofs_in, redis_in
+from respraft.migration.redis_files import INSTANCE, Instance
 from respraft.migration.write_counts import WriteCounts
 from respraft.net.client import Server
 from respraft.rdb.versions import REDIS_8_8
@@ -163,6 +165,14 @@ def report_gaps(exported: Exported, writes: WriteCounts) -> None:
         )
     for failure in writes.failures:
         warn(f"warning: cannot tell whether writes came after the snapshot: {failure}")
+
+
+def tell_node(arguments: argparse.Namespace, directory: RedisDirectory | None, newest: int) -> None:
+    """Keep a node from taking an export in place of its dump for a file that was put back."""
+    if (file := directory.dump if directory else _local(arguments.file)) is not None:
+        node = read_note(file.with_name(INSTANCE), Instance)
+        if node is not None and (directory or node.dump == file.name):
+            KnownFiles(file.parent).note_export(file, newest)
 
 
 def advise(

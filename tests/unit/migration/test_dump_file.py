@@ -7,14 +7,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from respraft.config import ConfigError, StorageConfig
-from respraft.migration.dump_file import write_rdb
+from respraft.migration.dump_file import Plan, write_rdb
 from respraft.storage.state_memory import MemoryStateStore
 
 
 def test_a_short_disk_ends_the_export_and_gets_its_space_back(tmp_path):
     total = shutil.disk_usage(tmp_path).total
     with ThreadPoolExecutor(1) as thread:  # The job lowers the priority of its thread.
-        error = thread.submit(write_rdb, tmp_path / "new.rdb", total, False, MemoryStateStore()).result()
+        error = thread.submit(
+            write_rdb, tmp_path / "new.rdb", total, False, Plan(aof=True), MemoryStateStore()
+        ).result()
     assert (error.errno, list(tmp_path.iterdir())) == (errno.ENOSPC, [])
 
 
