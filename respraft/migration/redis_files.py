@@ -5,6 +5,7 @@ has never run, and founds a cluster alone      loads the files that Redis would 
 has never run, and is any other node           is refused
 has run, or was restored or repaired           warns of files that it does not keep current
 has swapped, and a Redis has written since     is refused: only the operator knows which data is right
+finds the data of another instance             is refused: instances of Redis can share a `dir`, nodes cannot
 """
 
 import re
@@ -17,7 +18,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
 from respraft.config.defaults import SAVE_POINTS
 from respraft.config.file import content_of
-from respraft.migration.known_files import KnownFiles
+from respraft.migration.known_files import KnownFiles, read_note
 from respraft.migration.redis_directory import MANIFEST, MARK, NOTE
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
@@ -106,6 +107,7 @@ def decide(config: Config) -> Decision:
     try:
         files = RedisFiles.of(config)
         if not is_first_start(config):
+            _refuse_neighbour(config, files)
             _refuse_if_overtaken(config, files)
             return Decision(None, _unloaded(config, files))
         source = _chosen(config, files)
@@ -217,6 +219,30 @@ def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None
             f"a node has run beside {source}, and that node's data is gone. Put it back, or restore a "
             "backup. To load the file, which may lack the last writes, run `respraft adopt` with the same "
             "file and flags. Nothing was changed"
+        )
+
+
+def _refuse_neighbour(config: Config, files: RedisFiles) -> None:
+    """Other file names mean another instance, if it also has another address, or data under these names."""
+    data_dir, own = config.node.data_dir, Instance.of(config)
+    noted = _noted(data_dir) or {}
+    if (last := read_note(data_dir / INSTANCE, Instance)) is not None:
+        names = [each for each in (last.dump, last.aof) if each not in (own.dump, own.aof)]
+        is_other = names and (
+            last.address != own.address or foreign_files(data_dir, files, KnownFiles(data_dir))
+        )
+        remedy = f"delete {data_dir / INSTANCE}"
+    else:  # 0.6.0 has noted only what it has loaded.
+        names = [
+            each for each in noted if each != own.dump and not each.startswith(config.storage.appendfilename)
+        ]
+        is_other = names and [each for each in _written_by_redis(files, noted) if each.name not in noted]
+        remedy = "move the files with the new names away"
+    if is_other:
+        raise ConfigError(
+            f"{data_dir} has the data of another instance, the one with {names[0]}. Nodes cannot share a "
+            "`dir`: give this one its own, and move its files of Redis there. If it is the same instance "
+            f"with other names, {remedy}. Nothing was changed"
         )
 
 
