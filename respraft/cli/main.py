@@ -62,7 +62,7 @@ _TASKS: Final = {
     "run servers": ("server", "proxy", "cluster"),
     "inspect a cluster": ("status", "bigkeys", "bench"),
     "change a cluster": ("member", "shard"),
-    "move data from and to Redis": ("import", "export"),
+    "move data from and to Redis": ("import", "export", "adopt"),
     "back up and restore": ("backup", "backups", "verify", "find", "restore"),
     "recover from failures": ("repair", "recover", "skip", "reset-user"),
     "get help": ("docs", "completion"),
@@ -105,6 +105,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             return _server(arguments)
         if arguments.command == "proxy":
             return _proxy(arguments)
+        if arguments.command == "adopt":
+            return _rescue(_adopt, arguments, ". Run this command again")
         if arguments.command == "repair":
             return _rescue(_repair, arguments, ". The repair is not complete. Run this command again")
         if arguments.command == "recover":
@@ -242,6 +244,19 @@ def _version() -> str:
 
 def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     """Add the commands that work on the data directory of a node."""
+    adopt = commands.add_parser(
+        "adopt",
+        help="replace a node's data with the dump or the AOF in its directory",
+        description="Load the files that Redis has written, or that you have put back, into a stopped node. "
+        "Its own data is set aside, and it founds a new cluster.",
+    )
+    settings.add_to_tool(adopt)
+    settings.add_even_if_running(adopt)
+    adopt.add_argument(
+        "--even-if-older",
+        action="store_true",
+        help="load the files even if nobody but the node has changed them",
+    )
     repair = commands.add_parser(
         "repair",
         help="let a node that lost data join its cluster again",
@@ -328,6 +343,16 @@ def _rescue(
     except (StorageFailed, OSError) as error:
         print(f"respraft: {error}{advice}", file=sys.stderr)
         return EXIT_STORAGE_FAILED
+
+
+def _adopt(config: Config, arguments: argparse.Namespace) -> int:
+    from respraft.cli.node.adopt import adopt
+
+    check_data_dir(config)
+    raise_limit()
+    log_to_stderr()
+    print(adopt(config, even_if_older=arguments.even_if_older, even_if_running=arguments.even_if_running))
+    return 0
 
 
 def _repair(config: Config, arguments: argparse.Namespace) -> int:

@@ -2,6 +2,7 @@
 
 The data becomes a state, and the state a data directory as after a restore, all inside `LOADING`. One rename
 makes that directory `LOADED`. After a crash, the next start discards the former and completes the latter.
+`respraft adopt` does the same beside the data of a node, which is set aside only after that rename.
 """
 
 import logging
@@ -21,13 +22,15 @@ from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
 from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.import_files import Checked, check, hold_files, size_of
-from respraft.migration.redis_directory import NOTE, redis_in
-from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide
+from respraft.migration.known_files import EXPORTED, SAVING, KnownFiles
+from respraft.migration.redis_directory import NOTE
+from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide, refuse_running_redis
 from respraft.migration.replay import build_state
 from respraft.rdb.file_reader import MEMBER_TTL
 from respraft.rdb.primitives import BadValue
 from respraft.storage.directory import DataDirectory, make_directory, new_file, sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.rejoin import OF_CLUSTER, set_aside
 
 LOADING: Final = "respraft-loading"
 
@@ -48,37 +51,41 @@ def load_if_due(config: Config) -> None:
     if not (decide(config).source or (data_dir / LOADING).exists() or (data_dir / LOADED).exists()):
         return
     with closing(DataDirectory(data_dir)):
-        if (data_dir / LOADING).exists():
-            shutil.rmtree(data_dir / LOADING)
-        _move_in(data_dir)
+        end_interrupted(data_dir)
         if source := decide(config).source:
-            try:
-                _load(config, source)
-            except (StorageFailed, OSError) as error:
-                raise OSError(
-                    f"cannot load {source}: {error}. The disk needs room for two more copies of the data. "
-                    "Nothing was changed"
-                ) from error
-            finally:
-                shutil.rmtree(data_dir / LOADING, ignore_errors=True)
-            _move_in(data_dir)
-            _log.warning(
-                "a node does not keep %s current: a copy of it is no backup, and Redis would serve old data "
-                "from it. The way back, to Redis 7.0 or later, is in docs/back-to-redis.md",
-                source,
-            )
+            _log.info("this is the first start, so the node loads %s before it serves", source)
+            load(config, source)
+            for warning in decide(config).warnings:
+                _log.warning("%s", warning)
+
+
+def end_interrupted(data_dir: Path) -> None:
+    """Discard or complete a load. The caller has locked the directory. Raises OSError."""
+    if (data_dir / LOADING).exists():
+        shutil.rmtree(data_dir / LOADING)
+    _move_in(data_dir)
+
+
+def load(config: Config, source: Path) -> Path | None:
+    """Make these files the data of a locked directory. Return where the node's former data is, if any."""
+    data_dir = config.node.data_dir
+    try:
+        _load(config, source)
+    except (StorageFailed, OSError) as error:
+        raise OSError(
+            f"cannot load {source}: {error}. The disk needs room for two more copies of the data. "
+            "Nothing was changed"
+        ) from error
+    finally:
+        shutil.rmtree(data_dir / LOADING, ignore_errors=True)
+    return _move_in(data_dir)
 
 
 def _load(config: Config, source: Path) -> None:
     data_dir, began_s = config.node.data_dir, time.monotonic()
     state, result = data_dir / LOADING / "state", data_dir / LOADING / "node"
-    if (pid := redis_in(data_dir)) is not None:
-        raise StartRefused(
-            f"a Redis (process {pid}) runs in {data_dir}, so {source} may lack its writes. Stop it first, or "
-            "try the node on a copy of the directory. Nothing was changed"
-        )
+    refuse_running_redis(data_dir)
     founder(config)  # A wrong address is refused before the work.
-    _log.info("this is the first start, so the node loads %s before it serves", source)
     stamps = RedisFiles.of(config).stamps()
     make_directory(state.parent)
     keys = build(config, source, state)
@@ -87,6 +94,10 @@ def _load(config: Config, source: Path) -> None:
     restore_state(state, secrets.token_hex(16), replace(config, node=replace(config.node, data_dir=result)))
     with new_file(result / NOTE) as note:
         note.write(msgspec.json.encode(stamps))
+    known = KnownFiles(data_dir, result)
+    known.renews.set()
+    known.complete.set()
+    known.note_found(RedisFiles.of(config).with_data())
     result.rename(data_dir / LOADED)
     sync_directory(data_dir)
     _log.info("loaded %s in %.1f s. Keys: %d", source, time.monotonic() - began_s, keys)
@@ -146,16 +157,22 @@ def _damaged(path: Path, error: Exception) -> StartRefused:
     )
 
 
-def _move_in(data_dir: Path) -> None:
-    loaded = data_dir / LOADED
+def _move_in(data_dir: Path) -> Path | None:
+    loaded, aside = data_dir / LOADED, None
     if not loaded.exists():
-        return
-    for name in (NOTE, *NODE_DATA):
+        return None
+    if (loaded / NOTE).exists():  # It moves first, so nothing here is from this load yet.
+        if any((data_dir / name).exists() for name in NODE_DATA):
+            aside = set_aside(data_dir, OF_CLUSTER)
+        shutil.rmtree(data_dir / SAVING, ignore_errors=True)
+        (data_dir / EXPORTED).unlink(missing_ok=True)
+    for name in (NOTE, SAVING, *NODE_DATA):
         if (loaded / name).exists():
             (loaded / name).rename(data_dir / name)
     sync_directory(data_dir)
     shutil.rmtree(loaded)
     sync_directory(data_dir)
+    return aside
 
 
 class _Progress:

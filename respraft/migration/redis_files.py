@@ -19,9 +19,10 @@ from respraft.config import Config, ConfigError
 from respraft.config.defaults import SAVE_POINTS
 from respraft.config.file import content_of
 from respraft.migration.known_files import KnownFiles, read_note
-from respraft.migration.redis_directory import MANIFEST, MARK, NOTE
+from respraft.migration.redis_directory import MANIFEST, MARK, NOTE, redis_in
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
+from respraft.storage.interface import StartRefused
 from respraft.storage.rejoin import NOTE as REJOIN
 from respraft.storage.state_directory import STATES
 
@@ -138,6 +139,37 @@ def foreign_files(data_dir: Path, files: RedisFiles, known: KnownFiles) -> list[
     if known.has_found:
         return list(filter(known.is_foreign, files.with_data()))
     return _written_by_redis(files, _noted(data_dir) or {})
+
+
+def to_adopt(config: Config, *, even_if_older: bool) -> Path | None:
+    """Return the files that replace the data of a node. None: it has their data. Raises ConfigError."""
+    data_dir, files = config.node.data_dir, RedisFiles.of(config)
+    _refuse_neighbour(config, files)
+    foreign = foreign_files(data_dir, files, known := KnownFiles(data_dir))
+    changed = {each if each == files.rdb else files.aof for each in foreign}
+    source = changed.pop() if len(changed) == 1 else _chosen(config, files)
+    if source is None:
+        raise ConfigError(
+            f"{data_dir} has neither {config.storage.rdb_name} nor an AOF. Give this command the file and "
+            "the flags of the node. Nothing was changed"
+        )
+    _refuse_unless_alone(config, source)
+    if foreign or even_if_older or is_first_start(config):
+        return source
+    if known.complete:
+        return None
+    raise ConfigError(
+        f"no Redis has changed {source}, and the node may have newer data. Just start the node. To go back "
+        "to the data of that file, add --even-if-older. Nothing was changed"
+    )
+
+
+def refuse_running_redis(data_dir: Path) -> None:
+    if (pid := redis_in(data_dir)) is not None:
+        raise StartRefused(
+            f"a Redis (process {pid}) runs in {data_dir}, so its files may lack its writes. Stop it first, "
+            "or try the node on a copy of the directory. Nothing was changed"
+        )
 
 
 def _chosen(config: Config, files: RedisFiles) -> Path | None:

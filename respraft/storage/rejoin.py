@@ -16,6 +16,7 @@ refused (`check_rejoin`).
 """
 
 import os
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -27,6 +28,7 @@ from respraft.storage.directory import (
     DEATHS,
     SUSPECTS,
     UNDERWAY,
+    WITNESS,
     DataDirectory,
     dated_directory,
     new_file,
@@ -61,6 +63,9 @@ _DATA: Final = (
     "log.mark.new",
 )
 """What is moved, in this order. While the mark is there, no start takes the directory for a new one."""
+
+OF_CLUSTER: Final = (NOTE, _YIELDED, _REMOVED, WITNESS, "announced.json", "new-cluster.json", "cluster-seen")
+"""What must go too if the node founds another cluster."""
 
 
 class Rejoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -155,13 +160,13 @@ def forget_rollback(data_dir: Path) -> None:
     sync_directory(data_dir)
 
 
-def set_aside(data_dir: Path) -> Path | None:
+def set_aside(data_dir: Path, also: Sequence[str] = ()) -> Path | None:
     """Move the data of the node into a new directory. Return that directory, or None if there was no data.
 
     Raises:
         OSError: Something cannot be moved. Another call continues.
     """
-    found = [path for name in _DATA if (path := data_dir / name).exists()]
+    found = [path for name in (*also, *_DATA) if (path := data_dir / name).exists()]
     if not found:
         return None
     target = dated_directory(data_dir, "set-aside")

@@ -148,7 +148,7 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
 
 def _note(config: Config, contacts: Sequence[str], before: Rejoin | None, yielded: Yielded | None) -> Rejoin:
     """Return the instructions for the next start."""
-    old_members = _old_members(config.node.data_dir)
+    old_members = stored_members(config.node.data_dir)
     known = [(member.id, member.peer, member.client) for member in config.cluster.members]
     known += [(member.id, member.peer, member.client) for member in old_members]
     peer, client = config.announced
@@ -167,7 +167,7 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None, yielde
     return Rejoin(config.node.id, peer, client, found, before.set_aside if before is not None else "")
 
 
-def _old_members(data_dir: Path) -> tuple[Member, ...]:
+def stored_members(data_dir: Path) -> tuple[Member, ...]:
     """Return the members of the cluster as of the newest state that can be read."""
     numbers = [int(path.name) for path in (data_dir / STATES).glob("*") if path.name.isdigit()]
     for number in sorted(numbers, reverse=True):

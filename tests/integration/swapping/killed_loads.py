@@ -1,4 +1,4 @@
-"""Loads a dump again and again, and is killed before the first, second, ... move or removal."""
+"""Loads or adopts a dump again and again, and is killed before the first, second, ... move or removal."""
 
 import itertools
 import os
@@ -7,6 +7,7 @@ import signal
 import sys
 from pathlib import Path
 
+from respraft.cli.node.adopt import adopt
 from respraft.config.loader import parse
 from respraft.migration.first_start import load_if_due
 
@@ -24,13 +25,18 @@ def _load(data_dir, last_step):
             os.kill(os.getpid(), signal.SIGKILL)
 
     sys.addaudithook(watch)
-    load_if_due(config_for(data_dir))
+    if (data_dir / "raft").exists():
+        adopt(config_for(data_dir), even_if_older=False, even_if_running=False)
+    else:
+        load_if_due(config_for(data_dir))
     os._exit(0)
 
 
-def main(dump, parent):
+def main(dump, parent, node=None):
     for step in itertools.count():
         (parent / str(step)).mkdir()
+        if node:
+            shutil.copytree(node, parent / str(step), dirs_exist_ok=True)
         shutil.copy(dump, parent / str(step) / "dump.rdb")
         if not (pid := os.fork()):
             _load(parent / str(step), step)

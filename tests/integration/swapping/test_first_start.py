@@ -186,13 +186,12 @@ def test_a_node_that_has_run_only_warns(tmp_path):
     assert "respraft import" in decide(config_for(tmp_path)).warnings[0]
 
 
-@pytest.mark.parametrize("appendonly", ["yes", "no"])
-def test_a_restart_does_not_advise_importing_the_files_from_before_the_swap(tmp_path, appendonly):
-    settings = f'[storage]\nappendonly = "{appendonly}"'
+@pytest.mark.parametrize(("settings", "old"), [(NO + 'save = ""', 2), (NO + 'save = "9 9"', 1), (YES, 0)])
+def test_a_restart_warns_of_files_that_stay_old_and_advises_no_import(tmp_path, settings, old):
     put(tmp_path, RDB | AOF)
     started(tmp_path, settings)
     warnings = decide(config_for(tmp_path, settings)).warnings
-    assert len(warnings) == 2
+    assert len(warnings) == old
     assert all("before the swap" in each and "respraft import" not in each for each in warnings)
 
 
@@ -200,7 +199,7 @@ def test_a_node_that_has_lost_its_data_does_not_load_the_old_files_again(tmp_pat
     put(tmp_path, RDB)
     started(tmp_path)
     put(tmp_path, {"dump.rdb": rdb(respraft_ver=1, ctime=LATER_S)})
-    assert "respraft import" in decide(config_for(tmp_path)).warnings[0]
+    assert "respraft import" in decide(config_for(tmp_path, '[storage]\nsave = ""')).warnings[0]
     set_aside(tmp_path)
     with pytest.raises(ConfigError, match="that node's data is gone"):
         started(tmp_path)

@@ -1,0 +1,61 @@
+"""`respraft adopt`: replace the data of a stopped node with that of the files of Redis in its directory.
+
+The node founds a new cluster, as at a first start (`migration/first_start.py`). Nothing is deleted.
+"""
+
+import os
+from contextlib import closing
+from pathlib import Path
+
+from respraft.cli.node.repair import stored_members
+from respraft.cli.output import warn
+from respraft.config import Config, ConfigError
+from respraft.migration.first_start import end_interrupted, load
+from respraft.migration.known_files import KnownFiles
+from respraft.migration.redis_files import refuse_running_redis, to_adopt
+from respraft.server.belonging.facts import is_at_home
+from respraft.server.belonging.running_cluster import refuse_if_running
+from respraft.storage.directory import DataDirectory
+
+_NEXT = "Next: start it with `respraft server` and the same file or flags."
+
+
+def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
+    """Return a message for the operator.
+
+    Raises:
+        ConfigError, StartRefused: The files cannot be loaded whole, or a server runs. Nothing was changed.
+        StorageFailed, OSError: The disk is full or fails. Another call, or a start, continues.
+    """
+    data_dir = config.node.data_dir
+    if not data_dir.is_dir():
+        raise ConfigError(f"{data_dir} does not exist. Give this command the file and the flags of the node")
+    _become_owner(data_dir)
+    with closing(DataDirectory(data_dir)):
+        end_interrupted(data_dir)
+        refuse_running_redis(data_dir)
+        if (source := to_adopt(config, even_if_older=even_if_older)) is None:
+            return f"The node already has the data of the files in {data_dir}. Nothing was changed.\n{_NEXT}"
+        members, was_complete = stored_members(data_dir), bool(KnownFiles(data_dir).complete)
+        if len(members) > 1 and is_at_home(config.announced, members) and not even_if_running:
+            refuse_if_running([config], warn, members)
+        aside = load(config, source)
+    lines = [f"The node now has the data of {source}."]
+    if aside is not None:
+        lines.append(
+            f"Its former data, with its stored users and search indexes, is in {aside}. Delete that when you "
+            "no longer need it."
+        )
+        if not was_complete:
+            lines.append("The node had not saved at its last stop, so its last writes may be only there.")
+    if len(members) > 1:
+        lines.append("It founds a new cluster. Start the other nodes with empty directories and --join.")
+    return "\n".join([*lines, _NEXT])
+
+
+def _become_owner(data_dir: Path) -> None:
+    """The node could not open the files that root has written."""
+    owner = next(filter(Path.exists, (data_dir / "raft", data_dir))).stat()
+    if os.geteuid() == 0 != owner.st_uid:
+        os.setgid(owner.st_gid)
+        os.setuid(owner.st_uid)
