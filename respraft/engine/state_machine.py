@@ -44,6 +44,7 @@ from respraft.keyspace.flusher import CHANGED_BYTES_MAX
 from respraft.keyspace.indexes import Indexes, indexes_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.revision_clock import RevisionClock
+from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES
 from respraft.keyspace.rows.record import META
 from respraft.keyspace.slots import Slots
 from respraft.replica.ruling import Blame, Trace
@@ -178,6 +179,11 @@ class KeyspaceMachine(Machine):
     @property
     def read_quarantine(self) -> ReadQuarantine:
         return self._executor.read_quarantine
+
+    @property
+    def changed_rows(self) -> int:
+        """Roughly the rows that have changed since the state was opened. A large one counts as several."""
+        return self._keyspace.flusher.all_changed_bytes // ROW_OVERHEAD_BYTES
 
     @property
     def evicted_bytes(self) -> int:

@@ -81,6 +81,7 @@ class Flusher:
         self._own_meta = own_meta
         self._changed_bytes_max = pace.buffer_bytes
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
+        self._former_bytes = 0  # What `Tally.changed_bytes` no longer counts.
         self._uncommitted = False
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
         self._due = False  # The buffered changes should go to the store as soon as it is free.
@@ -111,6 +112,11 @@ class Flusher:
         """Return about how much memory the buffered changes take."""
         return self._tally.changed_bytes
 
+    @property
+    def all_changed_bytes(self) -> int:
+        """The same for all changes so far."""
+        return self._former_bytes + self._tally.changed_bytes
+
     def weigh_changes(self) -> int:
         """Return the bytes of all rows that were written since the last flush, and are still there."""
         return sum([rows.weigh_present() for rows in self._tally.changed])
@@ -124,7 +130,8 @@ class Flusher:
         """Weigh the changes: overwritten values count until then. This visits each changed map, so a buffer
         that is almost full counts as full, and is not weighed again and again."""
         tally = self._tally
-        tally.changed_bytes = sum([rows.weigh() for rows in tally.changed])
+        before, tally.changed_bytes = tally.changed_bytes, sum([rows.weigh() for rows in tally.changed])
+        self._former_bytes += before - tally.changed_bytes
         return tally.changed_bytes >= self._changed_bytes_max * 3 // 4
 
     def is_overfull(self) -> bool:
@@ -215,6 +222,7 @@ class Flusher:
         size = self._tally.changed_bytes
         self._tally.changed.clear()
         self._tally.changed_bytes = 0
+        self._former_bytes += size
         future = self._store.begin_write_down(
             lambda: _step(self._store, besides, parts, cleared, dropped, size, self._pace)
         )

@@ -14,6 +14,7 @@ from respraft.compat import at_level
 from respraft.config.values import MIB
 from respraft.engine.long.commands import WRITE
 from respraft.monitoring.backup_findings import backup_findings
+from respraft.monitoring.file_findings import file_findings
 from respraft.monitoring.findings import Finding, Kind, Weight, age_text
 from respraft.monitoring.host_findings import host_findings
 from respraft.monitoring.link_findings import LinkFindings, Pair, named, pair_of
@@ -769,5 +770,6 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     lambda cluster: cluster.links,
     lambda cluster: host_findings(cluster.nodes),
     lambda cluster: setting_findings(cluster.nodes),
+    lambda cluster: file_findings(cluster.nodes),
     lambda cluster: backup_findings(cluster.nodes),
 )

@@ -338,6 +338,24 @@ class Kind(Enum):
         "Backups are scheduled, but after ten minutes no node has one.",
         "Wait if there is much data. Otherwise check backup.directory.",
     )
+    DUMP_NOT_LOADED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A dump or an AOF was put into a data directory, and the node does not serve its data.",
+        "Load it with `respraft adopt`, or move it away.",
+    )
+    SAVE_FAILING = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A save point is reached, but the node cannot write its dump.",
+        "Make room on its disk, or remove the cause that it names.",
+    )
+    AOF_OF_REDIS_6 = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A node cannot renew the single AOF file of Redis 6.",
+        "Move it away, and send BGSAVE.",
+    )
     # Notes.
     AWAITS_SLOTS = (
         Weight.WAITING,
@@ -445,6 +463,24 @@ class Kind(Enum):
         Onset.PASSING,
         "The clocks of the nodes differ from that of the host that asks.",
         "Check the time service on both sides.",
+    )
+    SAVE_LATE = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "A save point is reached, but the node is not ready, or its saves take too long.",
+        "Send BGSAVE before you copy the dump, or set longer save points.",
+    )
+    FILES_NOT_RENEWED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "No save point renews the dump or the AOF of a node.",
+        "Set `save`. For a directory of 0.6.0, also set storage.renew_files.",
+    )
+    SAVE_WITHOUT_DUMP = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "A client has sent SAVE or BGSAVE to a node that keeps no dump.",
+        "Set storage.dbfilename, or use `respraft backup`.",
     )
     NO_BACKUPS = (
         Weight.NOTE,

@@ -327,6 +327,8 @@ def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[Group
 def _hidden(node: NodeView) -> NodeView:
     """Return a report without what only a user may see."""
     failures = tuple(replace(failure, detail="") for failure in node.link_failures)
+    if node.files is not None and node.files.failure:
+        node = replace(node, files=replace(node.files, failure="its log says why"))
     if node.backups is not None and node.backups.failure:
         node = replace(node, backups=replace(node.backups, failure="its log says why"))
     if node.backups is not None and node.backups.empty_start:

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.pieces import ROW_BYTES
 from respraft.keyspace.settings import EVENT_LEASE
 from respraft.keyspace.slots import Slots
+from respraft.migration.redis_files import save_points_of
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
 from respraft.net.tls import Incoming
@@ -72,6 +74,7 @@ from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.older_history import OlderHistory
 from respraft.server.cluster.persistence import Persistence
+from respraft.server.cluster.save_points import SavePoints
 from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.skipping import Skipping
 from respraft.server.cluster.sync import Syncs
@@ -110,6 +113,9 @@ from respraft.worker.processes import ProcessWorkers
 
 TICK_S: Final = 1.0
 """How often to update the rates, close idle clients and repeat what peers are told."""
+
+DRAIN_S: Final = 5.0
+"""How long a stopping node waits for the commands in flight."""
 
 _SERVING: Final = Standing.SERVING
 
@@ -169,8 +175,7 @@ class Server(Upstream):
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
         )
-        dumps = Dumps(node.config, node.states, workers.new_call, self._changes) if workers else None
-        self.persistence = Persistence(node, dumps)
+        self._create_persistence(workers)
         self.clients = ConnectionRegistry(self, node.replica, lambda: node.node_id, loop.call_soon)
         self.pause = Pause(loop, self.clients.renew_checks, keyspace.only_reads if keyspace else _never)
         self.overrides = Overrides(node, self)
@@ -190,6 +195,7 @@ class Server(Upstream):
             raft_users=lambda: self.overrides.raft_users,
             old_password_ms=self.password_file.outdated_ms,
             backups=backups.status if backups else None,
+            files=self.persistence.status,
             reports=self.reports if keyspace else None,
             events=events or EventLog(),
             call_soon=loop.call_soon,
@@ -210,6 +216,17 @@ class Server(Upstream):
         )
         loop.call_later(TICK_S, self._tick)
         self._beat()
+
+    def _create_persistence(self, workers: ProcessWorkers | None) -> None:
+        node = self.node
+        dumps = Dumps(node.config, node.states, workers.new_call, self._changes) if workers else None
+        self.persistence = Persistence(node, dumps)
+        if dumps is not None:
+            storage = replace(self.config.storage, save=save_points_of(self.config, dumps.file.known))
+            self.config = replace(self.config, storage=storage)
+            self.persistence.points = SavePoints(
+                node, dumps, lambda: self.config, lambda: self.check_serving()[0]
+            )
 
     def _create_effect_queue(self) -> None:
         self.effects = EffectQueue(
@@ -471,10 +488,13 @@ class Server(Upstream):
         self.waiting.takes_blocked = False
         self.blocked.unblock_all(refusal_error(Refusal.NO_LEADER))
 
-    async def drain(self, seconds: float) -> None:
-        """Accept no more clients, and close each one when it has its replies (`ConnectionRegistry.drain`)."""
+    async def _await_switchover(self) -> None:
         while self.switchover.is_under_way:  # noqa: ASYNC110 (it polls, too)
             await asyncio.sleep(LOOK_S)
+
+    async def drain(self, seconds: float) -> None:
+        """Accept no more clients, and close each one when it has its replies (`ConnectionRegistry.drain`)."""
+        await self._await_switchover()
         self._peer_port.close()
         await self.cluster.close()
         for listener in self._listeners:

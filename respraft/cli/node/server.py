@@ -255,6 +255,8 @@ async def _run(
         if others := noted(config.node.data_dir):
             _in_background(regroup(node, server.cluster, others), undo)
         _in_background(_watch_place(place, end), undo)
+        assert server.persistence.points is not None, "the server has workers"
+        _in_background(server.persistence.points.run(), undo)
         await stop.wait()
         _log.info("stopping")
         stop.clear()

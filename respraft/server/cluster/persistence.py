@@ -1,11 +1,13 @@
-"""Flushes of the state that the server asks for: SAVE, RAFT.SNAPSHOT NOW and changes of the ACL."""
+"""Flushes of the state that the server asks for, and what it reports of the files of Redis."""
 
 from typing import Any
 
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
 from respraft.server.cluster.dumps import Dumps
+from respraft.server.cluster.save_points import SavePoints
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.stats.node_view import FilesStatus
 
 
 class Persistence:
@@ -13,8 +15,11 @@ class Persistence:
         self._node = node
         self.dumps = dumps
         """None: this node has no workers."""
+        self.points: SavePoints | None = None
         self.saves_in_progress = 0
         self.rewrite_has_failed = False
+        self.has_saved_nothing = False
+        """A client's SAVE has written no dump."""
 
     def dumping(self) -> Dumps | None:
         """Return `dumps` if SAVE is to write one."""
@@ -29,7 +34,29 @@ class Persistence:
     def info_fields(self) -> dict[str, str | int]:
         """Return the fields of INFO that the files of Redis change."""
         fields = dumps.info_fields() if (dumps := self.dumping()) else {}
-        return fields | {"aof_last_bgrewrite_status": "err" if self.rewrite_has_failed else "ok"}
+        has_failed = self.rewrite_has_failed
+        if dumps and dumps.file.renews_aof:
+            has_failed, fields["aof_rewrite_in_progress"] = dumps.has_failed, int(dumps.is_saving)
+            fields["aof_rewrites"] = fields["rdb_saves"]
+        return fields | {"aof_last_bgrewrite_status": "err" if has_failed else "ok"}
+
+    def status(self) -> FilesStatus | None:
+        """Return `NodeView.files`, without touching the disk."""
+        if self.dumps is None or (points := self.points) is None:
+            return None
+        file, sight, storage = self.dumps.file, self.dumps.file.sight, self._node.config.storage
+        keeps_dump = file.is_named or sight.has_dump
+        is_old = not (file.may_renew or points.points)
+        return FilesStatus(
+            keeps_dump=keeps_dump,
+            foreign=sight.foreign[0].name if sight.foreign else "",
+            failure=points.failure,
+            late_ms=round(points.late_s * 1000),
+            awaits_opt_in=is_old and bool(storage.save or storage.appendonly == "yes" or sight.has_dump),
+            has_single_aof=file.may_renew and sight.has_single_aof,
+            aof_ages=sight.has_aof and not (points.points and file.renews_aof),
+            has_saved_nothing=self.has_saved_nothing and not keeps_dump,
+        )
 
     def save(self, *, compact_all: bool = False) -> Deferred:
         """Flush the state and compact the log. The reply is OK when that is done.

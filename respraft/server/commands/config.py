@@ -106,6 +106,8 @@ async def _rewrite(server: ServerView, config: Config, path: Path) -> Reply:
     values = {key: getattr(config.client, key) for key in keys}
     try:
         await server.config_file.call(lambda: rewrite(path, "client", values))
+        if server.persistence.dumps and server.persistence.dumps.file.may_renew:
+            await server.config_file.call(lambda: rewrite(path, "storage", {"save": config.storage.save}))
     except (OSError, ConfigError) as error:
         _log.error("CONFIG REWRITE cannot write %s: %s", config.file, error)
         raise ReplyError("ERR", f"Rewriting config file: {error}") from None

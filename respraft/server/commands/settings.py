@@ -127,6 +127,16 @@ def _change_sanitizing(name: str, value: bytes, config: Config) -> Config:
     return config
 
 
+def _change_save_points(name: str, value: bytes, config: Config) -> Config:
+    points = " ".join(value.decode("latin-1").split())
+    if points and not (config.storage.dbfilename or config.storage.save):
+        raise refused(name, "every write is on disk before its reply. For a dump, set storage.dbfilename")
+    try:
+        return replace(config, storage=replace(config.storage, save=points))
+    except ConfigError:
+        raise refused(name, "Invalid save parameters") from None
+
+
 def _change_max_clients(name: str, value: bytes, config: Config) -> Config:
     changed = _with_client(config, name, max_clients=parse_setting(name, value, Limits(1, (1 << 32) - 1)))
     room = shares().clients(config)
@@ -176,6 +186,8 @@ SETTINGS: Final = {
     "aclfile": Setting(lambda config: config.client.acl_file, _never),
     "acllog-max-len": _client_number("acl_log_max", Limits(0, 100_000)),
     "aof-load-truncated": _fixed(lambda config: "yes" if config.storage.aof_load_truncated else "no"),
+    "appenddirname": _fixed(lambda config: config.storage.appenddirname),
+    "appendfilename": _fixed(lambda config: config.storage.appendfilename),
     "appendfsync": _always("always", _DURABLE),
     "appendonly": _always("yes", _DURABLE),
     "bind": _fixed(lambda config: " ".join([tcp_address(config)[0], *config.client.more_hosts])),
@@ -218,7 +230,7 @@ SETTINGS: Final = {
     "replicaof": _immutable(""),
     "requirepass": _fixed(lambda config: "(hidden)" if config.client.requirepass else ""),
     "sanitize-dump-payload": Setting(lambda _config: "yes", _change_sanitizing),
-    "save": _always("", "every write is on disk before its reply, so there are no snapshots by time"),
+    "save": Setting(lambda config: config.storage.save, _change_save_points),
     "slowlog-log-slower-than": _client_number("slowlog_slower_than_us", Limits(-1, INT32_MAX)),
     "slowlog-max-len": _client_number("slowlog_max", Limits(0, 100_000)),
     "slaveof": _immutable(""),

@@ -95,6 +95,20 @@ class BackupStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class FilesStatus:
+    """The dump and the AOF that a node keeps for Redis. `monitoring/file_findings.py` explains the fields."""
+
+    keeps_dump: bool = False
+    foreign: str = ""
+    failure: str = ""
+    late_ms: int = 0
+    awaits_opt_in: bool = False
+    has_single_aof: bool = False
+    aof_ages: bool = False
+    has_saved_nothing: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class NodeView:
     """What is known of one member."""
 
@@ -174,6 +188,8 @@ class NodeView:
     """Why a node with the same CA file refuses its certificate."""
     backups: BackupStatus | None = None
     """None: it makes none."""
+    files: FilesStatus | None = None
+    """None: it does not tell."""
     transfers: tuple[TransferStatus, ...] = ()
     """The snapshots that it sends."""
     unsaved_ms: int = 0

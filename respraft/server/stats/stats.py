@@ -18,7 +18,7 @@ from respraft.server.stats.durations import Duration, RecentRise
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.node_reports import Reports
-from respraft.server.stats.node_view import BackupStatus, NodeView
+from respraft.server.stats.node_view import BackupStatus, FilesStatus, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
 from respraft.server.stats.risks import risks_of
@@ -53,6 +53,7 @@ class Stats:
         raft_users: Callable[[], tuple[str, ...]] = tuple,
         old_password_ms: Callable[[], int],
         backups: Callable[[], BackupStatus] | None,
+        files: Callable[[], FilesStatus | None],
         reports: Reports | None,
         events: EventLog,
         call_soon: Callable[[Callable[[], None]], object],
@@ -73,6 +74,7 @@ class Stats:
             raft_users: Returns `NodeView.raft_users`.
             old_password_ms: Returns how long the password file has had another password than the node.
             backups: Returns how much can be restored. None: this node makes no backups.
+            files: Returns the state of its dump and its AOF.
             reports: Has the reports of the other members. None: they send none.
             events: Gets what this process logs.
             call_soon: Runs a function after the current turn.
@@ -89,6 +91,7 @@ class Stats:
         self._raft_users = raft_users
         self._old_password_ms = old_password_ms
         self._backups = backups
+        self._files = files
         self._reports = reports
         self._started_s = time.monotonic()
         self._host_bytes = host_bytes()
@@ -150,6 +153,7 @@ class Stats:
             overridden=self._overridden(),
             rivals=self._rivals(),
             backups=backups,
+            files=self._files(),
             unsaved_ms=self._unsaved.look(holds=is_unsaved),
             data_differed=self._differences.look(),
             had_internal_error=self._defects.look(),

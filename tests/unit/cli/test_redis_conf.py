@@ -102,7 +102,7 @@ def test_a_real_server_reads_the_same_values(program):
     config = configured(text, flags)
     with running(program, flags) as client:
         real = client.config_get("*")
-    named = {word.strip("'-").lower() for word in f"{text} {flags}".split()} - {"save", "aclfile"}
+    named = {word.strip("'-").lower() for word in f"{text} {flags}".split()} - {"aclfile"}
     own = {name: SETTINGS[name].show(config) for name in named & set(SETTINGS)} | config.redis.replicated
     assert {name: str(value) for name, value in own.items()} == {name: real[name] for name in own}
     assert config.storage.dbfilename == real["dbfilename"]

@@ -315,6 +315,7 @@ class FakeStats(Stats):
             overridden=tuple,
             old_password_ms=lambda: 0,
             backups=None,
+            files=lambda: None,
             reports=None,
             events=events,
             call_soon=ignore,
