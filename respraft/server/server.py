@@ -72,6 +72,7 @@ from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
+from respraft.server.cluster.last_save import LastSave
 from respraft.server.cluster.older_history import OlderHistory
 from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.save_points import SavePoints
@@ -227,6 +228,7 @@ class Server(Upstream):
             self.persistence.points = SavePoints(
                 node, dumps, lambda: self.config, lambda: self.check_serving()[0]
             )
+            self.persistence.last_save = LastSave(self, dumps)
 
     def _create_effect_queue(self) -> None:
         self.effects = EffectQueue(
@@ -487,6 +489,20 @@ class Server(Upstream):
         """Close the blocked clients, and take no new ones. So no consumer gets another job from this node."""
         self.waiting.takes_blocked = False
         self.blocked.unblock_all(refusal_error(Refusal.NO_LEADER))
+
+    async def shut_out(self, spared: int) -> None:
+        """Like `drain`, but keep the ports, and the client with the id `spared`. `let_in` undoes it."""
+        await self.node.hand_over()
+        self.replica.readiness.draining = True
+        await self._await_switchover()
+        self.clients.is_shut = True
+        self.pause.end()
+        self.syncs.close()
+        self.change_feed.tell_positions()
+        await self.clients.drain(DRAIN_S, spared)
+
+    def let_in(self) -> None:
+        self.clients.is_shut = self.replica.readiness.draining = False
 
     async def _await_switchover(self) -> None:
         while self.switchover.is_under_way:  # noqa: ASYNC110 (it polls, too)

@@ -2,7 +2,7 @@
 
 Start: load a Redis's files once, open and check the data directory, then listen for peers, clients and HTTP.
 Stop: transfer leadership, turn unready, serve for `node.drain_ms`, accept no new clients, answer the commands
-that have arrived, flush the state, close the log.
+that have arrived, save for Redis if it is a single node, flush the state, close the log.
 A node that gives its data up to join anew stops likewise, and the process executes itself again.
 """
 
@@ -62,7 +62,7 @@ from respraft.server.configured_state import ConfiguredState
 from respraft.server.runtime import supervision, systemd
 from respraft.server.runtime.bus import Topic
 from respraft.server.runtime.known_answers import check_packages
-from respraft.server.server import Server
+from respraft.server.server import DRAIN_S, Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
 from respraft.server.stats.events import EventLog
@@ -80,9 +80,6 @@ SWITCH_INTERVAL_S: Final = 0.0005
 """How long a thread may run while another one waits for the GIL. With Python's default of 5 ms, the event
 loop would delay the thread that writes the log by up to 5 ms.
 """
-
-DRAIN_S: Final = 5.0
-"""How long a stopping node waits for the commands in flight."""
 
 LAST_JOBS_S: Final = 2.0
 """After `node.drain_ms`, how long consumers can still report the jobs that they have taken."""
@@ -220,13 +217,19 @@ async def _run(
     config, loop = node.config, asyncio.get_running_loop()
     loop.set_exception_handler(on_loop_error)
     stop, statuses = asyncio.Event(), set[int]()
+    saves: bool | None = False  # SHUTDOWN has saved before it stops the node.
 
     def end(status: int = EXIT_OK) -> None:
         statuses.add(status)
         stop.set()
 
+    def signalled(name: str) -> None:
+        nonlocal saves
+        saves = config.redis.saves_on.get(name)
+        end()
+
     for number in _STOP_SIGNALS:
-        loop.add_signal_handler(number, end)
+        loop.add_signal_handler(number, signalled, number.name)
     waits: list[AutoJoin | Announcer | UserReset] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)
@@ -255,16 +258,19 @@ async def _run(
         if others := noted(config.node.data_dir):
             _in_background(regroup(node, server.cluster, others), undo)
         _in_background(_watch_place(place, end), undo)
-        assert server.persistence.points is not None, "the server has workers"
-        _in_background(server.persistence.points.run(), undo)
+        points, last_save = server.persistence.points, server.persistence.last_save
+        assert points is not None and last_save is not None, "the server has workers"
+        _in_background(points.run(), undo)
         await stop.wait()
         _log.info("stopping")
         stop.clear()
         await node.hand_over()
         node.replica.readiness.draining = True
-        if config.node.drain_ms and statuses == {EXIT_OK}:
+        if config.node.drain_ms and statuses == {EXIT_OK} and not last_save.has_begun:
             await _serve_on(server, config.node.drain_ms / 1000, stop)
             await node.hand_over()  # It may have been elected meanwhile.
+        if (statuses == {EXIT_OK} or last_save.has_begun) and not await last_save.finish(saves=saves):
+            statuses.add(EXIT_FAILED)
         await server.drain(DRAIN_S)
     _log.info("stopped. All acknowledged writes are on disk")
     return max(statuses)

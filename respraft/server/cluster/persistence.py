@@ -5,6 +5,7 @@ from typing import Any
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
 from respraft.server.cluster.dumps import Dumps
+from respraft.server.cluster.last_save import LastSave
 from respraft.server.cluster.save_points import SavePoints
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.node_view import FilesStatus
@@ -16,6 +17,8 @@ class Persistence:
         self.dumps = dumps
         """None: this node has no workers."""
         self.points: SavePoints | None = None
+        self.last_save: LastSave | None = None
+        """Both are set if `dumps` is."""
         self.saves_in_progress = 0
         self.rewrite_has_failed = False
         self.has_saved_nothing = False

@@ -6,6 +6,7 @@ deletes the log entries that the state contains. If a script would find a dump, 
 (`server/cluster/dumps.py`).
 """
 
+import logging
 import os
 from typing import Final
 
@@ -34,44 +35,60 @@ NOTHING: Final = Encoded(b"", b"")
 """What NO_REPLY is for a command that has waited."""
 
 _STARTED: Final = SimpleString("Background saving started")
+_REWRITING: Final = SimpleString("Background append only file rewriting started")
+
+_log: Final = logging.getLogger("respraft.server")
 
 
 @command("SAVE", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI, differs=True)
-def save(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
+def save(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
     """Flush this node's state, and write its [dump](backup.md#backup-scripts-of-redis) if it keeps one."""
-    dumps = server.persistence.dumping()
-    return server.persistence.save() if dumps is None else _dump(server, dumps, in_background=False)
+    dumps = _dumping(server, client)
+    return server.persistence.save() if dumps is None else _dump(server, dumps)
 
 
-def _dump(server: ServerView, dumps: Dumps, *, in_background: bool) -> LocalReply:
+def _dumping(server: ServerView, client: ClientView) -> Dumps | None:
+    """Return what writes the dump that a client asks for. Raises ReplyError."""
+    persistence = server.persistence
+    if (dumps := persistence.dumping()) is None and persistence.dumps and not persistence.has_saved_nothing:
+        persistence.has_saved_nothing = True
+        _log.warning("SAVE and BGSAVE write no dump.rdb, because storage.dbfilename is not set")
+    return dumps
+
+
+def _dump(server: ServerView, dumps: Dumps, started: SimpleString | None = None) -> LocalReply:
+    """Save. With `started`, reply with that at once."""
+
     def begin(_replies: object) -> LocalReply:
-        if dumps.is_saving:
+        if dumps.asked_saves > (started is _REWRITING):  # As in Redis, a rewrite may wait for a save.
             raise ReplyError("ERR", "Background save already in progress")
         server.persistence.save()
         try:
             dumps.check_room()
         except OSError as error:
             return dumps.fail(error_of(error))
-        saved = dumps.save(is_polled=in_background)
-        return _STARTED if in_background else saved
+        saved = dumps.save(is_polled=started is _STARTED)
+        return saved if started is None else started
 
     return Ask(begin, reads=BARRIER, refused=dumps.fail)
 
 
 @command("BGSAVE", arity=-1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
-def bgsave(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+def bgsave(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Start SAVE, and reply at once."""
     if len(args) > 1 and (len(args) > 2 or args[1].lower() != b"schedule"):
         raise syntax_error()
-    if dumps := server.persistence.dumping():
-        return _dump(server, dumps, in_background=True)
+    if dumps := _dumping(server, client):
+        return _dump(server, dumps, _STARTED)
     server.persistence.save()
     return _STARTED
 
 
 @command("BGREWRITEAOF", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
-def bgrewriteaof(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Begin to compact the Raft log, which serves as the AOF. Fails beside an old AOF of Redis."""
+def bgrewriteaof(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
+    """With `appendonly yes`, start SAVE. Otherwise begin to compact the Raft log, or fail beside an AOF."""
+    if (dumps := server.persistence.dumping()) and dumps.file.renews_aof:
+        return _dump(server, dumps, _REWRITING)
     directory, storage = server.config.node.data_dir, server.config.storage
     paths = directory / storage.appenddirname, directory / storage.appendfilename
     stale = next(filter(os.path.lexists, paths), None)
@@ -79,11 +96,11 @@ def bgrewriteaof(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     if stale is not None:
         raise ReplyError(
             "ERR",
-            f"a node writes no AOF, so {stale.name} in its directory has old data. Move that away, and make "
-            "backups with `redis-cli --rdb` or `respraft backup`",
+            f"this node writes no AOF, so {stale.name} in its directory has old data. Move that away, and "
+            "make backups with `redis-cli --rdb` or `respraft backup`",
         )
     server.persistence.save()
-    return SimpleString("Background append only file rewriting started")
+    return _REWRITING
 
 
 @command("LASTSAVE", arity=1, flags=LOADING | STALE | FAST, differs=True)
@@ -95,8 +112,8 @@ def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command(
     "SHUTDOWN", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY, differs=True
 )
-def shutdown(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
-    """Stop this node as SIGTERM does. SAVE first writes its dump; FORCE ignores a failure. ABORT fails."""
+def shutdown(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+    """Stop this node. A single one [saves](back-to-redis.md) as Redis does, others with SAVE. ABORT fails."""
     options = {arg.lower() for arg in args[1:]}
     if not options <= {b"save", b"nosave", b"now", b"force", b"abort"} or {b"save", b"nosave"} <= options:
         raise syntax_error()
@@ -106,21 +123,31 @@ def shutdown(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
         raise ReplyError("ERR", "No shutdown in progress.")
     if server.stop is None:
         raise ReplyError("ERR", "this node is a part of another program. Stop that program instead")
-    stop = server.stop
+    saves = True if b"save" in options else False if b"nosave" in options else None
+    stop, dumps, last = server.stop, server.persistence.dumping(), server.persistence.last_save
+    if dumps is None or last is None or not (saves or last.is_due(saves=saves)):
+        stop()
+        return NO_REPLY
+    may_fail = b"force" in options or saves is False
 
-    def end(saved: Reply) -> Reply:
-        if isinstance(saved, ReplyError) and b"force" not in options:
+    def end(is_saved: bool) -> Reply:
+        if not (is_saved or may_fail):
             return ReplyError("ERR", "Errors trying to SHUTDOWN. Check logs.")
+        client.stop()  # The files would lack the rest of its pipeline.
         stop()
         return NOTHING
 
-    if b"save" not in options or (dumps := server.persistence.dumping()) is None:
-        end(None)
-        return NO_REPLY
+    def fail(error: ReplyError) -> Reply:
+        dumps.fail(error)
+        return end(False)
 
-    def begin(_replies: object) -> Deferred:
-        ended = Deferred()
-        dumps.save().when_resolved(lambda saved: ended.resolve(end(saved)))  # Even if the client has gone.
+    def begin(_replies: object) -> LocalReply:
+        if last.has_begun:
+            return NOTHING
+        ended, saving = Deferred(), last.begin(saves=saves, may_fail=may_fail, spared=client.id)
+        saving.add_done_callback(
+            lambda _: ended.resolve(end(saving.result()))
+        )  # Even if the client has gone.
         return ended
 
-    return Ask(begin, reads=BARRIER, refused=lambda error: end(dumps.fail(error)))
+    return begin(()) if last.is_due(saves=saves) else Ask(begin, reads=BARRIER, refused=fail)

@@ -55,6 +55,7 @@ class Owner(ServerView, Protocol):
 class Registry(Protocol):
     """All connections (`registry.py`)."""
 
+    is_shut: bool
     held_bytes: int
     """Memory that all clients use. Each client updates it when its own share changes."""
     too_long_requests: int

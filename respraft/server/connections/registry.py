@@ -37,6 +37,8 @@ class ConnectionRegistry:
         self.by_id: dict[int, ClientConnection] = {}
         self.held_bytes = 0
         self.too_long_requests = 0
+        self.is_shut = False
+        """New clients are refused, because the node saves before it stops."""
         self._server = server
         self._replica = replica
         self._node_id = node_id
@@ -45,7 +47,8 @@ class ConnectionRegistry:
         self._refused: dict[int, ClientConnection] = {}  # Are being closed; the oldest first.
         self._throttled: dict[int, ClientConnection] = {}  # Are not read, because too many writes wait.
         self._late: list[Answer] = []
-        self._all_gone = asyncio.Event()  # Set while there are no clients.
+        self._all_gone = asyncio.Event()  # Set when the last client but `_spared` has gone.
+        self._spared = 0
         self._last_client = 0
         self._received = 0
         self._rejected = 0
@@ -117,13 +120,15 @@ class ConnectionRegistry:
         return max(0, min(self._server.config.client.max_clients, self._descriptors) - len(self.by_id))
 
     def connected(self, client: ClientConnection) -> bool:
-        """Add a new client. Return False if it must be refused, because there are too many.
+        """Add a new client. Return False if it must be refused, because there are too many or `is_shut`.
 
         If possible, the oldest client that has never logged in is closed instead. So nobody can keep out
         others by opening many connections without the password.
         """
         server = self._server
         self._received += 1
+        if self.is_shut:
+            return False
         if not self.room():
             self._rejected += 1
             if not self._unauthenticated:
@@ -143,7 +148,6 @@ class ConnectionRegistry:
             or server.is_standalone(client)
         ):
             client.renew_check()
-        self._all_gone.clear()
         return True
 
     def _refuse(self, client: ClientConnection) -> None:
@@ -186,7 +190,7 @@ class ConnectionRegistry:
         if self.by_id.pop(client.id, None) is not None:
             self._throttled.pop(client.id, None)
             self._of_closed = _sum_of(self._of_closed, [client])
-        if not self.by_id:
+        if self.by_id.keys() <= {self._spared}:
             self._all_gone.set()
 
     def dismiss(self, client: ClientConnection) -> None:
@@ -230,31 +234,37 @@ class ConnectionRegistry:
                 client.hand_over()
                 client.stop()
 
-    async def drain(self, seconds: float) -> None:
-        """Close each connection when its commands are answered.
+    async def drain(self, seconds: float, spared: int = 0) -> None:
+        """Close each connection when its commands are answered, except for the one with the id `spared`.
 
         A client that keeps sending is cut short after half of `seconds`. Its commands in flight then have
         `seconds`.
         """
-        for client in list(self.by_id.values()):
+        self._spared = spared
+        for client in self._unspared():
             client.lingers = True
             client.hand_over()
             client.finish()
         await self._until_all_gone(seconds / 2)
-        for client in list(self.by_id.values()):
+        for client in self._unspared():
             client.stop()
             client.end_wait()
         await self._until_all_gone(seconds)
         self.abort()
+        self._spared = 0
+
+    def _unspared(self) -> list[ClientConnection]:
+        return [client for client in self.by_id.values() if client.id != self._spared]
 
     async def _until_all_gone(self, seconds: float) -> None:
-        if self.by_id:
+        if self._unspared():
+            self._all_gone.clear()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._all_gone.wait(), seconds)
 
     def abort(self) -> None:
         """Close all connections at once."""
-        for client in list(self.by_id.values()):
+        for client in self._unspared():
             client.hand_over()
             client.abort()
 

@@ -30,6 +30,9 @@ LINGER_S: Final = 0.2
 """A stopping node ignores a client's input for so long. A reset could make a driver that keeps sending drop
 its last replies, and send those commands again."""
 
+_TOO_MANY: Final = b"-ERR max number of clients reached\r\n"
+_SAVING: Final = b"-LOADING this node saves its data, and then stops. Nothing was executed\r\n"
+
 
 class UnreadReplies:
     """The replies that a client has not read. They are counted while its socket does not accept all of them.
@@ -126,7 +129,7 @@ class ClientSocket(asyncio.Protocol):
     # -- asyncio.Protocol ----------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Accept the connection, or refuse it with an error if there are too many."""
+        """Accept the connection, or refuse it with an error."""
         self._transport = cast(asyncio.Transport, transport)
         own: object = transport.get_extra_info("sockname")
         if isinstance(own, str):
@@ -135,7 +138,7 @@ class ClientSocket(asyncio.Protocol):
             self.address = address_text(transport.get_extra_info("peername"))
             self.local_address = address_text(own)
         if not self._registry.connected(self):
-            self._transport.write(b"-ERR max number of clients reached\r\n")
+            self._transport.write(_SAVING if self._registry.is_shut else _TOO_MANY)
             self._transport.close()
             self._closing = True
 

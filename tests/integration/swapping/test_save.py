@@ -46,6 +46,7 @@ def told(client, *names):
 
 def test_without_a_dump_none_is_written(node, client):
     assert client.save() and not list(node.nodes[1].data.glob("*.rdb"))
+    assert "[save_without_dump]" in in_process("status", address(node, 1)).stdout
 
 
 @pytest.mark.compiled

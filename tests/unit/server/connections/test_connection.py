@@ -152,6 +152,8 @@ class FakeOwner(FakeServer):
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         return refusal_error(refusal, no_cluster="none")
 
+    is_shut = False
+
     def connected(self, client: ClientConnection) -> bool:
         return not self.full
 
