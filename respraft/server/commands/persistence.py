@@ -49,11 +49,23 @@ def save(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
 
 def _dumping(server: ServerView, client: ClientView) -> Dumps | None:
     """Return what writes the dump that a client asks for. Raises ReplyError."""
+    _refuse_unknown_node(server, client)
     persistence = server.persistence
     if (dumps := persistence.dumping()) is None and persistence.dumps and not persistence.has_saved_nothing:
         persistence.has_saved_nothing = True
         _log.warning("SAVE and BGSAVE write no dump.rdb, because storage.dbfilename is not set")
     return dumps
+
+
+def _refuse_unknown_node(server: ServerView, client: ClientView) -> None:
+    """The client of a proxy would copy the file of another node. One that does not answer may have one."""
+    nodes = server.stats.reports() if client in server.proxies else ()
+    if len(nodes) > 1 and any(not each.answers or (each.files and each.files.keeps_dump) for each in nodes):
+        raise ReplyError(
+            "ERR",
+            "through `respraft proxy`, any of the nodes might save. Send this command to the node whose file "
+            "you copy, or use `respraft export`",
+        )
 
 
 def _dump(server: ServerView, dumps: Dumps, started: SimpleString | None = None) -> LocalReply:
@@ -87,6 +99,7 @@ def bgsave(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 @command("BGREWRITEAOF", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
 def bgrewriteaof(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
     """With `appendonly yes`, start SAVE. Otherwise begin to compact the Raft log, or fail beside an AOF."""
+    _refuse_unknown_node(server, client)
     if (dumps := server.persistence.dumping()) and dumps.file.renews_aof:
         return _dump(server, dumps, _REWRITING)
     directory, storage = server.config.node.data_dir, server.config.storage
@@ -125,6 +138,8 @@ def shutdown(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise ReplyError("ERR", "this node is a part of another program. Stop that program instead")
     saves = True if b"save" in options else False if b"nosave" in options else None
     stop, dumps, last = server.stop, server.persistence.dumping(), server.persistence.last_save
+    if saves:
+        _refuse_unknown_node(server, client)
     if dumps is None or last is None or not (saves or last.is_due(saves=saves)):
         stop()
         return NO_REPLY
