@@ -1,3 +1,5 @@
+"""Fixtures of the tests of the swap."""
+
 import pytest
 
 from tests.integration.swapping.instance import Instance

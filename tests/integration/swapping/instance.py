@@ -27,7 +27,9 @@ class Instance:
     def start(self, *flags):
         with self._log.open("w") as log:
             self.process = forked.start(["server", self.file, *flags], {}, log, log)
-        return self._serving()
+        self._serving()
+        eventually(lambda: "node_not_ready" not in self.findings())
+        return self
 
     def start_program(self, *words, **options):
         with self._log.open("w") as log:

@@ -72,8 +72,8 @@ def test_a_stop_keeps_the_data_when_that_of_redis_does(instance, lines, command,
 def test_the_last_save_holds_the_port_and_a_kill_in_it_loses_nothing(instance):
     node = instance().left_by_redis().start()
     node.ask("SET new 1")
-    helpers = Path(f"/proc/{node.process.pid}/task/{node.process.pid}/children").read_text().split()
-    for pid in helpers:
+    children = Path(f"/proc/{node.process.pid}/task/{node.process.pid}/children").read_text().split()
+    for pid in children:
         os.kill(int(pid), signal.SIGSTOP)
     try:
         node.process.terminate()
@@ -81,7 +81,7 @@ def test_the_last_save_holds_the_port_and_a_kill_in_it_loses_nothing(instance):
         with socket.create_connection(("127.0.0.1", node.port)) as late:
             assert late.recv(100).startswith(b"-LOADING")
     finally:
-        for pid in (node.process.pid, *helpers):
+        for pid in (node.process.pid, *children):
             os.kill(int(pid), signal.SIGKILL)
         node.process.wait()
     assert node.saved_keys() == {b"old"}

@@ -175,7 +175,7 @@ def test_defaults_are_those_of_redis() -> None:
     ("words", "reason"),
     [
         (b"appendonly no", "every write is on disk before its reply, and nothing else is possible"),
-        (b"save 900", "every write is on disk before its reply, so there are no snapshots by time"),
+        (b"save 900", "every write is on disk before its reply. For a dump, set storage.dbfilename"),
         (b"maxmemory 100mb", "data is limited by the disk and not by memory, so only 0 is possible"),
         (
             b"maxmemory-policy allkeys-lru",
