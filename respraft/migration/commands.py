@@ -12,6 +12,7 @@ from typing import IO, Final, TypeAlias
 
 from msgspec import msgpack
 
+from respraft.byte_strings import total_length
 from respraft.commands.registry import KEYSPACE
 from respraft.commands.streams import iid_of
 from respraft.engine.catalog.definition import keys_of
@@ -59,6 +60,9 @@ _XADD_OPTIONS: Final = {
     b"IDMP": 2,
 }
 """Each with the number of its values."""
+_XADD_OPTIONS_END: Final = 14
+_REWRITTEN: Final = frozenset({b"LIMIT", b"IDMP", b"IDMPAUTO"})
+"""An XADD without these options passes as it is."""
 
 _UNIT_MS: Final = {b"EXPIRE": 1000, b"SETEX": 1000, b"EX": 1000, b"PEXPIRE": 1, b"PSETEX": 1, b"PX": 1}
 _TIME_MS_MAX: Final = (1 << 63) - 1
@@ -104,13 +108,17 @@ def divided(args: list[bytes]) -> Iterator[Command]:
     """Yield commands that do what one of the source has done, in a form and size that a node takes."""
     name = args[0].upper()
     if name == b"XADD":
-        yield from _xadd(args)
+        for arg in args[2 : min(len(args) - 3, _XADD_OPTIONS_END)]:
+            if arg[:9].upper() in _REWRITTEN:
+                yield from _xadd(args)
+                return
+        yield [*args]
     elif name == b"XTRIM":
         options, at = _stream_options(args)
         yield [*args[:2], *chain(*options.values()), *args[at:]]
     elif name in _WITH_FIELDS:
         yield _fields_last(args, _WITH_FIELDS[name])
-    elif len(args) <= PART_ELEMENTS and sum(map(len, args)) <= TEXT_BYTES_MAX:
+    elif len(args) <= PART_ELEMENTS and total_length(args) <= TEXT_BYTES_MAX:
         yield [*args]
     elif name in (b"MSET", b"MSETNX"):  # The source passes MSETNX on only if it has set the keys.
         for key, text in zip(args[1::2], args[2::2], strict=False):
@@ -213,10 +221,10 @@ def _xadd(args: list[bytes]) -> Iterator[Command]:
     """
     options, at = _stream_options(args)
     idempotent = options.pop(b"IDMP", None) or options.pop(b"IDMPAUTO", None)
-    if idempotent is None and at > 3:
+    if idempotent is None:
         yield [*args[:2], *chain(*options.values()), *args[at:]]
         return
-    if idempotent is None or len(args) < at + 3 or (len(args) - at) % 2 == 0:
+    if len(args) < at + 3 or (len(args) - at) % 2 == 0:
         yield [*args]
         return
     if args[at] == b"*":
