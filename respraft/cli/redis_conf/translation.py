@@ -27,7 +27,7 @@ from respraft.keyspace.rows.record import DATABASES
 from respraft.logs import printable
 from respraft.migration.redis_files import lists_other_nodes
 from respraft.resp.errors import ReplyError
-from respraft.server.acl_file import BadLine, UserLines
+from respraft.server.commands.acl_file import BadLine, UserLines
 from respraft.server.commands.settings import SETTINGS
 from respraft.server.raft_access import missing_rules
 

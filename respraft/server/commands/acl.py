@@ -25,8 +25,8 @@ from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.slot_check import with_wrapped
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply
-from respraft.server.acl_file import UserLines
 from respraft.server.clients.auth import LogEntry
+from respraft.server.commands.acl_file import UserLines
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.storage.directory import new_file
 
