@@ -114,6 +114,8 @@ def test_adopt_gives_up_no_data_for_the_own_dump_or_a_damaged_one(instance):
     whole.rename(node.dump)
     assert "last writes may be only there" in node.run("adopt", "--even-if-older")[1]
     assert node.start().ask("KEYS *") == [b"saved"]
+    [former] = node.directory.glob("set-aside-*")
+    assert instance("", former).start().ask("EXISTS saved unsaved") == 2
 
 
 def test_a_kill_at_any_step_of_adopt_leaves_the_old_data_or_the_new_and_deletes_nothing(tmp_path):

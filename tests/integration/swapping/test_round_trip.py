@@ -156,9 +156,9 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
             assert hosts.contents() == expected
             back.run("--verify")
             nodes.close()
-            back.run("mv")
             expected = worked()
 
+    done("adopt", *hosts.arguments(*lines_of("Adopt the files of Redis")))
     with serving(*hosts.arguments(alone)):
         assert hosts.contents() == expected
 
