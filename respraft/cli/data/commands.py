@@ -541,6 +541,8 @@ def _export_once(arguments: argparse.Namespace) -> None:
         tell(f"Search indexes that are left out, and need FT.CREATE again: {exported.indexes}.")
     if exported.reduced_streams:
         tell(f"Streams that lose what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}.")
+    if exported.warning:
+        warn(exported.warning)
     advise(arguments, directory, tell)
     report_gaps(exported, writes)
 

@@ -450,6 +450,8 @@ class _Import:
             print(f"Skipped {plural(expired, 'key')} that {'has' if expired == 1 else 'have'} expired.")
         if follows or done[COMMANDS]:
             print(f"Copied {plural(done[COMMANDS], 'command')} after that.")
+        for line in omissions.remarks():
+            print(line)
         if not omissions.counts:
             if follows:
                 print("The copy is up to date.", flush=True)

@@ -134,7 +134,7 @@ def test_requirepass_replaces_the_stored_password_of_a_single_node(nodes):
 
 def test_no_cluster_is_founded_in_a_missing_dir(nodes):
     node = nodes[0]
-    assert node.start("dir gone", "--check").process.wait(60) == 0
+    assert node.start("dir gone", "--check").process.wait(60) == 2
     assert node.start("dir gone").process.wait(60) == 2
     node.logs("Mount its volume")
     assert not node.file.with_name("gone").exists()
