@@ -1,5 +1,5 @@
 """The health check of the image: `python -m respraft.cli.health` asks the container's node for /livez.
-In a container that runs a proxy, it asks that.
+In a container that runs a proxy, it asks that. A node without an HTTP port gets a PING on its Unix socket.
 
 A health check does not get the flags of the container's command, nor what an entry script exports. So this
 one reads the settings as the node has: with the arguments, environment and directory of its process.
@@ -7,6 +7,7 @@ one reads the settings as the node has: with the arguments, environment and dire
 
 import contextlib
 import os
+import socket
 import ssl
 import sys
 from collections.abc import Iterable
@@ -31,7 +32,9 @@ _LOOPBACK: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 def check(pids: Iterable[int]) -> int:
     """Check the first node or proxy among these processes. Return 0 or 1: Docker knows no other codes."""
     try:
-        address, context = _http_port(pids)
+        address, context = _address(pids)
+        if isinstance(address, Path):
+            return _ping(address)
         if not address:
             print("the proxy runs. It has no --http-listen at which to ask it")
             return EXIT_OK
@@ -46,7 +49,19 @@ def check(pids: Iterable[int]) -> int:
         return EXIT_FAILED
 
 
-def _http_port(pids: Iterable[int]) -> tuple[str, ssl.SSLContext | None]:
+def _ping(path: Path) -> int:
+    """Any reply shows that the node lives, also NOAUTH."""
+    with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as replies:
+        print(f"PING at {path}: ", end="", flush=True)
+        connection.settimeout(ANSWER_S)
+        connection.connect(str(path))
+        connection.sendall(b"PING\r\n")
+        reply = replies.readline().decode(errors="replace").strip()
+    print(reply or "no reply")
+    return EXIT_OK if reply else EXIT_FAILED
+
+
+def _address(pids: Iterable[int]) -> tuple[str | Path, ssl.SSLContext | None]:
     for pid in pids:
         process = Path(f"/proc/{pid}")
         try:
@@ -63,7 +78,7 @@ def _http_port(pids: Iterable[int]) -> tuple[str, ssl.SSLContext | None]:
             return parser.parse_args(words).http_listen or "", None
         settings.add_to_server(parser)
         config = settings.configuration(parser.parse_known_args(words[1:])[0], environment)
-        return config.http.listen, _context(config)
+        return config.http.listen or Path(config.client.unixsocket), _context(config)
     raise ConfigError("this user runs no `respraft server` or `respraft proxy` in this container")
 
 

@@ -19,13 +19,16 @@ TLS = (
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("way", ["flag", "variable", "file"])
-def test_the_check_follows_the_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
+@pytest.mark.parametrize("way", ["flag", "variable", "file", "socket"])
+def test_the_check_follows_the_port(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], way: str
+) -> None:
     monkeypatch.chdir(REPOSITORY)  # Afterwards, this undoes the check's change of directory.
     port = free_base([100, 200])
     Files(tmp_path)
     (tmp_path / "node.toml").write_text(f'[client]\nlisten = "{LOOPBACK}:{port}"\n')
     flags = {"flag": f"--bind {LOOPBACK} --port {port}", "file": f"node.toml {TLS}"}
+    flags["socket"] = "--port 0 --unixsocket s --appendonly no --requirepass secret"
     variables = {"RESPRAFT_CLIENT_LISTEN": f"{LOOPBACK}:{port}"} if way == "variable" else {}
     variables["PYTHONPATH"] = str(Path(health.__file__).parents[2])
     words = [sys.executable, "-m", "respraft", "server", *flags.get(way, "").split()]
@@ -33,6 +36,7 @@ def test_the_check_follows_the_port(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         try:
             assert any(b"serves clients on" in line for line in node.stderr)
             assert health.check([os.getpid(), node.pid]) == 0
+            assert ("NOAUTH" if way == "socket" else "alive") in capsys.readouterr().out
         finally:
             node.kill()
     assert health.check([os.getpid(), node.pid]) == 1
