@@ -58,7 +58,7 @@ def test_each_form_of_a_command_has_the_defaults_of_the_image(
     settings = tomllib.loads(done.stdout)
     assert (settings["client"]["listen"], settings["node"]["data_dir"]) == (f"0.0.0.0:{port}", str(tmp_path))
     assert settings["client"]["standalone"]
-    assert ("anybody who can reach this port" in done.stderr) == is_open
+    assert ("the node is open" in done.stderr) == is_open
 
 
 @pytest.mark.process
@@ -73,7 +73,7 @@ def test_the_first_process_is_the_node_and_a_new_container_has_its_data(containe
             finally:
                 node.terminate()
                 node.communicate()
-        assert node.returncode == 0
+        assert node.returncode == 0 and b"jobs" in (container["cwd"] / "dump.rdb").read_bytes()
 
 
 def test_only_the_second_target_has_a_redis_server() -> None:
