@@ -198,6 +198,7 @@ class Dumps:
         for applies, line in (
             (group, f"this RDB file has only the keys of group {group}. `respraft export` saves all groups"),
             (exported.indexes, "an RDB file has no search indexes. `respraft backup` saves them too"),
+            (exported.warning, exported.warning),
             (reduced, "until the next start, saves leave out what `respraft export --for` has left out"),
         ):
             if applies and (always or line not in self._logged):
