@@ -157,7 +157,7 @@ class Importer:
         omissions, value = self.target.omissions, entry.value
         if isinstance(value, Parts):
             if (first := next(value.parts, None)) is None:
-                omissions.empty_keys += 1
+                omissions.skip_empty(entry.database, entry.key)
                 return
             entry.value = Parts(chain([first], value.parts))
         if entry.database >= DATABASES:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from respraft.engine.budget import COMMAND_BYTES_MAX
-from respraft.logs import plural, printable
+from respraft.logs import printable
 from respraft.migration.commands import Command, name_of
 from respraft.migration.large_keys import LargeKeys
 
@@ -29,8 +29,7 @@ class Omissions:
         self.counts: Counter[str] = Counter()
         """By their kind."""
         self._listed: dict[str, list[str]] = {}
-        self.empty_keys = 0
-        """Collections without elements. They are no omissions, because Redis skips them too."""
+        self._skipped: Omissions | None = None
         self.large_keys: Final = LargeKeys()
 
     def add(self, kind: str, database: int | None = 0, key: bytes | None = None, reason: str = "") -> None:
@@ -54,13 +53,17 @@ class Omissions:
         shown = key[0] if key and isinstance(key[0], bytes) else b""
         self.add(f"{name}, which the cluster has refused", database, shown, reason)
 
+    def skip_empty(self, database: int, key: bytes) -> None:
+        """Note a collection without elements. That is no omission, because Redis skips it too."""
+        self._skipped = self._skipped or Omissions("Skipped")
+        self._skipped.add("empty collection, as in Redis", database, key)
+
     def remarks(self) -> list[str]:
         """Return what the operator should know even of a complete copy."""
         large = Omissions("Copied")
         for (database, key), size in self.large_keys.found.items():
             large.add(_TOO_LARGE, database, key, f"{size >> 20} MiB")
-        empty = f"Skipped {plural(self.empty_keys, 'empty collection')}, as Redis does."
-        return [*([empty] if self.empty_keys else []), *large.lines()]
+        return [*(self._skipped.lines() if self._skipped else ()), *large.lines()]
 
     def lines(self) -> list[str]:
         """Return the list for the operator."""

@@ -117,7 +117,8 @@ def test_empty_collections_are_skipped_in_every_encoding(tmp_path):
     plain_node = b"\x12\1\1" + listpack
     file = b"".join(entry(b"%d" % at, value) for at, value in enumerate([*empty, plain_node]))
     keys, omissions = omissions_of(tmp_path, unchecked(file))
-    assert (keys, omissions.lines(), omissions.empty_keys) == (1, [], len(empty))
+    assert (keys, omissions.lines(), len(omissions.remarks())) == (1, [], 1 + len(empty))
+    assert omissions.remarks()[1] == "  '0' in database 0"
 
 
 def test_a_member_ttl_of_keydb_is_named_with_its_key(tmp_path):
