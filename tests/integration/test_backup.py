@@ -150,7 +150,7 @@ def test_both_sides_report_the_split_brain_of_a_restored_member(cluster: Cluster
 
 def test_files_in_the_style_of_redis_name_their_command(tmp_path: Path) -> None:
     for name in ("dump.rdb", "old.backup"):
-        (tmp_path / name).write_bytes(b"REDIS0012")
+        (tmp_path / name).write_bytes(b"REDIS0012\xff" + bytes(8))
     assert "`respraft import`" in refused("restore", tmp_path / "dump.rdb", "--dir", tmp_path / "new")
     ended = respraft("server", "--check", "--dir", tmp_path)
     said = " ".join((ended.stdout + ended.stderr).split())
