@@ -219,6 +219,8 @@ RAFT.IMPORT RUN {import} PEXPIRE {any} {ms}
 RAFT.IMPORT END {import}
 CONFIG SET hash-max-listpack-entries {index}
 CONFIG SET stream-node-max-entries {index}
+DISABLE {database} {disabled}
+RAFT.IF absent 0 PFADD {hyperloglog} {member}
 PUBLISH channel {text}
 SPUBLISH channel {text}
 TYPE {any}
@@ -251,6 +253,7 @@ WORDS: Final[dict[str, Sequence[str]]] = {
     "id": _numbered("5-%d", 30),
     "first_id": _numbered("5-%d", 3),
     "references": ["KEEPREF", "DELREF", "ACKED"],
+    "disabled": ["", "PFADD"],
     "import": ["<import>"],
     "group": ["g1", "g1", "g1", "g2"],
     "consumer": ["c1", "c2"],
