@@ -150,6 +150,7 @@ class Site:
             config=SimpleNamespace(
                 node=SimpleNamespace(group=0, sharded=self.needs_map),
                 client=SimpleNamespace(standalone=False),
+                peer=SimpleNamespace(listen="any"),
             ),
             revisions_for_repair=lambda: self.machine.revisions.for_repair(self.next_log_time_ms()),
             has_indexes=self.machine.has_indexes,
