@@ -53,6 +53,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
 LABELS = {"cause", "command", "family", "kind", "outcome", "part", "peer", "version", "le"}
 LABELS |= {"file", "of_group", "phase", "source", "target", "slots"}
 LABELS |= {"entry", "user", "state"}  # Of the bad entry. A node shows one at a time.
+LABELS |= {"name", "severity"}  # Of the findings, which are a fixed list.
 
 
 @pytest.fixture
