@@ -84,6 +84,12 @@ class DumpFile:
             files = RedisFiles.of(self._config)
             self.known.note_found({*files.with_data()} - {*foreign_files(self._directory, files, self.known)})
 
+    def disown(self, *, joins: bool) -> None:
+        """Call this if the node starts without data. Unless it `joins`, it then does not save by itself."""
+        with suppress(OSError):
+            self.known.disown(RedisFiles.of(self._config).with_data(), are_foreign=not joins)
+        self.look()
+
     @property
     def renews_aof(self) -> bool:
         """Redis 6 would start empty without its single file, and cannot read our RDB version."""

@@ -131,6 +131,12 @@ class KnownFiles:
         self.note_written(present, [])
         (self._data_dir / EXPORTED).unlink(missing_ok=True)
 
+    def disown(self, present: list[Path], *, are_foreign: bool) -> None:
+        """The node has lost its data, so its former saves may be the last copy."""
+        if self._written or self._found:
+            self.note_found([] if are_foreign else [each for each in present if not self.is_foreign(each)])
+            self.note_written([], [])
+
     def note_export(self, path: Path, newest: int) -> None:
         """Tell a node in this directory that a file has its current data."""
         if (self._data_dir / MARK).exists():

@@ -43,7 +43,7 @@ from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import Encoded
 from respraft.search.schema import Schema
 from respraft.server.belonging.members import Cluster, voters_of
-from respraft.server.belonging.own import founded_alone
+from respraft.server.belonging.own import founded_alone, is_newcomer
 from respraft.server.belonging.peer_port import PeerPort
 from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
@@ -223,6 +223,8 @@ class Server(Upstream):
         dumps = Dumps(node.config, node.states, workers.new_call, self._changes) if workers else None
         self.persistence = Persistence(node, dumps)
         if dumps is not None:
+            if not node.log_store.last_index():
+                dumps.file.disown(joins=is_newcomer(node))
             storage = replace(self.config.storage, save=save_points_of(self.config, dumps.file.known))
             self.config = replace(self.config, storage=storage)
             self.persistence.points = SavePoints(

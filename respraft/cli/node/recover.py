@@ -23,6 +23,7 @@ from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
+from respraft.migration.redis_files import NODE_DATA
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
@@ -95,6 +96,8 @@ def look(config: Config) -> Survivor:
     """
     if not config.node.data_dir.exists():
         raise RecoverRefused(f"node.data_dir is {config.node.data_dir}, which does not exist")
+    if not any((config.node.data_dir / name).exists() for name in NODE_DATA):  # Opening would create a log.
+        raise RecoverRefused(f"the node in {config.node.data_dir} belongs to no cluster yet")
     with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
         return _look(config, log)
 

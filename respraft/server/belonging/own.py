@@ -9,6 +9,7 @@ from respraft.replica.payload import has_commands, kind_of, parse_commands
 from respraft.resp.errors import ReplyError
 from respraft.server.belonging.facts import Disk, Settings, is_lone_founder
 from respraft.storage.interface import LogStore
+from respraft.storage.rejoin import NOTE as REJOIN
 
 _NO_DATA: Final = (
     [b"ACL", b"LOAD"],
@@ -58,6 +59,13 @@ def founded_alone(node: ConsensusNode[Any]) -> bool:
     """See `is_lone_founder`."""
     replica = node.replica
     return is_lone_founder(replica.membership.newest, replica.applied_index, node.log_store.state_number())
+
+
+def is_newcomer(node: ConsensusNode[Any]) -> bool:
+    """Tell whether a node has no data, and will get it from a cluster that exists already."""
+    config, log = node.config, node.log_store
+    is_founder = config.node.id in [each.id for each in config.cluster.members] or not config.cluster.join
+    return not log.last_index() and (not is_founder or (config.node.data_dir / REJOIN).exists())
 
 
 def is_listed(node: ConsensusNode[Any]) -> bool:

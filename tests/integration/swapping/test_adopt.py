@@ -10,6 +10,7 @@ import pytest
 import redis
 
 from respraft.net.client import Connection, Server
+from respraft.storage.rejoin import set_aside
 from tests.compat.moving.contents import contents
 from tests.compat.moving.load import DAY_MS, Load
 from tests.integration.cluster import REPOSITORY
@@ -151,3 +152,15 @@ def test_a_neighbour_is_refused_but_a_node_may_change_its_port_or_its_names(inst
         assert code == 2 and "another instance, the one with a.rdb" in said
     assert node.start("--dbfilename", "c.rdb").stop() == 0
     assert instance("dbfilename c.rdb").start().ask("KEYS *") == [b"old"]
+
+
+def test_a_node_that_has_lost_its_data_does_not_overwrite_its_last_save(instance):
+    node = instance("appendonly yes").left_by_redis().start()
+    assert node.ask("SET new 1") and node.stop() == 0
+    before = node.files()
+    set_aside(node.directory)
+    assert node.run("recover", "--yes")[0] == 2 and node.run("server")[0] == 2
+    (node.directory / "raft").mkdir()
+    assert node.start().findings()["dump_not_loaded"] == "problem"
+    assert node.stop() == 0 and node.files() == before
+    assert node.run("adopt")[0] == 0 and node.start().ask("DBSIZE") == 2
