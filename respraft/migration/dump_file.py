@@ -66,7 +66,8 @@ class DumpFile:
         self.was_complete: Final = bool(self.known.complete)
         self.sight = Sight()
         self._config = config
-        self._storage = config.storage
+        self.storage = config.storage
+        """It follows CONFIG SET."""
         self._newest = REDIS_8_8
         self._changing = threading.RLock()
         with suppress(OSError):  # A node starts on a full disk too. The next start tries again.
@@ -93,12 +94,12 @@ class DumpFile:
     @property
     def renews_aof(self) -> bool:
         """Redis 6 would start empty without its single file, and cannot read our RDB version."""
-        return self._storage.appendonly == "yes" and not self.sight.has_single_aof
+        return self.storage.appendonly == "yes" and not self.sight.has_single_aof
 
     @property
     def is_named(self) -> bool:
         """Whether the settings ask for a dump."""
-        storage = self._storage
+        storage = self.storage
         return bool(storage.dbfilename or storage.save or (storage.appendonly == "yes" and self.may_renew))
 
     def is_wanted(self) -> bool:
@@ -119,7 +120,7 @@ class DumpFile:
         """Renew `sight`. An AOF that Redis would ignore does not count."""
         with self._changing, suppress(OSError):
             files = RedisFiles.of(self._config)
-            if self._storage.appendonly == "no":
+            if self.storage.appendonly == "no":
                 files = files._replace(aof=None)
             self.sight = Sight(
                 foreign=tuple(map(Path.absolute, foreign_files(self._directory, files, self.known))),
@@ -161,7 +162,7 @@ class DumpFile:
 
     def _replace(self, new: Path, plan: Plan) -> list[Path]:
         known, files = self.known, RedisFiles.of(self._config)
-        directory = RedisDirectory(self._directory, self._storage)
+        directory = RedisDirectory(self._directory, self.storage)
         known.note_written(files.with_data(), [_base_of(new), new])
         if plan.aof:
             is_own = all(map(known.is_own, files.aof_parts()))
@@ -173,7 +174,7 @@ class DumpFile:
                     os.fsync(file.fileno())
                 if not self.is_own():
                     directory.set_aside.append(
-                        keep(self.path, partial(check_room, new, self._storage.free_bytes_min))
+                        keep(self.path, partial(check_room, new, self.storage.free_bytes_min))
                     )
             new.rename(self.path)
             sync_directory(self._directory)

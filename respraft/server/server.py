@@ -226,7 +226,7 @@ class Server(Upstream):
             if not node.log_store.last_index():
                 dumps.file.disown(joins=is_newcomer(node))
             storage = replace(self.config.storage, save=save_points_of(self.config, dumps.file.known))
-            self.config = replace(self.config, storage=storage)
+            self.config, dumps.file.storage = replace(self.config, storage=storage), storage
             self.persistence.points = SavePoints(
                 node, dumps, lambda: self.config, lambda: self.check_serving()[0]
             )
@@ -613,6 +613,7 @@ class Server(Upstream):
         was_wanted, self.config = self.busy.is_wanted, config
         if self.busy.is_wanted != was_wanted:
             self.clients.renew_checks()
+        self.persistence.configure(config.storage, is_current=self.check_serving()[0])
         self.subscriptions.follow_setting()
         self.stats.slow_log.configure()
         self.tracking.limit(config.client.tracking_keys_max)

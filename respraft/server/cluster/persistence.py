@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from respraft.config import StorageConfig
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
 from respraft.server.cluster.dumps import Dumps
@@ -23,6 +24,13 @@ class Persistence:
         self.rewrite_has_failed = False
         self.has_saved_nothing = False
         """A client's SAVE has written no dump."""
+
+    def configure(self, storage: StorageConfig, *, is_current: bool) -> None:
+        """Follow CONFIG SET. As in Redis, `appendonly yes` writes an AOF at once."""
+        if (dumps := self.dumps) is not None:
+            renewed_aof, dumps.file.storage = dumps.file.renews_aof, storage
+            if dumps.file.renews_aof and not renewed_aof and dumps.file.may_renew and is_current:
+                dumps.save()
 
     def dumping(self) -> Dumps | None:
         """Return `dumps` if SAVE is to write one."""

@@ -127,6 +127,14 @@ def _change_sanitizing(name: str, value: bytes, config: Config) -> Config:
     return config
 
 
+def _change_appendonly(name: str, value: bytes, config: Config) -> Config:
+    """A Redis would start empty on a dump alone, once its redis.conf has this setting too."""
+    if value.lower() != b"yes":
+        raise refused(name, _DURABLE)
+    replaces_redis = config.redis.has_file or config.storage.save
+    return replace(config, storage=replace(config.storage, appendonly="yes")) if replaces_redis else config
+
+
 def _change_save_points(name: str, value: bytes, config: Config) -> Config:
     points = " ".join(value.decode("latin-1").split())
     if points and not (config.storage.dbfilename or config.storage.save):
@@ -189,7 +197,7 @@ SETTINGS: Final = {
     "appenddirname": _fixed(lambda config: config.storage.appenddirname),
     "appendfilename": _fixed(lambda config: config.storage.appendfilename),
     "appendfsync": _always("always", _DURABLE),
-    "appendonly": _always("yes", _DURABLE),
+    "appendonly": Setting(lambda _config: "yes", _change_appendonly),
     "bind": _fixed(lambda config: " ".join([tcp_address(config)[0], *config.client.more_hosts])),
     "busy-reply-threshold": _BUSY_REPLY,
     "client-output-buffer-limit": Setting(_show_output_limits, _change_output_limits, _SUBSCRIBER_KEYS),

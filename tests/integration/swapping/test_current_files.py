@@ -171,3 +171,11 @@ def test_a_directory_of_0_6_0_gets_a_note_and_saves_only_after_the_opt_in(instan
     node.kill()
     assert node.start().ask("INCR new") == 3 and node.stop() == 0
     assert node.start_redis().ask("GET new") == b"3"
+
+
+def test_turning_appendonly_on_writes_an_aof_and_keeps_it_current(instance):
+    node = instance().start()
+    assert node.ask("SET a 1") and node.ask("CONFIG SET appendonly yes")
+    eventually((node.directory / "appendonlydir/appendonly.aof.manifest").exists)
+    assert node.ask("SET b 1") and node.stop() == 0
+    assert instance("appendonly yes").start_redis().ask("DBSIZE") == 2
