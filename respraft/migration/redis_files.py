@@ -153,6 +153,11 @@ def to_adopt(config: Config, *, even_if_older: bool) -> Path | None:
             f"{data_dir} has neither {config.storage.rdb_name} nor an AOF. Give this command the file and "
             "the flags of the node. Nothing was changed"
         )
+    if source == files.aof and config.storage.appendonly == "no":
+        raise ConfigError(
+            f"only {source} has changed, but appendonly is no. To load it, add --appendonly yes. Otherwise "
+            "move it away. Nothing was changed"
+        )
     _refuse_unless_alone(config, source)
     if foreign or even_if_older or is_first_start(config):
         return source

@@ -1,5 +1,6 @@
 """A Redis and a node take turns in one directory, and neither serves the wrong data."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
 from tests.integration.swapping import killed_loads
 from tests.integration.swapping.instance import REDIS
-from tests.integration.swapping.test_first_start import put, rdb, started
+from tests.integration.swapping.test_first_start import AOF, RDB, put, rdb, started
 
 NEWEST = "redis-server-8.8"
 """On a node, the load uses commands whose data needs it."""
@@ -164,3 +165,12 @@ def test_a_node_that_has_lost_its_data_does_not_overwrite_its_last_save(instance
     assert node.start().findings()["dump_not_loaded"] == "problem"
     assert node.stop() == 0 and node.files() == before
     assert node.run("adopt")[0] == 0 and node.start().ask("DBSIZE") == 2
+
+
+def test_adopt_takes_no_aof_that_redis_would_ignore(instance):
+    node = instance()
+    put(node.directory, RDB | AOF)
+    assert node.run("adopt")[0] == 0
+    os.utime(node.directory / "appendonlydir/appendonly.aof.0", (1, 1))
+    code, said = node.run("adopt")
+    assert code == 2 and "add --appendonly yes" in said
