@@ -5,6 +5,7 @@ The node founds a new cluster, as at a first start (`migration/first_start.py`).
 
 import os
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 from respraft.cli.node.repair import stored_members
@@ -31,15 +32,20 @@ def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
     if not data_dir.is_dir():
         raise ConfigError(f"{data_dir} does not exist. Give this command the file and the flags of the node")
     _become_owner(data_dir)
+    alone = config
+    if config.cluster.join and not config.cluster.members:  # A node with data ignores --join.
+        alone = replace(config, cluster=replace(config.cluster, join=(), init=True))
     with closing(DataDirectory(data_dir)):
         end_interrupted(data_dir)
         refuse_running_redis(data_dir)
-        if (source := to_adopt(config, even_if_older=even_if_older)) is None:
+        if (source := to_adopt(alone, even_if_older=even_if_older)) is None:
             return f"The node already has the data of the files in {data_dir}. Nothing was changed.\n{_NEXT}"
         members, was_complete = stored_members(data_dir), bool(KnownFiles(data_dir).complete)
-        if len(members) > 1 and is_at_home(config.announced, members) and not even_if_running:
-            refuse_if_running([config], warn, members)
-        aside = load(config, source)
+        if not even_if_running:
+            refuse_if_running(
+                [config], warn, members if len(members) > 1 and is_at_home(config.announced, members) else ()
+            )
+        aside = load(alone, source)
     lines = [f"The node now has the data of {source}."]
     if aside is not None:
         lines.append(

@@ -141,7 +141,8 @@ def test_a_member_adopts_nothing_while_its_cluster_runs(instance):
     assert first.run("adopt")[0] == 2
     for each in others:
         each.kill()
-    assert "--join" in first.run("adopt")[1] and first.start().ask("INCR old") == 2
+    join = "--join", others[0].address
+    assert "empty directories" in first.run("adopt", *join)[1] and first.start(*join).ask("INCR old") == 2
 
 
 def test_a_neighbour_is_refused_but_a_node_may_change_its_port_or_its_names(instance):
