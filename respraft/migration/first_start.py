@@ -28,7 +28,7 @@ from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide
 from respraft.migration.replay import build_state
 from respraft.rdb.file_reader import MEMBER_TTL
 from respraft.rdb.primitives import BadValue
-from respraft.storage.directory import DataDirectory, make_directory, new_file, sync_directory
+from respraft.storage.directory import DataDirectory, dated, make_directory, new_file, sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import OF_CLUSTER, set_aside
 
@@ -158,12 +158,15 @@ def _damaged(path: Path, error: Exception) -> StartRefused:
 
 
 def _move_in(data_dir: Path) -> Path | None:
-    loaded, aside = data_dir / LOADED, None
+    loaded, former, aside = data_dir / LOADED, data_dir / "set-aside-partial", None
     if not loaded.exists():
         return None
     if (loaded / NOTE).exists():  # It moves first, so nothing here is from this load yet.
         if any((data_dir / name).exists() for name in NODE_DATA):
-            aside = set_aside(data_dir, OF_CLUSTER)
+            make_directory(former)  # So a kill does not spread the data over two directories.
+            set_aside(data_dir, OF_CLUSTER, former)
+        if former.exists():
+            aside = former.rename(data_dir / dated("set-aside"))
         shutil.rmtree(data_dir / SAVING, ignore_errors=True)
         (data_dir / EXPORTED).unlink(missing_ok=True)
     for name in (NOTE, SAVING, *NODE_DATA):

@@ -160,7 +160,7 @@ def forget_rollback(data_dir: Path) -> None:
     sync_directory(data_dir)
 
 
-def set_aside(data_dir: Path, also: Sequence[str] = ()) -> Path | None:
+def set_aside(data_dir: Path, also: Sequence[str] = (), into: Path | None = None) -> Path | None:
     """Move the data of the node into a new directory. Return that directory, or None if there was no data.
 
     Raises:
@@ -169,7 +169,7 @@ def set_aside(data_dir: Path, also: Sequence[str] = ()) -> Path | None:
     found = [path for name in (*also, *_DATA) if (path := data_dir / name).exists()]
     if not found:
         return None
-    target = dated_directory(data_dir, "set-aside")
+    target = into or dated_directory(data_dir, "set-aside")
     for path in found:
         path.rename(target / path.name)
     sync_directory(target)

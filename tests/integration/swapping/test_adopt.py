@@ -126,7 +126,7 @@ def test_a_kill_at_any_step_of_adopt_leaves_the_old_data_or_the_new_and_deletes_
     words = [sys.executable, "-m", killed_loads.__name__, tmp_path / "new.rdb", tmp_path, tmp_path / "node"]
     subprocess.run(words, cwd=REPOSITORY, check=True)
     outcomes = {
-        (started(each)[b"k"], *sorted(path.name for path in each.glob("set-aside-*/*")))
+        (started(each)[b"k"], *sorted(path.name for path in each.glob("set-aside-*/raft/../*")))
         for each in tmp_path.glob("[0-9]*")
     }
     assert outcomes == {(b"old",), (b"newer", "log.mark", "raft", "state")}
