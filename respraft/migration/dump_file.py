@@ -168,19 +168,25 @@ class DumpFile:
             is_own = all(map(known.is_own, files.aof_parts()))
             directory.replace_aof(partial(directory.move, _base_of(new)), keeps_old=not is_own)
         if plan.dump:
+            directory.set_aside.extend(self._replace_dump(new))
+        known.note_replaced(RedisFiles.of(self._config).with_data())
+        known.unfinished.clear()
+        return directory.set_aside
+
+    def _replace_dump(self, new: Path) -> list[Path]:
+        kept = []
+        with ExitStack() as undo:  # Otherwise each retry would leave another copy.
             if self.path.exists():
                 with new.open("rb") as file:
                     hand_over(file.fileno(), old := self.path.stat(), old.st_mode & 0o666)
                     os.fsync(file.fileno())
                 if not self.is_own():
-                    directory.set_aside.append(
-                        keep(self.path, partial(check_room, new, self.storage.free_bytes_min))
-                    )
+                    kept.append(keep(self.path, partial(check_room, new, self.storage.free_bytes_min)))
+                    undo.callback(kept[0].unlink)
             new.rename(self.path)
-            sync_directory(self._directory)
-        known.note_replaced(RedisFiles.of(self._config).with_data())
-        known.unfinished.clear()
-        return directory.set_aside
+            undo.pop_all()
+        sync_directory(self._directory)
+        return kept
 
 
 def check_room(path: Path, free_bytes_min: int, size: int = 0) -> None:

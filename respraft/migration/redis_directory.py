@@ -11,7 +11,7 @@ import shutil
 import stat
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -86,17 +86,24 @@ class RedisDirectory:
         old = {each: found[1] for each in directory.iterdir() if (found := pattern.fullmatch(each.name))}
         number = 1 + max(map(int, filter(None, old.values())), default=0)
         base, changes = f"{prefix}.{number}.base.rdb", f"{prefix}.{number}.incr.aof"
-        put_base(directory / base)
-        with self._new(directory / changes):
-            pass
-        if keeps_old and (replaced := list(filter(Path.exists, (*old, self.manifest)))):
-            self._make(aside := _aside(directory))
-            for each in replaced:
-                _link(each, aside / each.name)
-            self.set_aside.append(aside)
-        with self._new(self.manifest) as file:
-            for name, kind in ((base, b"b"), (changes, b"i")):
-                file.write(b"file %s seq %d type %s\n" % (_quoted(os.fsencode(name)), number, kind))
+        with ExitStack() as undo:  # Otherwise each retry would leave more copies.
+            for name in (base, changes):
+                undo.callback((directory / name).unlink, missing_ok=True)
+            put_base(directory / base)
+            with self._new(directory / changes):
+                pass
+            if keeps_old and (replaced := list(filter(Path.exists, (*old, self.manifest)))):
+                self._make(aside := _aside(directory))
+                undo.callback(shutil.rmtree, aside, ignore_errors=True)
+                for each in replaced:
+                    _link(each, aside / each.name)
+                self.set_aside.append(aside)
+            with self._new(manifest := self.manifest.with_name(self.manifest.name + PARTIAL)) as file:
+                for name, kind in ((base, b"b"), (changes, b"i")):
+                    file.write(b"file %s seq %d type %s\n" % (_quoted(os.fsencode(name)), number, kind))
+            manifest.rename(self.manifest)
+            undo.pop_all()
+        sync_directory(directory)
         for each in old:
             each.unlink()
         if self.single_aof.is_file():

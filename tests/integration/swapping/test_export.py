@@ -72,7 +72,7 @@ def test_an_export_that_fails_at_the_manifest_leaves_the_old_data_and_can_be_rep
     old = leave_old_data(tmp_path, *AOF)
     (obstacle := tmp_path / "appendonlydir/appendonly.aof.manifest.partial").mkdir()
     assert in_process("export", backup, tmp_path).returncode != 0
-    assert files_in(tmp_path).items() >= old.items()
+    assert files_in(tmp_path) == old
     obstacle.rmdir()
     in_process("export", backup, tmp_path, "--for", "redis-7.0")
     with redis_server(tmp_path, *AOF) as new:
