@@ -45,6 +45,10 @@ class Sight(NamedTuple):
     has_single_aof: bool = False
     dump_bytes: int = 0
 
+    @property
+    def holds_saves(self) -> bool:
+        return bool(self.foreign) or self.has_single_aof
+
 
 class Plan(NamedTuple):
     """What a save writes."""
@@ -140,6 +144,10 @@ class DumpFile:
         if (self.renews_aof or not is_asked) and (pid := redis_in(self._directory)) is not None:
             raise NotOurs(
                 f"a Redis (process {pid}) runs in {self._directory}. Stop it, or give it its own dir"
+            )
+        if self.sight.has_single_aof and not is_asked:
+            raise NotOurs(
+                "the AOF is the single file of Redis 6. Run `respraft export` for Redis 7.0 or later"
             )
         spared = () if is_asked else self.sight.foreign
         self._newest = self.known.exported_for() or self._newest  # A stop must not undo `export --for`.

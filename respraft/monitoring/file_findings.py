@@ -23,7 +23,7 @@ def _saves(name: str, files: FilesStatus) -> Iterator[tuple[Kind, str]]:
         )
     elif files.failure:
         yield Kind.SAVE_FAILING, f"A save of {name} is due, but fails, so its dump is old: {files.failure}."
-    elif files.late_ms:
+    elif files.late_ms and not files.has_single_aof:
         yield (
             Kind.SAVE_LATE,
             f"A save of {name} has been due for {age_text(files.late_ms)}. A node saves only while it is "
@@ -48,8 +48,9 @@ def _settings(name: str, files: FilesStatus) -> Iterator[tuple[Kind, str]]:
     elif files.has_single_aof:
         yield (
             Kind.AOF_OF_REDIS_6,
-            f"The AOF of {name} is the single file of Redis 6, which a node cannot renew. Redis would serve "
-            "old data from it. Move it away, and send BGSAVE, which writes an AOF for Redis 7.0 or later.",
+            f"The AOF of {name} is the single file of Redis 6, which cannot read newer files. So the node "
+            "renews nothing by itself, and Redis would serve old data. Move that file away, and send BGSAVE, "
+            "which writes files for Redis 7.0 or later.",
         )
     elif files.aof_ages:
         yield (

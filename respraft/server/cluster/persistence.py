@@ -45,6 +45,8 @@ class Persistence:
     def info_fields(self) -> dict[str, str | int]:
         """Return the fields of INFO that the files of Redis change."""
         fields = dumps.info_fields() if (dumps := self.dumping()) else {}
+        if dumps and dumps.file.sight.holds_saves and self.points and self.points.late_s:
+            fields["rdb_last_bgsave_status"] = "err"
         has_failed = self.rewrite_has_failed
         if dumps and dumps.file.renews_aof:
             has_failed, fields["aof_rewrite_in_progress"] = dumps.has_failed, int(dumps.is_saving)

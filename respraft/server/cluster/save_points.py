@@ -102,7 +102,7 @@ class SavePoints:
             if not self.points:
                 self.failure = ""
             is_due = self._schedule.is_due(self.points, time.monotonic())
-            if is_due and self._is_current() and not self._dumps.file.sight.foreign:
+            if is_due and self._is_current() and not self._dumps.file.sight.holds_saves:
                 await self._save()
 
     async def _save(self) -> None:

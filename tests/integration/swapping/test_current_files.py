@@ -16,7 +16,7 @@ from tests.integration.eventually import eventually
 from tests.integration.ports import free_base
 from tests.integration.releases import code_of
 from tests.integration.swapping.instance import REDIS
-from tests.integration.swapping.test_first_start import commands
+from tests.integration.swapping.test_first_start import AOF, commands, put
 
 pytestmark = pytest.mark.requires_tool(REDIS)
 
@@ -40,7 +40,7 @@ def test_a_point_without_room_for_three_copies_is_a_finding_until_a_save_succeed
     node = instance('save ""').left_by_redis()
     os.truncate(node.dump, shutil.disk_usage(node.directory).free // 2)  # It takes no room.
     node.file.write_text(node.file.read_text() + "appendonly yes\n")
-    (node.directory / "appendonly.aof").write_bytes(commands("SET old 1"))
+    put(node.directory, AOF)
     with node.start().client() as client:
         assert client.config_set("save", "1 1") and client.set("new", 1)
         eventually(lambda: node.findings().get("save_failing") == "problem")
@@ -110,7 +110,8 @@ def test_a_failed_last_save_refuses_shutdown_and_fails_a_signal(instance):
 def test_the_single_aof_of_redis_6_stays_and_is_reported(instance):
     node = instance("appendonly yes")
     (aof := node.directory / "appendonly.aof").write_bytes(old := commands("SET old 1"))
-    assert node.start().ask("SET new 1") and node.ask("SAVE")
+    assert node.start().ask("SET new 1") and node.stop() == 0 and node.files() == {aof: old}
+    assert node.start().ask("SAVE")
     assert node.files().keys() == {aof, node.dump} and aof.read_bytes() == old
     assert node.findings()["aof_of_redis_6"] == "problem"
     aof.unlink()
