@@ -67,7 +67,7 @@ class DumpFile:
         self.path: Final = directory / config.storage.rdb_name
         self.known: Final = KnownFiles(directory)
         self.may_renew: Final = self.known.may_renew(config)
-        self.was_complete: Final = bool(self.known.complete)
+        self.was_just_loaded: Final = bool(self.known.complete) and not self.known.written_s
         self.sight = Sight()
         self._config = config
         self.storage = config.storage

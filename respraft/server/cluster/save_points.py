@@ -80,7 +80,7 @@ class SavePoints:
         self._dumps = dumps
         self._config = config
         self._is_current = is_current
-        is_saved = dumps.file.was_complete and dumps.file.sight.has_dump
+        is_saved = dumps.file.was_just_loaded and dumps.file.sight.has_dump
         self._schedule = Schedule(time.monotonic(), changes=0 if is_saved else 1)
         self._commands = self._rows = 0
         dumps.on_begin, dumps.on_end = self._begun, self._ended
