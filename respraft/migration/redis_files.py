@@ -289,6 +289,8 @@ def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
     if (noted is None and not takes_turns) or not (data_dir / MARK).exists() or (data_dir / LOADED).exists():
         return
     last_write_s = int((data_dir / MARK).stat().st_mtime)
+    if known.complete and known.written_s:  # A copy of the directory may have changed the time of the mark.
+        last_write_s = min(last_write_s, known.written_s)
     for path in _written_by_redis(files, noted or {}):
         # A node's AOF gets commands only from a Redis, whatever the clocks say.
         is_appended = path.suffix == ".aof" and any(map(known.is_own, files.aof_parts()))

@@ -19,7 +19,7 @@ from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
 from tests.integration.swapping import killed_loads
 from tests.integration.swapping.instance import REDIS
-from tests.integration.swapping.test_first_start import AOF, RDB, put, rdb, started
+from tests.integration.swapping.test_first_start import AOF, LATER_S, RDB, put, rdb, started
 
 NEWEST = "redis-server-8.8"
 """On a node, the load uses commands whose data needs it."""
@@ -94,11 +94,14 @@ def test_a_dump_that_was_put_back_is_reported_and_spared_until_it_is_adopted(
     assert node.start().ask("KEYS *") == [b"old"] and "problem" not in node.findings().values()
 
 
-def test_a_copy_of_the_directory_has_nothing_that_was_put_back(instance):
+def test_a_copy_of_the_directory_neither_invents_nor_hides_a_foreign_file(instance):
     node, copy = instance("appendonly yes").left_by_redis(), instance("appendonly yes", "copy")
     assert node.start().stop() == 0
     shutil.copytree(node.directory, copy.directory, copy_function=shutil.copy, dirs_exist_ok=True)
     assert "problem" not in copy.start().findings().values()
+    assert node.start_redis().stop() == 0
+    os.utime(node.directory / "log.mark", (LATER_S, LATER_S))
+    assert "respraft adopt" in node.run("server", "--check")[1]
 
 
 def test_adopt_gives_up_no_data_for_the_own_dump_or_a_damaged_one(instance):
