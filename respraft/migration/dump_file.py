@@ -82,12 +82,13 @@ class DumpFile:
         self.known.complete.clear()
         if self.may_renew:
             self.known.renews.set()
-        if read_note(self._directory / INSTANCE, Instance) != (instance := Instance.of(self._config)):
+        files, instance = RedisFiles.of(self._config), Instance.of(self._config)
+        foreign = foreign_files(self._directory, files, self.known)  # With one, it may be a neighbour.
+        if not foreign and read_note(self._directory / INSTANCE, Instance) != instance:
             with new_file(self._directory / INSTANCE) as note:
                 note.write(msgspec.json.encode(instance))
         if not self.known.has_found:
-            files = RedisFiles.of(self._config)
-            self.known.note_found({*files.with_data()} - {*foreign_files(self._directory, files, self.known)})
+            self.known.note_found({*files.with_data()} - {*foreign})
 
     def disown(self, *, joins: bool) -> None:
         """Call this if the node starts without data. Unless it `joins`, it then does not save by itself."""

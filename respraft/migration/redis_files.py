@@ -269,9 +269,14 @@ def _refuse_neighbour(config: Config, files: RedisFiles) -> None:
             last.address != own.address or foreign_files(data_dir, files, KnownFiles(data_dir))
         )
         remedy = f"delete {data_dir / INSTANCE}"
-    else:  # 0.6.0 has noted only what it has loaded.
+    else:  # 0.6.0 has noted only what it has loaded or saved.
         names = [
             each for each in noted if each != own.dump and not each.startswith(config.storage.appendfilename)
+        ]
+        names += [
+            each.name
+            for each in filter(KnownFiles(data_dir).is_own, data_dir.glob("*.rdb"))
+            if each != files.rdb
         ]
         is_other = names and [each for each in _written_by_redis(files, noted) if each.name not in noted]
         remedy = "move the files with the new names away"
