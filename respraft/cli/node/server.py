@@ -56,6 +56,7 @@ from respraft.server.belonging.place import Place
 from respraft.server.cluster.announce import Announcer
 from respraft.server.cluster.backup_host import Host
 from respraft.server.cluster.backup_schedule import BackupSchedule
+from respraft.server.cluster.last_save import LastSave
 from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
 from respraft.server.configured_state import ConfiguredState
@@ -141,7 +142,7 @@ def _serve(config: Config) -> int:
 
 def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
     # A load may be ended at any moment. The first process of a container ignores signals without a handler.
-    usual = {number: signal.signal(number, _end_load) for number in _STOP_SIGNALS}
+    usual = {number: signal.signal(number, partial(_exit_at_once, EXIT_OK)) for number in _STOP_SIGNALS}
     try:
         load_if_due(config)
     finally:
@@ -150,9 +151,9 @@ def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
     return ConsensusNode(config, partial(_keyspace, config, workers), arithmetic=fingerprint())
 
 
-def _end_load(*_signal: object) -> None:
+def _exit_at_once(status: int, *_signal: object) -> None:
     output_buffer.drain()
-    os._exit(EXIT_OK)
+    os._exit(status)
 
 
 def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:
@@ -217,6 +218,7 @@ async def _run(
     config, loop = node.config, asyncio.get_running_loop()
     loop.set_exception_handler(on_loop_error)
     stop, statuses = asyncio.Event(), set[int]()
+    last_save: LastSave | None = None
     saves: bool | None = False  # SHUTDOWN has saved before it stops the node.
 
     def end(status: int = EXIT_OK) -> None:
@@ -225,6 +227,8 @@ async def _run(
 
     def signalled(name: str) -> None:
         nonlocal saves
+        if name == "SIGINT" and last_save is not None and last_save.has_begun:
+            _exit_at_once(EXIT_FAILED)  # As in Redis, another Ctrl-C ends the save.
         saves = config.redis.saves_on.get(name)
         end()
 

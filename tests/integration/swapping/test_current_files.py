@@ -5,6 +5,7 @@ import shutil
 import signal
 import socket
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -69,7 +70,8 @@ def test_a_stop_keeps_the_data_when_that_of_redis_does(instance, lines, command,
         server.kill()
 
 
-def test_the_last_save_holds_the_port_and_a_kill_in_it_loses_nothing(instance):
+@pytest.mark.parametrize("kill", [signal.SIGKILL, signal.SIGINT])
+def test_the_last_save_holds_the_port_and_a_kill_in_it_loses_nothing(instance, kill):
     node = instance().left_by_redis().start()
     node.ask("SET new 1")
     children = Path(f"/proc/{node.process.pid}/task/{node.process.pid}/children").read_text().split()
@@ -80,10 +82,12 @@ def test_the_last_save_holds_the_port_and_a_kill_in_it_loses_nothing(instance):
         eventually(lambda: list(node.directory.glob("checkpoint/*")) and "respraft export" in node.log)
         with socket.create_connection(("127.0.0.1", node.port)) as late:
             assert late.recv(100).startswith(b"-LOADING")
+        os.kill(node.process.pid, kill)
+        assert node.process.wait(60) != 0
     finally:
-        for pid in (node.process.pid, *children):
-            os.kill(int(pid), signal.SIGKILL)
-        node.process.wait()
+        for pid in children:
+            with suppress(ProcessLookupError):
+                os.kill(int(pid), signal.SIGKILL)
     assert node.saved_keys() == {b"old"}
     assert node.start().stop() == 0 and node.saved_keys() == {b"old", b"new"}
 
