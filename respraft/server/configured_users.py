@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from respraft.engine.acl.rules import User, changed, stored_form
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import Args
+from respraft.server.belonging.own import is_newcomer
 from respraft.server.commands.acl import rule_changes
 from respraft.server.overrides import has_users
 from respraft.server.server import Server
@@ -24,6 +25,7 @@ class ConfiguredUsers:
         self._before = self._noted = before = read_note(config, server.node.log_store)
         self._now = now = note_for(config, server.node.log_store)
         self._keeps_stored = before.keeps_stored and (before.awaits_start or before.digest == now.digest)
+        self._keeps_stored |= is_newcomer(server.node)  # Its cluster may have deleted the users of the file.
         # Who moves to a TOML file, or to `client.acl_file`, removes nobody.
         self._counts = bool(now.digest or now.has_file or not (before.has_file or config.file))
         self._removes = self._counts and config.redis.users is None and not config.client.acl_file

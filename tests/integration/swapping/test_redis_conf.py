@@ -247,3 +247,10 @@ def test_intents_of_the_configuration_that_do_not_hold_are_findings(nodes):
     eventually(lambda: found() >= {"raft_commands_allowed", "peers_without_tls", "setting_overridden"})
     assert node.ask("ACL SETUSER app -@admin", None)
     eventually(lambda: "raft_commands_allowed" not in found())
+
+
+def test_a_new_member_brings_no_deleted_user_back(nodes):
+    first, second, _ = nodes
+    assert first.start("user alice").ask("ACL DELUSER alice", None)
+    second.start("user alice", "--join", first.address).logs("`user` of this node does not count")
+    assert second.ask("ACL USERS", None) == [b"default"]
