@@ -67,7 +67,11 @@ class ConfiguredUsers:
         """Remember the configuration for the next start, after `changes` have run. Raises OSError."""
         self._keeps_stored |= not is_alone
         noted, now = self._noted, replace(self._now, keeps_stored=self._keeps_stored)
-        if now != noted and (noted.awaits_start or (self._counts and (now.digest or noted.digest))):
+        if removed := self._removed():  # They are reported until somebody deletes them.
+            now = replace(now, names=tuple(removed))
+        if now != noted and (
+            noted.awaits_start or (self._counts and (now.digest or noted.digest or noted.names))
+        ):
             write_note(self._config, now)
             self._noted = now
 

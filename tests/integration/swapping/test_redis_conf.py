@@ -254,3 +254,13 @@ def test_a_new_member_brings_no_deleted_user_back(nodes):
     assert first.start("user alice").ask("ACL DELUSER alice", None)
     second.start("user alice", "--join", first.address).logs("`user` of this node does not count")
     assert second.ask("ACL USERS", None) == [b"default"]
+
+
+def test_a_member_reports_a_user_without_a_line_after_each_restart(nodes):
+    first, second, _ = nodes
+    assert first.start("user alice").ask("PING", None)
+    assert second.start("", "--join", first.address).ask("PING", None)
+    eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
+    for _ in range(2):
+        first.start("").logs("`user` of this node does not count")
+        eventually(lambda: '"digest":""' in first.file.with_name("users.json").read_text())
