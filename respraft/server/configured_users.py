@@ -82,13 +82,14 @@ class ConfiguredUsers:
         return sorted({*self._before.names} & {*self._server.accounts.stored_names})
 
     def _closing(self) -> list[Args]:
-        """Return what keeps stored users from opening a node whose file demands a login."""
+        """Return what keeps stored users from opening a node whose file demands a login, or restricts it."""
         rules = (self._config.redis.users or {}).get(DEFAULT)
         if rules is None:
             return self._setting_password()
         user = changed(User(DEFAULT, compat=self._server.compat), rules, known_only=False)
-        is_open = user.enabled and user.without_password
-        return [] if is_open else rule_changes(self._server, DEFAULT, [b"reset", *rules])
+        # A stored `default` has got its rules from somebody. Otherwise it may do everything.
+        stands = user.enabled and user.without_password and DEFAULT in self._server.accounts.stored_names
+        return [] if stands else rule_changes(self._server, DEFAULT, [b"reset", *rules])
 
     def _setting_password(self) -> list[Args]:
         password = self._password()

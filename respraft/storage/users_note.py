@@ -61,4 +61,4 @@ def write_note(config: Config, note: UsersNote) -> None:
 def keep_stored_users(config: Config, log: LogStore) -> None:
     """Let the users of a restored or recovered node stand until its file changes. Raises OSError."""
     note = note_for(config, log, keeps_stored=True)
-    write_note(config, msgspec.structs.replace(note, awaits_start=not (note.digest or note.has_file)))
+    write_note(config, msgspec.structs.replace(note, awaits_start=not note.digest))

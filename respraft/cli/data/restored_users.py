@@ -4,7 +4,7 @@ from typing import Final
 
 from respraft.cli.output import say
 from respraft.config import Config
-from respraft.engine.acl.users import Users
+from respraft.engine.acl.users import DEFAULT, Users
 from respraft.keyspace.keyspace import Keyspace
 from respraft.resp.errors import quoted
 from respraft.storage.state import RocksStateStore
@@ -25,5 +25,9 @@ class RestoredUsers:
         if self._names or has_lines:
             more = f", and {len(self._names) - NAMES_MAX} more" if self._names[NAMES_MAX:] else ""
             say(f"Restored ACL users: {', '.join(map(quoted, self._names[:NAMES_MAX])) or 'none'}{more}.")
-        if has_lines or (self._names and config.redis.has_password):
+        if has_lines:
             say("They stand until you change the users or requirepass in redis.conf. Then that file counts.")
+        elif self._names:
+            say("If you have deleted one of them since, repeat that with ACL DELUSER.")
+        if lacking := sorted({*(config.redis.users or ())} - {*self._names, DEFAULT})[:NAMES_MAX]:
+            say(f"Until then, these users of the file do not exist: {', '.join(map(quoted, lacking))}.")

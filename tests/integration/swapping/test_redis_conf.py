@@ -264,3 +264,17 @@ def test_a_member_reports_a_user_without_a_line_after_each_restart(nodes):
     for _ in range(2):
         first.start("").logs("`user` of this node does not count")
         eventually(lambda: '"digest":""' in first.file.with_name("users.json").read_text())
+
+
+def test_a_restore_with_another_file_keeps_its_users_and_the_limits_of_default(nodes, tmp_path):
+    old, new, _ = nodes
+    old.start("").ask("ACL SETUSER bob", None)
+    done("backup", old.address, tmp_path / "backup")
+    old.kill()
+    done("restore", tmp_path / "backup", "--config", old.file, "--dir", new.file.parent, "--port", new.port)
+    assert new.start("user gone\nuser default on nopass +acl|users").ask("ACL USERS", None) == [
+        b"bob",
+        b"default",
+    ]
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        new.ask("FLUSHALL", None)
