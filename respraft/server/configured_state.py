@@ -10,7 +10,8 @@ from typing import Final
 
 from respraft.engine.catalog.definition import Args
 from respraft.keyspace.settings import has_setting
-from respraft.resp.errors import ReplyError
+from respraft.logs import printable
+from respraft.resp.errors import ReplyError, quoted
 from respraft.server.configured_users import ConfiguredUsers
 from respraft.server.server import Server
 
@@ -51,6 +52,9 @@ class ConfiguredState:
                 for command in self._changes():
                     await server.groups.run(command)
                     _log.info("applied the redis.conf with %s", b" ".join(command[:2]).decode())
+                    if command[1] == b"DELUSER":
+                        names = printable(", ".join(map(quoted, command[2:])))
+                        _log.warning("removed the users that the configuration no longer has: %s", names)
             except ReplyError as error:
                 if logged != (logged := str(error)):
                     _log.warning("cannot store the users and settings yet; trying again: %s", error)
