@@ -221,7 +221,13 @@ class _Import:
             )
 
     def check_permissions(self) -> None:
-        """Refuse a verification that would fail only after the source has made its snapshot."""
+        """Refuse what would fail only after the source has made its snapshot."""
+        # Without DEL, the parts of a large value would be added to the old one. This one deletes nothing.
+        if _imports(self._arguments) and "unknown command" in str(self.target.ask([b"DEL"])):
+            raise ServerRefused(
+                f"{self._server.address} has turned DEL off, which an import needs. Remove its "
+                "rename-command line meanwhile. Nothing was changed"
+            )
         if self._verifies and str(reply := self.target.ask([b"RAFT.BACKUP", b"END"])).startswith("NOPERM"):
             raise ServerRefused(f"{self._server.address}: {reply}. To verify, the user needs +raft.backup")
 

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from respraft.cli import health
-from tests.integration.commands import done, in_process
+from tests.integration.commands import done, in_process, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_base
 
@@ -178,6 +178,8 @@ def test_a_command_is_off_on_all_nodes_while_one_member_disables_it(nodes):
         eventually(lambda node=node: node.lacks("DEL b") and node.lacks("EVAL redis.call('del','a') 0"))
         assert node.ask("GET a", None) == b"x"
     eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
+    first.file.with_name("a.aof").touch()
+    assert "turned DEL off" in respraft("import", first.file.with_name("a.aof"), first.address).stderr
     assert first.ask("RAFT.NODE REMOVE 2", None)
     eventually(lambda: not first.lacks("DEL a"))
 
