@@ -474,10 +474,13 @@ def _check(config: Config, of_certificates: list[str]) -> int:
         print(f"respraft: {_idle(config)}", file=sys.stderr)
     with printing():
         print(effective(config), end="")
-    from respraft.migration.redis_files import decide
-    from respraft.migration.trial_start import try_load, unsaved
+    from respraft.migration.redis_files import decide, is_first_start
+    from respraft.migration.trial_start import check_addresses, try_load, unsaved
 
-    if source := decide(config).source:
+    source = decide(config).source
+    if source or (config.redis.has_file and is_first_start(config)):
+        check_addresses(config)
+    if source:
         signal.signal(signal.SIGTERM, signal.default_int_handler)  # The temporary files must go.
         logging.basicConfig(level=logging.INFO, format="respraft: %(message)s")
         try_load(config, source)

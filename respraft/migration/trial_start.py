@@ -33,7 +33,6 @@ _log: Final = logging.getLogger("respraft.server")
 
 def try_load(config: Config, source: Path) -> None:
     """Load the files of Redis into a temporary state. Raises ConfigError if the start would fail."""
-    _check_addresses(config)
     founder(config)
     data_dir, began_s = config.node.data_dir, time.monotonic()
     free = shutil.disk_usage(data_dir).free
@@ -76,8 +75,8 @@ def unsaved(config: Config, source: Path | None) -> str:
     return f"with these settings, Redis does not save when it stops, so {source} may be outdated. {stop}"
 
 
-def _check_addresses(config: Config) -> None:
-    """Redis and its Sentinel still have the ports for clients."""
+def check_addresses(config: Config) -> None:
+    """Raise ConfigError unless the node can listen. Redis and its Sentinel still have the client ports."""
     if foreign := foreign_addresses(config):
         raise ConfigError(foreign[0])
     for key, address in config.listeners.items():

@@ -52,9 +52,10 @@ def test_it_refuses_a_disk_without_room(tmp_path):
     assert code == 2 and "Make room" in said
 
 
-def test_it_refuses_a_taken_port_that_redis_will_not_free(tmp_path):
+@pytest.mark.parametrize("files", [RDB, {}])
+def test_it_refuses_a_taken_port_that_redis_will_not_free(tmp_path, files):
     with socket.create_server((LOOPBACK, 0)) as other:
-        code, said = checked(tmp_path, RDB, "", f"--peer-listen={LOOPBACK}:{other.getsockname()[1]}")
+        code, said = checked(tmp_path, files, "", f"--peer-listen={LOOPBACK}:{other.getsockname()[1]}")
     assert code == 2 and "peer.listen" in said
 
 
