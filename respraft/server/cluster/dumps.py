@@ -195,15 +195,17 @@ class Dumps:
 
     def _warn_of_losses(self, exported: Exported, *, always: bool) -> None:
         group, reduced = exported.only_group, exported.hashes_without_ttls + exported.reduced_streams
+        logged, self._logged = self._logged, set()  # A line may name a key, so only the last ones are kept.
         for applies, line in (
             (group, f"this RDB file has only the keys of group {group}. `respraft export` saves all groups"),
             (exported.indexes, "an RDB file has no search indexes. `respraft backup` saves them too"),
             (exported.warning, exported.warning),
             (reduced, "until the next start, saves leave out what `respraft export --for` has left out"),
         ):
-            if applies and (always or line not in self._logged):
+            if applies:
                 self._logged.add(line)
-                _log.warning("%s", line)
+                if always or line not in logged:
+                    _log.warning("%s", line)
 
     def _tell(self, plan: Plan, kept: list[Path]) -> None:
         for path in kept:
