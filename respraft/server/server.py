@@ -227,9 +227,7 @@ class Server(Upstream):
                 dumps.file.disown(joins=is_newcomer(node))
             storage = replace(self.config.storage, save=save_points_of(self.config, dumps.file.known))
             self.config, dumps.file.storage = replace(self.config, storage=storage), storage
-            self.persistence.points = SavePoints(
-                node, dumps, lambda: self.config, lambda: self.check_serving()[0]
-            )
+            self.persistence.points = SavePoints(node, dumps, lambda: self.check_serving()[0])
             self.persistence.last_save = LastSave(self, dumps)
 
     def _create_effect_queue(self) -> None:

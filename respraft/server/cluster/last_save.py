@@ -9,7 +9,6 @@ import logging
 import time
 from typing import Any, Final, Protocol
 
-from respraft.config import Config
 from respraft.keyspace.slots import Slots
 from respraft.migration.dump_file import NotOurs
 from respraft.node.node import ConsensusNode
@@ -28,7 +27,6 @@ class Host(Protocol):
     """The server."""
 
     node: ConsensusNode[Any]
-    config: Config
 
     @property
     def slots(self) -> Slots | None: ...
@@ -69,7 +67,7 @@ class LastSave:
         """Save if that is due, and SHUTDOWN has not. Tell whether all is well."""
         if self._task is not None:
             await self._task
-        if self._task is not None:  # Its client has allowed a failure.
+        if self._task is not None:  # It has saved, or its client has allowed a failure.
             return True
         if self.is_due(saves=saves):
             return await self.begin(saves=saves, may_fail=True)
@@ -85,7 +83,7 @@ class LastSave:
         file = self._dumps.file
         if file.may_renew and (file.renews_aof or saves):
             return True
-        return saves is not False and bool(self._host.config.storage.save.split())
+        return saves is not False and bool(file.storage.save.split())
 
     async def _run(self, saves: bool | None, may_fail: bool, spared: int) -> bool:
         _log.warning(

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from respraft.config import MIB, Config
+from respraft.config import MIB
 from respraft.config.schema import save_points
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
@@ -70,15 +70,13 @@ class SavePoints:
         self,
         node: ConsensusNode[KeyspaceMachine],
         dumps: Dumps,
-        config: Callable[[], Config],
         is_current: Callable[[], bool],
     ) -> None:
-        """`config` follows CONFIG SET. `is_current`: the node serves, so its data is not old or partial."""
+        """`is_current`: the node serves, so its data is not old or partial."""
         self.failure = ""
         """Why the last point has not saved."""
         self._node = node
         self._dumps = dumps
-        self._config = config
         self._is_current = is_current
         is_saved = dumps.file.was_just_loaded and dumps.file.sight.has_dump
         self._schedule = Schedule(time.monotonic(), changes=0 if is_saved else 1)
@@ -87,7 +85,7 @@ class SavePoints:
 
     @property
     def points(self) -> list[tuple[int, int]]:
-        return save_points(self._config().storage.save)
+        return save_points(self._dumps.file.storage.save)
 
     @property
     def late_s(self) -> float:
@@ -133,10 +131,8 @@ class SavePoints:
             self.failure = ""
 
     def _check_room(self) -> None:
-        config, size = (
-            self._config(),
-            max(self._node.state_size().file_bytes, self._dumps.file.sight.dump_bytes),
-        )
+        config = self._node.config
+        size = max(self._node.state_size().file_bytes, self._dumps.file.sight.dump_bytes)
         least = config.storage.free_bytes_min + COPIES * size
         if shutil.disk_usage(config.node.data_dir).free < least:
             raise OSError(
