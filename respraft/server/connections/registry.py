@@ -141,12 +141,7 @@ class ConnectionRegistry:
             client.require_login()
             if server.login_check.complaint:
                 server.limited_log.warn(f"client at {host_of(client.address)} {server.login_check.complaint}")
-        elif (
-            server.pause.active
-            or server.draining.active
-            or not client.user.may_do_all
-            or server.is_standalone(client)
-        ):
+        else:
             client.renew_check()
         return True
 

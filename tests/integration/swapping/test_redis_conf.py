@@ -170,6 +170,15 @@ def test_a_disabled_command_is_off_on_each_route_and_in_a_replay_without_its_lin
     assert node.ask("EVAL redis.call('flushall') 0", None) is None
 
 
+def test_a_disabled_command_is_off_as_the_first_one_of_a_connection(nodes):
+    node = nodes[0].start('rename-command FLUSHALL ""', "--client-standalone", "no")
+    assert node.ask("SET a x", None)
+    with socket.create_connection(("127.0.0.1", node.port)) as client, client.makefile("rb") as replies:
+        client.sendall(b"FLUSHALL\r\n")
+        assert replies.readline().startswith(b"-ERR unknown command")
+    assert node.ask("GET a", None) == b"x"
+
+
 def test_a_command_is_off_on_all_nodes_while_one_member_disables_it(nodes):
     first, second, _ = nodes
     assert first.start("").ask("SET a x", None)
