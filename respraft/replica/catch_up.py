@@ -1,7 +1,7 @@
 """Stale reads wait a moment until this node has applied the commits that it has heard of.
 
 The leader tells a follower with such reads of each commit before it answers the writer
-(`server/cluster/commit_hints.py`). But a follower applies only what is on its own disk. With this wait, a
+(`server/remote/commit_hints.py`). But a follower applies only what is on its own disk. With this wait, a
 client that reads its own write from a follower nearly always finds it, as on a replica of Redis. It needs no
 message, and promises nothing.
 """

@@ -42,6 +42,7 @@ from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import Encoded
 from respraft.search.schema import Schema
+from respraft.server.backups.source import BackupSource
 from respraft.server.belonging.members import Cluster, voters_of
 from respraft.server.belonging.own import founded_alone, is_newcomer
 from respraft.server.belonging.peer_port import PeerPort
@@ -63,24 +64,9 @@ from respraft.server.clients.switchover import LOOK_S, Switchover
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.cluster.backup_source import BackupSource
-from respraft.server.cluster.bad_reads import BadReads
-from respraft.server.cluster.commit_hints import CommitHints
-from respraft.server.cluster.consistency_check import ConsistencyCheck
-from respraft.server.cluster.dumps import Dumps
-from respraft.server.cluster.fanout import FanOut
-from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.groups import Groups
-from respraft.server.cluster.kill import Kills, OfNode
-from respraft.server.cluster.last_save import LastSave
-from respraft.server.cluster.older_history import OlderHistory
-from respraft.server.cluster.persistence import Persistence
-from respraft.server.cluster.save_points import SavePoints
 from respraft.server.cluster.sentinel_ports import SentinelPorts
-from respraft.server.cluster.skipping import Skipping
-from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.upgrade import Upgrade
-from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.raft import run_for_node
 from respraft.server.commands.sentinel import SwitchMasterEvents
@@ -89,20 +75,34 @@ from respraft.server.commands.views import ClientView, ScheduleView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.connections.upstream import Upstream
+from respraft.server.integrity.bad_reads import BadReads
+from respraft.server.integrity.consistency_check import ConsistencyCheck
+from respraft.server.integrity.fingerprint_check import FingerprintCheck
+from respraft.server.integrity.skipping import Skipping
 from respraft.server.overrides import Overrides
 from respraft.server.password_file import PasswordFile
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
 from respraft.server.pubsub.event_lease import EventLease
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications
+from respraft.server.pubsub.older_history import OlderHistory
 from respraft.server.pubsub.script_counts import ScriptCounts
 from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.remote.commit_hints import CommitHints
+from respraft.server.remote.fanout import FanOut
+from respraft.server.remote.kill import Kills, OfNode
+from respraft.server.remote.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.runtime.bus import Bus, Topic
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.hangs import BEAT_S, Hangs
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.refusals import NO_CLUSTER, refusal_error, with_suspect
 from respraft.server.runtime.scheduler import LongWork, Scheduler
+from respraft.server.saving.dumps import Dumps
+from respraft.server.saving.last_save import LastSave
+from respraft.server.saving.persistence import Persistence
+from respraft.server.saving.save_points import SavePoints
+from respraft.server.saving.sync import Syncs
 from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors

@@ -21,7 +21,7 @@
         yielded.json  another cluster lists this node, which therefore serves nobody (`rejoin.py`)
         torn-write-T/ the incomplete last write that was cut off the log at that time (`log_tail.py`)
         log-check/    copies of the write-ahead logs, while a start checks such a cut
-        reset-user.*  a request of `respraft reset-user` (`server/cluster/user_reset.py`)
+        reset-user.*  a request of `respraft reset-user` (`server/user_reset.py`)
         users.json    the users of its redis.conf at the last start (`users_note.py`)
         restoring/    the states that `respraft restore` is replaying (`backup/point_in_time.py`)
         respraft-load*/ the data of Redis, while a first start loads it (`migration/first_start.py`)

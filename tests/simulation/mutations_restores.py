@@ -12,8 +12,8 @@ from respraft.backup.planner import Planner, Step
 from respraft.backup.points import Share
 from respraft.backup.retention import kept_by_count
 from respraft.backup.witness import Witness
-from respraft.server.cluster.archiver import Archiver
-from respraft.server.cluster.backup_witness import BackupWitness
+from respraft.server.backups.archiver import Archiver
+from respraft.server.backups.witness import BackupWitness
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit
 from tests.simulation.restores.accidents import AccidentSimulation

@@ -15,7 +15,7 @@ from respraft.config.secrets import read_password
 from respraft.engine.acl.rules import has_spaces, hash_of
 from respraft.engine.acl.users import DEFAULT
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
-from respraft.server.cluster.user_reset import LOOK_S, PROVISIONAL, REQUEST, Reset
+from respraft.server.user_reset import LOOK_S, PROVISIONAL, REQUEST, Reset
 from respraft.storage.directory import DataDirectory, sync_directory
 from respraft.storage.interface import DirectoryInUse
 

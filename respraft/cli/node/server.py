@@ -49,20 +49,19 @@ from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
 from respraft.search import vectors
 from respraft.search.processor import numpy_obstacle
+from respraft.server.backups.host import Host
+from respraft.server.backups.schedule import BackupSchedule
 from respraft.server.belonging import arrival
 from respraft.server.belonging.arrival import AutoJoin, regroup
 from respraft.server.belonging.own import own_addresses
 from respraft.server.belonging.place import Place
 from respraft.server.cluster.announce import Announcer
-from respraft.server.cluster.backup_host import Host
-from respraft.server.cluster.backup_schedule import BackupSchedule
-from respraft.server.cluster.last_save import LastSave
-from respraft.server.cluster.user_reset import UserReset
 from respraft.server.commands.table import COMMANDS
 from respraft.server.configured_state import ConfiguredState
 from respraft.server.runtime import supervision, systemd
 from respraft.server.runtime.bus import Topic
 from respraft.server.runtime.known_answers import check_packages
+from respraft.server.saving.last_save import LastSave
 from respraft.server.server import DRAIN_S, Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
@@ -70,6 +69,7 @@ from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import keep_releasing, limit_allocator, quiet_garbage_collector
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin, make_room
+from respraft.server.user_reset import UserReset
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import Rejoin, read_yielded, set_aside_removed
 from respraft.storage.state_interface import StateStore

@@ -183,7 +183,7 @@ class Accounts(EffectReceiver):
         self._merged: tuple[User, User] | None = None  # A stored user, and the same with this password.
 
     def use_provisional(self, users: dict[bytes, User | None]) -> None:
-        """Let these users count in place of the stored ones, on this node (`cluster/user_reset.py`).
+        """Let these users count in place of the stored ones, on this node (`server/user_reset.py`).
 
         None stands for the user `default` of the configuration.
         """

@@ -1,1 +1,1 @@
-"""Work across nodes: joining, WAIT, fan-out of commands, consistency checks, and backups."""
+"""What a node knows of the other members and groups: their addresses, ports and feature levels."""

@@ -33,7 +33,7 @@ from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK, Reply
 from respraft.server.belonging.members import reply_of
-from respraft.server.cluster.wait_replicas import ReplicaWaits
+from respraft.server.remote.wait_replicas import ReplicaWaits
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.refusals import refusal_error

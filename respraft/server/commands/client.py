@@ -1,7 +1,7 @@
 """CLIENT: the state of a connection, the connections of others, and client-side caching.
 
 LIST, KILL and UNBLOCK concern the clients of all nodes. Each node runs the command for its own clients
-(`server/cluster/fanout.py`). The table behind TRACKING is in `server/clients/tracking.py`.
+(`server/remote/fanout.py`). The table behind TRACKING is in `server/clients/tracking.py`.
 """
 
 from collections.abc import Callable
@@ -16,8 +16,8 @@ from respraft.net.unix_socket import path_in
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, Verbatim
 from respraft.server.clients.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
-from respraft.server.cluster.kill import QUESTION as KILL_QUESTION
 from respraft.server.commands.views import NO_REPLY, ClientView, LocalReply, NoReply, ServerView
+from respraft.server.remote.kill import QUESTION as KILL_QUESTION
 
 NAME_BYTES_MAX: Final = 1024
 """Length of the name of a client or its library. The node keeps the names of all clients in memory."""

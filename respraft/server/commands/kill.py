@@ -1,4 +1,4 @@
-"""The commands that end long commands and suspect entries (`server/cluster/kill.py`, `skipping.py`)."""
+"""The commands that end long commands and suspect entries (`server/remote/kill.py`, `server/integrity/`)."""
 
 from respraft.engine.catalog.definition import ALLOW_BUSY, NO_SCRIPT, Args, command
 from respraft.engine.catalog.documentation import argument

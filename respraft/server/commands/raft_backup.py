@@ -1,5 +1,5 @@
 """RAFT.BACKUP: download a snapshot of a node's state. `respraft backup` uses it
-(`server/cluster/backup_source.py`). ACCEPT is for `respraft member accept-backups`."""
+(`server/backups/source.py`). ACCEPT is for `respraft member accept-backups`."""
 
 from typing import Final
 

@@ -1,7 +1,7 @@
 """ROLE, REPLICAOF, SLAVEOF, WAIT and WAITAOF.
 
 Each node takes writes. So clients see each node as a master, and the other nodes as its replicas: ROLE and
-INFO list those that WAIT can count (`server/cluster/wait_replicas.py`). With `client.follower_role`, and in a
+INFO list those that WAIT can count (`server/remote/wait_replicas.py`). With `client.follower_role`, and in a
 sharded cluster, only the leader is a master. A standalone node (`standalone.py`) is a master without
 replicas. No node can be made a replica.
 """

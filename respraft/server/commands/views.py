@@ -17,6 +17,7 @@ from respraft.keyspace.slots import Slots
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply
 from respraft.search.schema import Schema
+from respraft.server.backups.source import BackupSource
 from respraft.server.belonging.members import Cluster
 from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
@@ -29,23 +30,22 @@ from respraft.server.clients.proxies import Proxies
 from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.cluster.backup_source import BackupSource
-from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.groups import Groups
-from respraft.server.cluster.kill import Kills
-from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts
-from respraft.server.cluster.skipping import Skipping
-from respraft.server.cluster.sync import Syncs
 from respraft.server.cluster.upgrade import Upgrade
-from respraft.server.cluster.wait_replicas import ReplicaWaits
+from respraft.server.integrity.skipping import Skipping
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.event_lease import EventLease
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.remote.fanout import FanOut
+from respraft.server.remote.kill import Kills
+from respraft.server.remote.wait_replicas import ReplicaWaits
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.scheduler import LongWork
+from respraft.server.saving.persistence import Persistence
+from respraft.server.saving.sync import Syncs
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.stats import Stats
@@ -207,7 +207,7 @@ class ClientView(Protocol):
 
 
 class ScheduleView(Protocol):
-    """`server/cluster/backup_schedule.py` implements it."""
+    """`server/backups/schedule.py` implements it."""
 
     def status(self) -> BackupStatus: ...
 

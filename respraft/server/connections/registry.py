@@ -15,10 +15,10 @@ from respraft.replica.answer import Answer
 from respraft.resp.errors import no_leader
 from respraft.resp.requests import RequestLimits
 from respraft.server.clients.login_check import host_of
-from respraft.server.cluster.fanout import client_id
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.interface import Owner, ReplicaView
 from respraft.server.connections.proxied import ProxiedConnection
+from respraft.server.remote.fanout import client_id
 from respraft.server.stats.status import Counters
 
 HEADER_BYTES_MAX: Final = 64 << 10

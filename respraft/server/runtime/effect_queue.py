@@ -88,7 +88,7 @@ class EffectQueue:
             listener: Gets the effects.
             kinds: 0: deliver no more.
             for_clients: Clients wait for these effects, so they should come soon
-                (`server/cluster/commit_hints.py`).
+                (`server/remote/commit_hints.py`).
             unfiltered: It gets the whole of each portion that has such an effect, which may change its kinds.
         """
         if kinds:

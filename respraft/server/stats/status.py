@@ -122,8 +122,8 @@ class NodeStatus:
     clock_step_ms: int
     """How far the cluster's time has followed a step of the clocks in the last ten minutes; 0: none."""
     data_differs: bool
-    """The nodes have different data, and no majority has the same (`server/cluster/consistency_check.py`,
-    `server/cluster/fingerprint_check.py`)."""
+    """The nodes have different data, and no majority has the same (`server/integrity/consistency_check.py`,
+    `server/integrity/fingerprint_check.py`)."""
     unloadable_items: int
     """Stored users, settings and function libraries that this node cannot load."""
     snapshot_index: Index

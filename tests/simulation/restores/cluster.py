@@ -22,7 +22,7 @@ from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
-from respraft.server.cluster.archiver import Confirmed
+from respraft.server.backups.archiver import Confirmed
 from respraft.server.stats.node_view import BackupStatus
 from tests.simulation.clock import Schedule
 from tests.simulation.faults import RIGHT_CLOCKS, WITHOUT_NEWER

@@ -15,9 +15,9 @@ from respraft.backup.points import Point, point_of
 from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
-from respraft.server.cluster import backup_witness
-from respraft.server.cluster.backup_host import Host
-from respraft.server.cluster.backup_schedule import BackupSchedule
+from respraft.server.backups import witness as backup_witness
+from respraft.server.backups.host import Host
+from respraft.server.backups.schedule import BackupSchedule
 from respraft.server.stats.node_view import BackupStatus
 from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.machine import Mount

@@ -22,7 +22,7 @@ from respraft.replica.payload import (
 )
 from respraft.replica.ruling import Ruling
 from respraft.replica.suspects import apply_alone
-from respraft.server.cluster.skipping import emptied
+from respraft.server.integrity.skipping import emptied
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
 from tests.unit.replica.cluster import WALL_MS, Cluster

@@ -20,6 +20,7 @@ from respraft.replica.conf_change import Action
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, Reply, encode
+from respraft.server.backups.source import BackupSource
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
@@ -35,12 +36,7 @@ from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.cluster.backup_source import BackupSource
-from respraft.server.cluster.fanout import FanOut
-from respraft.server.cluster.persistence import Persistence
 from respraft.server.cluster.sentinel_ports import SentinelPorts
-from respraft.server.cluster.sync import Syncs
-from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.commands.client import run_for_peer
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.table import COMMANDS
@@ -49,12 +45,16 @@ from respraft.server.connections.upstream import Upstream
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.remote.fanout import FanOut
+from respraft.server.remote.wait_replicas import ReplicaWaits
 from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.hangs import Hangs
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.scheduler import LongWork, Scheduler
+from respraft.server.saving.persistence import Persistence
+from respraft.server.saving.sync import Syncs
 from respraft.server.stats.audit import Audit
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors

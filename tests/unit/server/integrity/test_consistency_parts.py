@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from respraft.server.cluster.consistency_check import (
+from respraft.server.integrity.consistency_check import (
     PINNED_BYTES_MIN,
     ROW_WEIGHT,
     ROWS_AT_ONCE,
@@ -20,7 +20,7 @@ from respraft.server.stats import metrics
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_interface import StoreSize
 from tests.unit.replica.cluster import Cluster
-from tests.unit.server.cluster.test_replaced_state import Standin
+from tests.unit.server.integrity.test_replaced_state import Standin
 
 ROWS = {b"%04d" % number: b"x" for number in range(3 * ROWS_AT_ONCE + 1)}
 GIB = 1 << 30

@@ -13,10 +13,10 @@ from respraft.replica import applier
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP3, encode
-from respraft.server.cluster import fingerprint_check
-from respraft.server.cluster.fingerprint_check import PATIENCE_S, FingerprintCheck
+from respraft.server.integrity import fingerprint_check
+from respraft.server.integrity.fingerprint_check import PATIENCE_S, FingerprintCheck
 from tests.unit.replica.cluster import Cluster
-from tests.unit.server.cluster.test_replaced_state import Standin
+from tests.unit.server.integrity.test_replaced_state import Standin
 
 
 def cluster_of(size=3, level=FEATURE_LEVEL):

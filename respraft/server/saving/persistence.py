@@ -5,10 +5,10 @@ from typing import Any
 from respraft.config import StorageConfig
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
-from respraft.server.cluster.dumps import Dumps
-from respraft.server.cluster.last_save import LastSave
-from respraft.server.cluster.save_points import SavePoints
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.saving.dumps import Dumps
+from respraft.server.saving.last_save import LastSave
+from respraft.server.saving.save_points import SavePoints
 from respraft.server.stats.node_view import FilesStatus
 
 

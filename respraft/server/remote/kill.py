@@ -18,8 +18,8 @@ from respraft.replica.answer import Answer
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.fanout import FanOut, Part
-from respraft.server.cluster.wait_replicas import Loop
+from respraft.server.remote.fanout import FanOut, Part
+from respraft.server.remote.wait_replicas import Loop
 from respraft.server.runtime.deferred import Deferred
 
 QUESTION: Final = b"RAFT.KILL"

@@ -3,7 +3,7 @@
 A backup is due an interval after the last one in the directory, by the log's time. So neither a restart nor a
 wrong clock changes that. An *extra* one is due when the group has other slots than its newest backup, and
 after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay, and
-`backup_witness.py` whether the node may write and delete at all.
+`witness.py` whether the node may write and delete at all.
 
 A backup that fails is logged and counted in the metrics, and tried again soon. The directory is often a
 network mount, so only a thread touches it (`config/outside.py`).
@@ -33,11 +33,11 @@ from respraft.backup.throttle import Throttle
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
+from respraft.server.backups.archiver import Archiver, Confirmed
+from respraft.server.backups.host import Host
+from respraft.server.backups.witness import BackupWitness
 from respraft.server.belonging.empty_start import EmptyStart
 from respraft.server.belonging.facts import began_empty
-from respraft.server.cluster.archiver import Archiver, Confirmed
-from respraft.server.cluster.backup_host import Host
-from respraft.server.cluster.backup_witness import BackupWitness
 from respraft.server.stats import metrics
 from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.pins import Pin

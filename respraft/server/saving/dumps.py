@@ -21,7 +21,7 @@ from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.peer.snapshot_transfer import Offer
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
-from respraft.server.cluster.backup_source import Snapshots
+from respraft.server.backups.source import Snapshots
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.pins import Pin
 from respraft.storage.interface import StorageFailed

@@ -13,7 +13,7 @@ from respraft.keyspace.slots import Slots
 from respraft.migration.dump_file import NotOurs
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
-from respraft.server.cluster.dumps import FAILURES, Dumps, error_of
+from respraft.server.saving.dumps import FAILURES, Dumps, error_of
 
 LOOK_S: Final = 0.02
 

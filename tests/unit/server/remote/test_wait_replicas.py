@@ -5,7 +5,7 @@ import pytest
 from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
-from respraft.server.cluster.wait_replicas import (
+from respraft.server.remote.wait_replicas import (
     ALL_MS,
     ASK_MAX_S,
     ASK_MIN_S,

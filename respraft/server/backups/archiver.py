@@ -2,7 +2,7 @@
 
 Each node archives what it has applied, whether it leads or not, so a failover changes nothing here. The Raft
 log is the only queue: compaction keeps the entries that are not archived yet, within a limit. Beyond it they
-are lost to the archive. That is a *gap*, and `backup_schedule.py` ends it with a backup.
+are lost to the archive. That is a *gap*, and `schedule.py` ends it with a backup.
 
 Without new entries, a node writes proofs (`backup/log_archive.py`): one each interval until the archive is
 *quiet*, then one each `IDLE_MS`, and one when it stops. It leaves the archive in a bucket alone
@@ -30,7 +30,7 @@ from respraft.replica.bundle import Bundle
 from respraft.replica.compaction import ENTRY_BYTES
 from respraft.replica.payload import KIND_OFFSET, KIND_RULING, TIME_PAYLOAD, kind_of, newest_offset
 from respraft.replica.wall_offset import STAMP_MS
-from respraft.server.cluster.skipping import emptied, skipped_indexes
+from respraft.server.integrity.skipping import emptied, skipped_indexes
 from respraft.server.stats import metrics
 
 WATCH_S: Final = 2.0

@@ -8,7 +8,7 @@ import pytest
 
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY
-from respraft.server.cluster.consistency_check import (
+from respraft.server.integrity.consistency_check import (
     ROWS_AT_ONCE,
     UNREADABLE,
     Digests,

@@ -2,7 +2,7 @@
 
 from unittest.mock import Mock
 
-from respraft.server.cluster.persistence import Persistence
+from respraft.server.saving.persistence import Persistence
 
 
 def test_the_flush_of_changed_users_counts_as_awaited_so_that_it_does_not_rest() -> None:

@@ -12,8 +12,8 @@ from typing import BinaryIO, Final, Protocol
 
 from respraft.logs import repeatable
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.dumps import FAILURES, Dumps, error_of
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.saving.dumps import FAILURES, Dumps, error_of
 
 CLIENTS_MAX: Final = 4
 PART_BYTES: Final = 128 << 10

@@ -11,7 +11,7 @@ from respraft.config import MIB
 from respraft.config.schema import save_points
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
-from respraft.server.cluster.dumps import FAILURES, Dumps, error_of, reason_of
+from respraft.server.saving.dumps import FAILURES, Dumps, error_of, reason_of
 
 LOOK_S: Final = 1.0
 

@@ -25,9 +25,9 @@ from respraft.backup.retention import OwnBackups
 from respraft.backup.witness import Act, Mark, Memory, OwnLog, Sight, Witness
 from respraft.config.buckets import is_in_bucket
 from respraft.node.node import ConsensusNode
+from respraft.server.backups.archiver import CHECK_S, Confirmed
+from respraft.server.backups.host import Host
 from respraft.server.belonging.empty_start import note_name
-from respraft.server.cluster.archiver import CHECK_S, Confirmed
-from respraft.server.cluster.backup_host import Host
 from respraft.server.stats.node_view import BackupStatus
 
 DIRECTORY_S: Final = 2.0

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from respraft.server.cluster.save_points import LATE_S, RETRY_S, SLOW_S, Schedule
+from respraft.server.saving.save_points import LATE_S, RETRY_S, SLOW_S, Schedule
 
 POINTS = [(60, 1), (10, 100)]
 

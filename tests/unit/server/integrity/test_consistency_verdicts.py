@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from respraft import version as build
-from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, ConsistencyCheck, Digest
+from respraft.server.integrity.consistency_check import KEPT, UNREADABLE, ConsistencyCheck, Digest
 from tests.unit.replica.cluster import Cluster
-from tests.unit.server.cluster.test_replaced_state import Standin
+from tests.unit.server.integrity.test_replaced_state import Standin
 
 RIGHT = b"r" * 16
 WRONG = b"w" * 16

@@ -15,7 +15,7 @@ from respraft.engine.catalog.definition import Args
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
 from respraft.resp.replies import Reply
-from respraft.server.cluster.wait_replicas import Loop
+from respraft.server.remote.wait_replicas import Loop
 from respraft.server.runtime.bus import Send, decoded
 from respraft.server.runtime.deferred import Deferred
 

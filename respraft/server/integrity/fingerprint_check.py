@@ -23,7 +23,7 @@ from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Count, Index, NodeId
 from respraft.server.belonging.members import voters_of
-from respraft.server.cluster.consistency_check import VERSION_CHARACTERS_MAX, judge
+from respraft.server.integrity.consistency_check import VERSION_CHARACTERS_MAX, judge
 from respraft.server.runtime.bus import Send, decoded
 from respraft.server.stats import metrics
 
