@@ -3,13 +3,16 @@
 Redis has the same algorithm. Snowball 3 stems some words in another way.
 """
 
+import platform
 import sys
 from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Final
 
-PACKAGE: Final = "PyStemmer" if sys.version_info < (3, 14) else "snowballstemmer"
-"""The first is in C, and has no wheel for newer Pythons. The second gives the same stems."""
+_IN_C: Final = sys.version_info < (3, 14) and platform.machine() == "x86_64"
+
+PACKAGE: Final = "PyStemmer" if _IN_C else "snowballstemmer"
+"""The first is in C, and has no wheel for ARM64 or newer Pythons. The second gives the same stems."""
 
 MARK: Final = b"S"
 """In front of a stem in an index. No word has it, because words are in lower case."""
@@ -36,13 +39,12 @@ def _stem(word: bytes) -> bytes:
 
 @cache
 def _stemmer() -> Callable[[str], str]:
-    stem_word: Callable[[str], str]
-    if sys.version_info < (3, 14):
+    if _IN_C:
         import Stemmer
 
-        stem_word = Stemmer.Stemmer("english", 0).stemWord
-    else:
-        from snowballstemmer.english_stemmer import EnglishStemmer
+        stem_word: Callable[[str], str] = Stemmer.Stemmer("english", 0).stemWord
+        return stem_word
+    from snowballstemmer.english_stemmer import EnglishStemmer
 
-        stem_word = EnglishStemmer().stemWord
-    return stem_word
+    # The object holds the word while it works, and embedded nodes of one process run in several threads.
+    return lambda word: EnglishStemmer().stemWord(word)
