@@ -244,6 +244,8 @@ class Compat:
         """The card of a group can have `Card.branch`."""
         self.portable_listpacks: Final = level >= 7
         """RESTORE takes both forms of a disputed back-length, and DUMP avoids them (`rdb/listpack.py`)."""
+        self.wrappers_count_subscribers: Final = level >= 7
+        """PUBLISH in RAFT.ONCE and RAFT.IF returns the count of its entry, as in a script, and not 0."""
         self.unpacks_directly: Final = level >= 7
         """`struct.unpack` reads the usual formats with fewer instructions (`lua/libraries/struct.lua`)."""
 

@@ -23,4 +23,4 @@ def spublish(ctx: Context, args: Args) -> int:
 
 def _publish(ctx: Context, kind: int, args: Args) -> int:
     count = ctx.publish(kind, args[1], args[2])
-    return count if ctx.in_script else LocalCount(count)
+    return count if ctx.in_script or ctx.wrappers else LocalCount(count)

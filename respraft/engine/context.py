@@ -124,6 +124,8 @@ class Context(Moment):
         """Of a write: (log index << 20) | its position in the entry."""
         self.revision_step = 1
         """In a series: how much larger the revision of the next call is. 0 in a transaction."""
+        self.wrappers = 0
+        """How many commands such as RAFT.ONCE have called the running one, and wait for its reply."""
         self.subscriber_counts: EntryCounts | None = None
         """Of the present entry, for its scripts."""
         self.in_script = False
@@ -230,15 +232,15 @@ class Context(Moment):
 
         Returns:
             How many subscribers get it, as far as this node knows. Never store this: other nodes may know
-            another number. A script gets the count of its entry, which is the same on all nodes.
+            another number. A script or a wrapper gets the count of its entry, which is the same on all nodes.
         """
         if kind & self.effects.wanted and self.is_write:
             self.effects.add(Message(kind, channel, text, self.revision))
             self.keyspace.journal.append(self.effects)
         counts = self.subscriber_counts
-        if not self.in_script:
+        if not (self.in_script or self.wrappers):
             return self.effects.receivers(kind, channel)
-        if counts is None:
+        if counts is None or not (self.in_script or self.compat.wrappers_count_subscribers):
             return 0
         if kind == SHARD_MESSAGE:
             return counts.of_shard_channel(channel)

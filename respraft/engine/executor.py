@@ -34,7 +34,6 @@ from respraft.engine.catalog.definition import (
     CALLS,
     INTERNAL,
     NO_SCRIPT,
-    PUBSUB,
     READONLY,
     UNMETERED,
     Args,
@@ -153,7 +152,6 @@ class Executor(CommandRunner):
         self._meter: Final = meter
         self._has_held = False  # A write of this entry waits for a move.
         self._ledger: Ledger | None = None  # Of an entry with stamps.
-        self._depth = 0  # Wrappers that have called a command, and wait for it.
         self._number_before = 0  # `Keyspace.number` before the client's command.
         self.on_forget: Callable[[], None] | None = None
         """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
@@ -281,7 +279,11 @@ class Executor(CommandRunner):
                 self.scripting.observe().deny(rejection.denial, definition.name, in_script=False)
             return rejection.error
         if definition.flags & NO_SCRIPT:
-            return None if definition.flags & CALLS and self._depth <= DEPTH_MAX else not_allowed_inside()
+            return (
+                None
+                if definition.flags & CALLS and self.context.wrappers <= DEPTH_MAX
+                else not_allowed_inside()
+            )
         return None
 
     def _begin(self, definition: Definition, args: Args, caller: Caller) -> None:
@@ -381,7 +383,7 @@ class Executor(CommandRunner):
                 error = self._internal_error(definition, error)
             budget.is_refused = isinstance(error, ReplyError) and error.refuses_whole
         if keyspace.marks[-1] == FORGOTTEN:
-            if caller is not _CLIENT and (self._depth or not budget.is_exhausted):
+            if caller is not _CLIENT and (self.context.wrappers or not budget.is_exhausted):
                 raise CannotUndo(None)  # A caller may go on.
             raise CannotUndo(self._reply_to_failure(definition, error, caller))
         self.context.undo(keyspace.marks[-1])
@@ -808,13 +810,8 @@ class Executor(CommandRunner):
         if self._keyspace.settings.is_disabled(args[0]):
             return unknown_command(args[0], args[1:])
         definition = self.resolver.definition(args)
-        self._depth += 1
+        self.context.wrappers += 1
         try:
-            return _without_count(definition, self.call(definition, args, _WRAPPER))
+            return self.call(definition, args, _WRAPPER)
         finally:
-            self._depth -= 1
-
-
-def _without_count(definition: Definition, reply: Reply) -> Reply:
-    """Return 0 for PUBLISH. The caller may store the reply, and nodes know different subscribers."""
-    return 0 if definition.flags & PUBSUB and not isinstance(reply, ReplyError) else reply
+            self.context.wrappers -= 1

@@ -115,7 +115,7 @@ PROXY_MUTATIONS: Final = (
     Mutation(
         "a script counts the subscribers that its node knows",
         300,
-        _edit(Context.publish, "not self.in_script", "True"),
+        _edit(Context.publish, "not (self.in_script or self.wrappers)", "True"),
         shows="differ",
         kind=_Subscribers,
     ),

@@ -1,7 +1,8 @@
 """Finds the scripts of a batch that may publish, without running them. Only their entries need counts.
 
 A script may publish if its code has the word, or if it computes the name of a command and has the word as an
-argument, as Redisson's do. So may one whose code this node does not have yet.
+argument, as Redisson's do. So may one whose code this node does not have yet. PUBLISH in RAFT.ONCE or
+RAFT.IF needs a count too, because its reply may be stored.
 """
 
 import re
@@ -28,7 +29,9 @@ KNOWN_BYTES_MAX: Final = 4 << 20
 _ITEM_BYTES: Final = 200
 _SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
 _RELEVANT: Final = frozenset([*_SCRIPTS, *WRAPPERS, TRANSACTION, AS, b"FUNCTION"])
-_IN_TRANSACTION: Final = re.compile(rb"\xc4(?i:\x04eval|\x07evalsha|\x05fcall|\x08function)")
+_IN_TRANSACTION: Final = re.compile(
+    rb"\xc4(?i:\x04eval|\x07evalsha|\x05fcall|\x08function|\x09raft\.once|\x07raft\.if)"
+)
 """Finds these arguments in MessagePack."""
 _COMPUTED_NAME: Final = re.compile(rb"""call\b(?!\s*\(\s*['"][\w.]+['"]\s*[,)])""")
 _LITERAL: Final = re.compile(rb"""(?i)publish['"]\s*,\s*['"]([^'"]*)""")
@@ -70,6 +73,9 @@ class Publishers:
                 name = args[0].upper()
                 if name == b"FUNCTION":
                     changes_functions = True
+                elif name in (b"PUBLISH", b"SPUBLISH"):
+                    publishes = True
+                    names += args[1:2] if len(names) < NAMES_MAX else []
                 elif name in _SCRIPTS and len(args) > 2:
                     code = _UNKNOWN if changes_functions and name == b"FCALL" else self._code(name, args[1])
                     if code.publishes or (code.computes_names and _names_publish(args)):

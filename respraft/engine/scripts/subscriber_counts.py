@@ -1,4 +1,4 @@
-"""The subscriber counts of a log entry: what PUBLISH and SPUBLISH return in its scripts.
+"""The subscriber counts of a log entry: what PUBLISH and SPUBLISH return in its scripts and wrappers.
 
 Nodes know different subscribers, and a script may store the count. So all use those that the proposer has put
 into the entry (`server/pubsub/script_counts.py`). A channel that the entry does not cover counts 0.

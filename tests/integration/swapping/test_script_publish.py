@@ -82,6 +82,13 @@ def test_each_way_to_call_a_script_counts(shared_cluster, client, others, transa
             assert pipeline.execute()[-1] == 6, commands
 
 
+@pytest.mark.parametrize(("name", "count"), [("PUBLISH", 6), ("SPUBLISH", 3)])
+def test_raft_once_returns_the_count_on_each_node(shared_cluster, client, others, name, count):
+    for node in (1, 2, 3):
+        with shared_cluster.client(node) as caller:
+            assert caller.execute_command("RAFT.ONCE", name + others, 1, name, "news", "x") == count
+
+
 def test_a_script_of_another_node_counts_after_it_has_run_as_a_read(shared_cluster, client):
     with shared_cluster.client(3) as other:
         name = other.script_load(f"if ARGV[1] then {STORE} end")

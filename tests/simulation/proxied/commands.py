@@ -432,7 +432,10 @@ class Commands:
             assert token in self._history.messages[channel], f"PUBLISH of {token!r} is lost"
 
         if int(token[1:-1]) % 2:
-            return Step((b"EVAL", PUBLISHER, b"0", channel, token), check)
+            caller = (
+                (b"EVAL", PUBLISHER, b"0") if token[-2] % 3 else (b"RAFT.IF", b"absent", b"0", b"PUBLISH")
+            )
+            return Step((*caller, channel, token), check)
         return Step((b"PUBLISH", channel, token), check)
 
     def _event(self) -> list[Step]:

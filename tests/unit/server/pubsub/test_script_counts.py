@@ -84,3 +84,21 @@ def test_counts_lie_outside_the_commands_of_a_payload(spans, counts, commands):
     payload = Body(commands, [], 0, spans, lambda _: counts).payload(1, 1)
     assert list(parse_foreign(payload, 16)[0]) == commands
     assert (list(parse_spans(payload)), parse_counts(payload), is_skipped(payload)) == (spans, counts, False)
+
+
+@pytest.mark.parametrize(
+    "wrapper", [b"RAFT.ONCE id 1", b"raft.if absent 0", b"RAFT.ONCE id 1 RAFT.IF absent 0"]
+)
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("other_channels", [0, 200])
+@pytest.mark.parametrize(("level", "count"), [(6, 0), (7, 2)])
+def test_a_wrapped_publish_counts_alike_on_all_nodes(wrapper, in_transaction, other_channels, level, count):
+    origin, other = Node(level), Node(level)
+    other.machine.count_receivers(lambda *_: 9)
+    for number in range(other_channels):
+        origin.hear(b"%d" % number, 1)
+    command = [*wrapper.split(), b"publish", b"news", b"text"]
+    commands = [encode_transaction([command], [0]) if in_transaction else command, [b"PUBLISH", b"news", b""]]
+    batch = CommittedBatch(1, 1, commands, counts=origin.counts_for(commands))
+    for node, local in ((origin, 0), (other, 9)):
+        assert node.machine.apply(batch) == [[count] if in_transaction else count, local]
