@@ -1,1 +1,1 @@
-"""Networking that several packages share: TLS, listeners, a blocking Redis client, rate-limited logs."""
+"""Networking that several packages share: TLS, listeners, the Redis client, rate-limited logs."""

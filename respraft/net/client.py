@@ -1,8 +1,9 @@
-"""The Redis client of the command line. It talks to respraft, or to Redis itself.
+"""The Redis client of the command line and of nodes. It talks to respraft, or to Redis itself.
 
-It is blocking, and parses replies with hiredis. `url.py` reads what operators type.
+`Connection` blocks, and `stream.py` has the connection for an event loop. `url.py` reads what operators type.
 """
 
+import re
 import select
 import socket
 import ssl
@@ -25,6 +26,8 @@ SILENCE_S: Final = 60.0
 READ_BYTES: Final = 1 << 20
 
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
+
+_LONG_ARRAY: Final = re.compile(rb"\n[*%~>|]\d{5}")
 
 _HINTS: Final = {
     "password": f"name its file with --password-file, or set the environment variable {PASSWORD_VARIABLE}",
@@ -95,6 +98,11 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
         words = filter(None, ("AUTH", self.user, self.password))
         return [word.encode("utf-8", "surrogateescape") for word in words]
 
+    def second_try(self) -> "Server | None":
+        """Return the server with `password_as_saved` as its password. None: there is none."""
+        saved = self.password_as_saved
+        return msgspec.structs.replace(self, password=saved, password_as_saved="") if saved else None
+
     def context(self) -> ssl.SSLContext | None:
         """Return the TLS context for a connection. None: no TLS."""
         return (self.tls_context or client_context()) if self.tls and not self.path else None
@@ -151,6 +159,33 @@ def packed(args: Sequence[str | bytes | int]) -> bytes:
     return data
 
 
+class Replies:
+    """Parses what a server sends. An error reply is a `ServerError`. Other protocols raise ValueError."""
+
+    def __init__(self, bytes_max: int | None = None) -> None:
+        """`bytes_max` limits all input, for a server that may be another program."""
+        self._reader = hiredis.Reader(replyError=ServerError)
+        self._room = bytes_max
+        self._tail = b"\n"
+
+    def feed(self, data: bytes) -> None:
+        """Take the next bytes."""
+        if self._room is not None:
+            self._room -= len(data)
+            self._tail = self._tail[-6:] + data
+            # hiredis allocates an array as soon as it knows the length.
+            if self._room < 0 or _LONG_ARRAY.search(self._tail):
+                raise ValueError("the reply is too long")
+        self._reader.feed(data)
+
+    def next(self) -> Any:
+        """Return the next reply, or False if it is not complete."""
+        try:
+            return self._reader.gets()
+        except (hiredis.ProtocolError, MemoryError) as error:
+            raise ValueError("this is not a Redis server") from error
+
+
 class Connection:
     """An open connection. Every method raises ServerFailed if the connection breaks."""
 
@@ -159,7 +194,7 @@ class Connection:
         self.server = server
         """After the login, it has a password only if the server uses one."""
         self._silence_s = min(silence_s, server.login_s)
-        self._reader = hiredis.Reader(replyError=ServerError)
+        self._replies = Replies()
         self._socket = _connect(server, min(CONNECT_S, silence_s))
         try:
             self._socket.settimeout(self._silence_s)
@@ -183,10 +218,8 @@ class Connection:
         password = server.password
         if password and isinstance(reply := self._greet(server.login), ServerError):
             is_open = "without any password configured" in str(reply) or "no password is set" in str(reply)
-            if not is_open and server.password_as_saved:
-                self.server = msgspec.structs.replace(
-                    server, password=server.password_as_saved, password_as_saved=""
-                )
+            if not is_open and (second := server.second_try()):
+                self.server = second
                 self._log_in()
                 return
             if not (is_open and server.may_be_open):
@@ -277,12 +310,12 @@ class Connection:
         """Wait for the next reply and return it. An error is returned, and not raised."""
         while True:
             try:
-                reply = self._reader.gets()
-            except (hiredis.ProtocolError, MemoryError) as error:
+                reply = self._replies.next()
+            except ValueError as error:
                 raise self._no_redis() from error
             if reply is not False:
                 return reply
-            self._reader.feed(self.receive())
+            self._replies.feed(self.receive())
 
     def send_command(self, *args: str | bytes | int) -> None:
         """Send a command without waiting for a reply."""
@@ -308,7 +341,7 @@ class Connection:
 
     def _broken(self, error: OSError) -> ServerFailed:
         reason = (
-            f"no answer within {self._silence_s:g} s" if isinstance(error, TimeoutError) else _reason(error)
+            f"no answer within {self._silence_s:g} s" if isinstance(error, TimeoutError) else reason_of(error)
         )
         return ServerFailed(f"the connection to {self.server.address} has failed: {reason}")
 
@@ -323,7 +356,7 @@ def handshake_failure(server: Server, error: Exception) -> ServerFailed:
         elif "expired" in reason or "not yet valid" in reason:
             remedy = "Renew the certificate, or correct the clock of this host"
         return WrongServer(f"cannot trust the certificate of {server.address}: {reason}. {remedy}")
-    reason = _reason(error)
+    reason = reason_of(error)
     if "alert" in reason:
         return ServerFailed(f"{server.address} refuses TLS: {reason}. {_hint(server)}")
     kind = WrongServer if "wrong version" in reason or "record layer" in reason else ServerFailed
@@ -353,10 +386,11 @@ def _connect(server: Server, timeout_s: float) -> socket.socket:
         raise WrongServer(f"cannot connect to {server.address}: this is no valid host name") from error
     except OSError as error:
         kind = ServerStopped if isinstance(error, ConnectionRefusedError) else ServerFailed
-        raise kind(f"cannot connect to {server.address}: {_reason(error)}") from error
+        raise kind(f"cannot connect to {server.address}: {reason_of(error)}") from error
 
 
-def _reason(error: Exception) -> str:
+def reason_of(error: Exception) -> str:
+    """Return why a connection has failed, in a few words."""
     if isinstance(error, TimeoutError):
         return "no answer"
     if isinstance(error, ssl.SSLError) and (reason := getattr(error, "reason", None)):

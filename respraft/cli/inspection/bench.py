@@ -15,11 +15,19 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Final, cast
 
-import hiredis
 import uvloop
 from rich.table import Table
 
-from respraft.net.client import SILENCE_S, Connection, Server, ServerFailed, ServerRefused, packed
+from respraft.net.client import (
+    SILENCE_S,
+    Connection,
+    Replies,
+    Server,
+    ServerError,
+    ServerFailed,
+    ServerRefused,
+    packed,
+)
 
 KEYS: Final = 10_000
 """Keys are drawn from this many at random."""
@@ -121,7 +129,7 @@ class _Client(asyncio.Protocol):
 
     def __init__(self, run: Run, workload: Workload, login: Sequence[bytes], prefix: bytes) -> None:
         self._run, self._workload, self._login, self._prefix = run, workload, login, prefix
-        self._reader = hiredis.Reader()
+        self._reader = Replies()
         self._transport: asyncio.WriteTransport
         self._sent = 0  # Requests under way.
         self._left = len(login)  # Replies to come.
@@ -136,8 +144,8 @@ class _Client(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._reader.feed(data)
-        while (reply := self._reader.gets()) is not False:
-            if isinstance(reply, hiredis.ReplyError):
+        while (reply := self._reader.next()) is not False:
+            if isinstance(reply, ServerError):
                 self._run.fail(f"{self._workload.command if self._sent else 'a client'} was refused: {reply}")
                 return
             self._left -= 1

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-import hiredis
 from msgspec import msgpack
 
 from respraft.cli.shard.groups import describe
@@ -24,7 +23,7 @@ from respraft.engine.slot_check import selected_database
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Card, GroupNode, ShardMap, SlotRange
 from respraft.keyspace.slots import Slots
-from respraft.net.client import Connection, Server, ServerRefused
+from respraft.net.client import Connection, Replies, Server, ServerRefused
 from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.table import COMMANDS
@@ -48,12 +47,12 @@ def watch(server: Server, seconds: float) -> tuple[int, Counter[tuple[str, str]]
 
 def _monitored(server: Server, seconds: float) -> list[bytes]:
     lines: list[bytes] = []
-    reader, end_s = hiredis.Reader(), time.monotonic() + seconds
+    reader, end_s = Replies(), time.monotonic() + seconds
     with Connection(server) as connection:
         connection.send_command("MONITOR")
         while (left_s := end_s - time.monotonic()) > 0 and len(lines) < COMMANDS_MAX:
             reader.feed(connection.receive(left_s))
-            while (line := reader.gets()) is not False:
+            while (line := reader.next()) is not False:
                 if not isinstance(line, bytes):
                     raise ServerRefused(f"{server.address} refuses MONITOR: {line}")
                 lines.append(line)

@@ -12,7 +12,7 @@
     members.py          RAFT.CLUSTER and RAFT.NODE
 
 Nodes ask each other on the peer port if they have a secret (`peer_port.py`), and otherwise on the client port
-(`node_client.py`). `empty_start.py` asks the backups, when no node is left that could answer.
+(`client_port.py`). `empty_start.py` asks the backups, when no node is left that could answer.
 
 Within one cluster, each handshake checks that the peer is a member (`replica/bootstrap.py`). A proxy chooses
 its cluster by what the nodes tell it (`proxy/histories.py`).

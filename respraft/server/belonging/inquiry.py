@@ -19,6 +19,7 @@ from respraft.config import Config, ConfigError, parse_address
 from respraft.config.defaults import PEER_OFFSET
 from respraft.config.values import address_of
 from respraft.net.certificates import Certificates
+from respraft.net.client import fields_of
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Outgoing
 from respraft.node.node import ConsensusNode
@@ -27,9 +28,9 @@ from respraft.peer.handshake import ANONYMOUS, FOR_INQUIRY, NONCE_BYTES, Dialing
 from respraft.peer.task_link import LinkLost
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging import node_client
+from respraft.server.belonging import client_port
+from respraft.server.belonging.client_port import CannotConnect, LoginRefused, NoAnswer
 from respraft.server.belonging.facts import Answer, Contact, Heard, Lack, Listed, Silence
-from respraft.server.belonging.node_client import CannotConnect, LoginRefused, NoAnswer, fields_of
 from respraft.server.belonging.peer_port import ELSEWHERE, Request, digests_of
 
 ASK_S: Final = 5.0
@@ -67,7 +68,7 @@ class Inquiry:
         return cls(lambda: Credentials(node.config, node.certificates, node.secret), peers)
 
     async def ask(self, contact: Contact, *words: str, timeout_s: float) -> Any:
-        """Send a command, and return the reply. The errors are those of `node_client.ask`."""
+        """Send a command, and return the reply. The errors are those of `client_port.ask`."""
         config, certificates, secret = self._credentials()
         tls = Outgoing(config.client.tls, certificates)
         request = Request(
@@ -80,12 +81,12 @@ class Inquiry:
                 )
         if not contact.client:
             raise CannotConnect(f"{contact.peer} does not answer, and its client address is unknown")
-        if secret and (told := await node_client.probe(contact.client, tls, timeout_s)) and told.peer_port:
+        if secret and (told := await client_port.probe(contact.client, tls, timeout_s)) and told.peer_port:
             peer = address_of(parse_address(contact.client)[0], told.peer_port)
             request = msgspec.structs.replace(request, meant_for=(told.node, told.history))
             with contextlib.suppress(_NoRoute):
                 return await self._ask_peer(contact, peer, request, DIAL_MS, timeout_s)
-        return await node_client.ask(
+        return await client_port.ask(
             contact.client,
             *words,
             timeout_s=timeout_s,
@@ -184,8 +185,8 @@ class Inquiry:
             raise _NoRoute from None
         try:
             link.write(msgpack.encode(request))
-            async with node_client.replying(contact.client or peer, timeout_s):
-                return await node_client.parse_reply(await link.next(2 * timeout_s))
+            async with client_port.replying(contact.client or peer, timeout_s):
+                return client_port.parse_reply(await link.next(2 * timeout_s))
         except LinkLost as error:
             raise NoAnswer(f"{peer}: {error}") from None
         except ReplyError as error:
@@ -210,29 +211,29 @@ async def addresses_of(name: str) -> list[str]:
     return [address_of(each, port) for each in await RESOLVER.resolve(host)]
 
 
-def _answer(contact: Contact, status: dict[bytes, Any]) -> Answer:
+def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
     members = tuple(
         Listed(
-            int(each[b"id"]),
-            each[b"peer"].decode(),
-            each[b"client"].decode(),
-            voter=bool(each[b"voter"]),
-            is_catching_up=not each[b"voter"] and each.get(b"becoming") == b"voter",
-            is_connected=bool(each[b"connected"]),
+            int(each["id"]),
+            each["peer"].decode(),
+            each["client"].decode(),
+            voter=bool(each["voter"]),
+            is_catching_up=not each["voter"] and each.get("becoming") == b"voter",
+            is_connected=bool(each["connected"]),
         )
-        for each in map(fields_of, status[b"members"])
+        for each in map(fields_of, status["members"])
     )
     return Answer(
         contact=contact,
-        node_id=status[b"node_id"] or NOBODY,
-        cluster_id=status[b"cluster_id"].decode(),
-        state=status[b"state"].decode(),
-        leader_id=status[b"leader_id"] or NOBODY,
+        node_id=status["node_id"] or NOBODY,
+        cluster_id=status["cluster_id"].decode(),
+        state=status["state"].decode(),
+        leader_id=status["leader_id"] or NOBODY,
         members=members,
-        next_node_id=int(status[b"next_node_id"]),
-        origin=int(status.get(b"origin", b"0"), 16),
-        life=int(status.get(b"life", b"0"), 16),
-        is_lone_founder=bool(status.get(b"lone_founder")),
+        next_node_id=int(status["next_node_id"]),
+        origin=int(status.get("origin", b"0"), 16),
+        life=int(status.get("life", b"0"), 16),
+        is_lone_founder=bool(status.get("lone_founder")),
     )
 
 

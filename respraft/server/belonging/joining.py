@@ -42,10 +42,10 @@ from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
+from respraft.server.belonging.client_port import LoginRefused, NoAnswer
 from respraft.server.belonging.decision import CLUSTER_SEEN, Act, Decision, decide, takes_members
 from respraft.server.belonging.facts import Answer, Heard, Listed, Program
 from respraft.server.belonging.inquiry import ASK_S, Inquiry
-from respraft.server.belonging.node_client import LoginRefused, NoAnswer
 from respraft.server.belonging.own import disk_of, is_listed, own_addresses, settings_of
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.directory import sync_directory

@@ -23,8 +23,8 @@ from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
+from respraft.server.belonging.client_port import CannotConnect, NoAnswer, ask, login_of
 from respraft.server.belonging.joining import Joining, client_addresses, found
-from respraft.server.belonging.node_client import CannotConnect, NoAnswer, ask, login_of
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.refusals import NO_CLUSTER, change_error, refusal_error
 

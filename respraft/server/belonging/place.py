@@ -24,11 +24,11 @@ from respraft.peer.interface import Caller
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
+from respraft.server.belonging.client_port import NoAnswer
 from respraft.server.belonging.decision import Act, Decision, decide
 from respraft.server.belonging.facts import Answer, Contact, Heard, Program
 from respraft.server.belonging.inquiry import Inquiry, usual_client
 from respraft.server.belonging.joining import client_addresses, found
-from respraft.server.belonging.node_client import NoAnswer
 from respraft.server.belonging.own import disk_of, has_writes, settings_of
 from respraft.storage.interface import StartRefused
 from respraft.storage.rejoin import Yielded, read_rejoin, read_yielded, write_yielded

@@ -11,15 +11,15 @@ import re
 from functools import partial
 from typing import Any, Final
 
-import hiredis
-
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import GENERIC_EVENT
 from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
+from respraft.net.client import ServerError, fields_of
+from respraft.net.stream import Stream
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging.node_client import NoAnswer, ask, fields_of, login_of, sent
+from respraft.server.belonging.client_port import NoAnswer, ask, login_of, sent
 from respraft.server.pubsub.change_feed import SETTING, Change, ChangeFeed, Piece, change_of
 from respraft.server.pubsub.history_fetch import HistoryFetch
 
@@ -27,7 +27,6 @@ LEVEL_THAT_ANSWERS: Final = 6
 ANSWER_S: Final = 5.0
 QUIET_S: Final = 0.3
 """Longer than the pause of those releases for a client that does not read."""
-READ_BYTES: Final = 64 << 10
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -58,7 +57,7 @@ class OlderHistory:
     async def _take_from(self, member: Member) -> None:
         try:
             await self._take(member.client, await self._oldest_position(member.client))
-        except (NoAnswer, ReplyError, hiredis.HiredisError, TypeError, ValueError, KeyError) as error:
+        except (NoAnswer, ReplyError, ServerError, TypeError, ValueError, KeyError) as error:
             _log.warning("node %d has not given its history of RAFT.WATCH: %s", member.id, error)
         self._fetch.exhausted(member.id)
         self._running = None
@@ -66,7 +65,7 @@ class OlderHistory:
 
     async def _oldest_position(self, address: str) -> int:
         at_peer = partial(self._ask, address)
-        if fields_of(await at_peer("ACL", "GETUSER", "default"))[b"keys"] != b"~*":
+        if fields_of(await at_peer("ACL", "GETUSER", "default"))["keys"] != b"~*":
             raise ValueError("the user default may not read all keys")
         if b"0" in await at_peer("CONFIG", "GET", SETTING):  # RAFT.WATCH would turn it on.
             raise ValueError("it is turned off")
@@ -80,8 +79,8 @@ class OlderHistory:
 
     async def _take(self, address: str, after: int) -> None:
         command, complete = ("RAFT.WATCH", "*", "FROM", str(after)), after
-        async with sent(address, *command, timeout_s=None, **login_of(self._node)) as connection:
-            watcher = _Watcher(*connection)
+        async with sent(address, *command, timeout_s=None, bytes_max=None, **login_of(self._node)) as stream:
+            watcher = _Watcher(stream)
             while after + 1 < (before := self._feed.wanted_before or 0):
                 if max([complete, *[each.revision for each in watcher.changes[-1:]]]) + 1 >= before:
                     earlier = [each for each in watcher.changes if each.revision < before]
@@ -102,20 +101,16 @@ class OlderHistory:
 class _Watcher:
     """The connection that gets the changes."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(self, stream: Stream) -> None:
         self.changes: list[Change] = []
-        self._reader = reader
-        self._writer = writer
-        self._parser = hiredis.Reader()
+        self._stream = stream
         self._awaits_pong = False
 
     async def read(self) -> None:
         """Take the next bytes."""
         await asyncio.sleep(0)
-        if not (data := await self._reader.read(READ_BYTES)):
-            raise EOFError
-        self._parser.feed(data)
-        for reply in iter(self._parser.gets, False):
+        await self._stream.receive()
+        for reply in iter(self._stream.replies.next, False):
             if isinstance(reply, Exception):
                 raise reply
             if reply[0] == b"pong":
@@ -139,7 +134,7 @@ class _Watcher:
         return len(self.changes) == count
 
     async def _ping(self) -> None:
-        self._writer.write(b"PING\r\n")
+        self._stream.send(["PING"])
         self._awaits_pong = True
         while self._awaits_pong:
             await self.read()

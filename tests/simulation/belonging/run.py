@@ -22,10 +22,10 @@ from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.proxy import wire
 from respraft.raft.configuration import Configuration, Member
-from respraft.server.belonging import arrival, facts, inquiry, joining, node_client, running_cluster
+from respraft.server.belonging import arrival, client_port, facts, inquiry, joining, running_cluster
+from respraft.server.belonging.client_port import CannotConnect, LoginRefused
 from respraft.server.belonging.decision import Act
 from respraft.server.belonging.facts import is_at_home
-from respraft.server.belonging.node_client import CannotConnect, LoginRefused
 from respraft.storage.rejoin import read_rejoin, read_yielded, remove_yielded
 from tests.simulation.belonging import hosts
 from tests.simulation.belonging.hosts import Disk, Host, Process, VirtualLoop, client_of
@@ -187,8 +187,8 @@ class BelongingSimulation:
                 (inquiry.Inquiry, "ask", ask_from),
                 (inquiry.Inquiry, "_ask_peer", ask_peer),
                 (inquiry, "Outgoing", in_place_of_tls),
-                (node_client, "ask", ask),
-                (node_client, "probe", probe),
+                (client_port, "ask", ask),
+                (client_port, "probe", probe),
                 (running_cluster._Survey, "_answers_peers", no_peer_port),
                 (joining, "secrets", SimpleNamespace(token_hex=lambda _: f"name-{self.rng.getrandbits(32)}")),
                 *[(module, "time", clock) for module in (arrival, joining, running_cluster)],
@@ -204,7 +204,7 @@ class BelongingSimulation:
         if (node := self.reach(source, address)) is not None:
             return node
         if source.is_cut or self.host_at(address).is_cut:
-            await asyncio.sleep(node_client.CONNECT_S)
+            await asyncio.sleep(client_port.CONNECT_S)
             raise CannotConnect(address) from TimeoutError()
         raise CannotConnect(address) from ConnectionRefusedError()
 

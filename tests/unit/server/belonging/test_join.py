@@ -9,7 +9,7 @@ import pytest
 from respraft.config.loader import parse
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging import joining, node_client
+from respraft.server.belonging import client_port, joining
 from respraft.server.belonging.joining import Joining
 from respraft.server.belonging.own import is_listed
 from tests.unit.server.belonging.fakes import FakeNode, row, status
@@ -61,7 +61,7 @@ def join(node: JoiningNode, monkeypatch: pytest.MonkeyPatch, added: list[Configu
             node.applied = node.logged
         return b"OK"
 
-    monkeypatch.setattr(node_client, "ask", ask)
+    monkeypatch.setattr(client_port, "ask", ask)
     monkeypatch.setattr(joining, "ADD_S", 0.05)
     asyncio.run(Joining(cast(Any, node), ["127.0.0.1:3"]).join())
     return asked

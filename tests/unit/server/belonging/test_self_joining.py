@@ -11,10 +11,10 @@ from respraft.config.loader import parse
 from respraft.net.resolver import Resolver
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging import inquiry, joining, node_client
+from respraft.server.belonging import client_port, inquiry, joining
+from respraft.server.belonging.client_port import CannotConnect, NoAnswer
 from respraft.server.belonging.decision import Act
 from respraft.server.belonging.joining import Dropped, NotYet, SelfJoining
-from respraft.server.belonging.node_client import CannotConnect, NoAnswer
 from respraft.server.cluster.announce import Addresses, changed_addresses
 from tests.unit.server.belonging.fakes import FakeNode, row, status
 
@@ -68,7 +68,7 @@ class EmptyNode(FakeNode):
         return b"OK"
 
     def join(self, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-        monkeypatch.setattr(node_client, "ask", self.ask)
+        monkeypatch.setattr(client_port, "ask", self.ask)
         monkeypatch.setattr(joining, "RETRY_S", 0)
         asyncio.run(SelfJoining(cast(Any, self)).join())
         return self.asked
@@ -131,7 +131,7 @@ def test_a_silent_node_may_have_a_cluster(
     async def ask(address: str, *words: str, **login: object) -> Any:
         raise (NoAnswer if is_silent else CannotConnect)(address) from TimeoutError()
 
-    monkeypatch.setattr(node_client, "ask", ask)
+    monkeypatch.setattr(client_port, "ask", ask)
     with pytest.raises(NotYet, match="no member of a cluster answers") as error:
         asyncio.run(SelfJoining(cast(Any, EmptyNode(tmp_path, [], [""]))).ask_a_member())
     assert (error.value.act is Act.FOUND) != is_silent
@@ -148,7 +148,7 @@ def test_no_cluster_forms_while_a_pod_of_the_headless_service_does_not_answer(
 
     node = EmptyNode(tmp_path, [], [""])
     node.config = parse(SETTINGS.replace("DIR", str(tmp_path)).replace("127.0.0.1:7001", "pods:7001"))
-    monkeypatch.setattr(node_client, "ask", ask)
+    monkeypatch.setattr(client_port, "ask", ask)
     monkeypatch.setattr(inquiry, "RESOLVER", Resolver(lambda _name: ["127.0.0.1", other], timeout_s=60))
     with pytest.raises(NotYet, match="no member of a cluster answers") as error:
         asyncio.run(SelfJoining(cast(Any, node)).ask_a_member())

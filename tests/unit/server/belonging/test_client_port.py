@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from respraft.net.client import Replies
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging.node_client import BULK_BYTES_MAX, ELEMENTS_MAX, CannotConnect, NoAnswer, ask
+from respraft.server.belonging.client_port import REPLY_BYTES_MAX, CannotConnect, NoAnswer, ask
 from tests.integration.ports import free_ports
 
 Answer = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
@@ -87,16 +88,25 @@ def test_an_error_is_raised_with_its_code() -> None:
         b"$10\r\nshort\r\n",
         b"$x\r\n",
         b"$-7\r\n",
-        b"$%d\r\n" % (BULK_BYTES_MAX + 1),
-        b"*%d\r\n" % (ELEMENTS_MAX + 1),
-        b"*1\r\n" * 20 + b":1\r\n",
-        b"+" + b"x" * 100_000 + b"\r\n",
+        b"$%d\r\n%b\r\n" % (REPLY_BYTES_MAX, bytes(REPLY_BYTES_MAX)),
+        b"*10000\r\n" + b":1\r\n" * 10_000,
+        b"*1\r\n" * REPLY_BYTES_MAX + b":1\r\n",
+        b"+" + b"x" * REPLY_BYTES_MAX + b"\r\n",
     ],
+    ids=lambda reply: repr(reply[:20]),
 )
 def test_an_invalid_reply_raises_and_closes_the_connection(reply: bytes) -> None:
     with pytest.raises(NoAnswer) as error:
         asked(reply)
     assert not isinstance(error.value, CannotConnect), "the command was sent"
+
+
+@pytest.mark.parametrize("cut", range(10))
+def test_a_huge_array_is_refused_before_it_is_allocated(cut):
+    replies, data = Replies(REPLY_BYTES_MAX), b"*1\r\n*4000000000\r\n"
+    replies.feed(data[:cut])
+    with pytest.raises(ValueError, match="too long"):
+        replies.feed(data[cut:])
 
 
 def test_a_closed_connection_is_reported() -> None:

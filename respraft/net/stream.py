@@ -1,0 +1,67 @@
+"""A connection of the Redis client (`client.py`) on an event loop."""
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from itertools import product
+from typing import Any, Final, Self
+
+from respraft.net.client import Replies, Server, ServerError, packed
+from respraft.net.resolver import RESOLVER
+from respraft.net.tls import Outgoing
+
+READ_BYTES: Final = 64 << 10
+"""So much is parsed in one pass of the event loop."""
+
+
+class Stream:
+    """The caller limits the time. A broken connection raises OSError, EOFError or ValueError."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, replies: Replies) -> None:
+        self.reader: Final = reader
+        self.writer: Final = writer
+        self.replies: Final = replies
+
+    @classmethod
+    async def open(cls, server: Server, tls: Outgoing, connect_s: float, bytes_max: int | None) -> Self:
+        """Try each address of the host for `connect_s`. Raises LookupFailed, or the last OSError."""
+        failure = OSError("the host has no address")
+        for numeric, context in product(await RESOLVER.resolve(server.host), tls.ways()):
+            try:
+                async with asyncio.timeout(connect_s):
+                    reader, writer = await asyncio.open_connection(
+                        numeric, server.port, ssl=context, server_hostname=None if context is None else ""
+                    )
+                return cls(reader, writer, Replies(bytes_max))
+            except OSError as error:
+                failure = error
+        raise failure
+
+    async def log_in(self, server: Server) -> ServerError | None:
+        """Send the password. Return the refusal, if there is one."""
+        self.send(server.login)
+        if not isinstance(reply := await self.reply(), ServerError):
+            return None
+        return await self.log_in(second) if (second := server.second_try()) else reply
+
+    def send(self, args: Sequence[str | bytes]) -> None:
+        """Send a command without waiting for a reply."""
+        self.writer.write(packed(args))
+
+    async def reply(self) -> Any:
+        """Wait for the next reply and return it. An error is returned, and not raised."""
+        while (reply := self.replies.next()) is False:
+            await self.receive()
+        return reply
+
+    async def receive(self) -> None:
+        """Wait for data, and add it to `replies`."""
+        if not (data := await self.reader.read(READ_BYTES)):
+            raise EOFError
+        self.replies.feed(data)
+
+    async def close(self) -> None:
+        """Close the connection at once."""
+        self.writer.transport.abort()
+        with contextlib.suppress(OSError):
+            await self.writer.wait_closed()
