@@ -22,7 +22,7 @@ pytestmark = pytest.mark.quick
 REVISION = re.compile(r"\b\d{16}\b(?<!\.\d{16})")
 """It differs in each run. The first reply that has one says which it is."""
 
-WITH_ONE_NODE = ("change-feed.md", "locks.md", "recipes.md", "retries.md", "search.md")
+WITH_ONE_NODE = ("errors.md", "locks.md", "search.md")
 WITH_MEMBERS = "raft-commands.md"
 """Its examples need the nodes of `make cluster`, and a fourth one."""
 

@@ -82,7 +82,8 @@ def test_each_field_of_raft_status_is_described():
 
 
 def test_each_exported_metric_is_listed():
-    listed = re.findall(r"^\| `(\w+?)(?:_total)?` \|", page("metrics.md"), re.MULTILINE)
+    of_nodes = page("metrics.md").partition("\n## The proxy\n")[0]
+    listed = re.findall(r"^\| `(\w+?)(?:_total)?` \|", of_nodes, re.MULTILINE)
     assert sorted(listed) == sorted(family.name for family in metrics.REGISTRY.collect())
 
 

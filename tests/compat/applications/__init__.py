@@ -2,5 +2,16 @@
 
 Each test module is one application. What its worker processes import is in a module beside it. `make
 applications` installs all applications and runs these tests. `make test-all` runs those in `conftest.ALWAYS`.
-docs/recipes.md has the results.
+docs/clients.md has the results. Select a part with `make applications ARGS="..."`:
+
+    -k celery                    one application
+    -k drivers                   the examples in Python, PHP, Ruby and C
+    -k nodejs                    those for Node.js; installs their packages
+    -n 0 -k languages            Java, Go and Rust; needs JDK 17, Maven, Go 1.26 and Rust 1.88
+    -k maintenance               rolling restarts and a lost quorum, without the proxy
+    -k backlogs                  bulk operations of job queues
+    -k test_sharded              failovers in a sharded cluster
+    -k test_growing              a cluster that is upgraded, grows to three groups and drains one
+    -n 0 -s -k rolling_restart   a rebalance and a rolling restart of a sharded cluster
+    -n 0 -s -k thirty_faults     about 20 minutes; needs root, iptables, Sidekiq and Node.js
 """

@@ -1,7 +1,7 @@
 """The programs of examples/clients: how each driver reaches another node when its own dies.
 
-docs/clients.md says which packages the programs need. `test_nodejs.py` runs those for Node.js, and
-`languages/` those for Java, Go and Rust.
+On Debian they need `php-cli php-redis php-predis ruby-redis gcc libhiredis-dev`. `test_nodejs.py` runs those
+for Node.js, and `languages/` those for Java, Go and Rust.
 """
 
 import subprocess

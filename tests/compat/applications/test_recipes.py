@@ -1,4 +1,4 @@
-"""The settings of docs/recipes.md work as they are shown: with a password, and after their node's death."""
+"""The settings of docs/clients.md work as they are shown: with a password, and after their node's death."""
 
 import os
 import subprocess

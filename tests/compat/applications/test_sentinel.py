@@ -1,6 +1,6 @@
 """Task queues that ask Sentinel for the leader. Their workers and clients follow it to another node.
 
-The leader dies while no task is on its way. docs/recipes.md says what may happen otherwise.
+The leader dies while no task is on its way. docs/clients.md says what may happen otherwise.
 """
 
 from collections.abc import Callable

@@ -3,7 +3,11 @@
 The run fails on any damage behind the proxy. It needs root, `ip` and `iptables`.
 
 Behind the proxy, the applications set only a URL. Each fault outlasts a default timeout of 5 s, so they pass
-only if the proxy leaves the node in time.
+only if the proxy leaves the node in time. `--routes proxy --only outage --faults 2` takes all nodes down
+instead, and uses the longer timeouts.
+
+Errors are exceptions, logged errors and warnings, and exits of producers and workers. The jobs of BullMQ have
+no `jobId`, so a resent one counts twice.
 """
 
 import argparse

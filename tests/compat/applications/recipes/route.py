@@ -28,7 +28,7 @@ class Route:
 
     def recipe(self, heading: str, language: str) -> str:
         """Return the code of a recipe, with the addresses of this route."""
-        [code] = blocks_of("recipes.md", language, heading)
+        [code] = blocks_of("clients.md", language, heading)
         if self.proxy is not None:
             assert '@localhost"' in code
             assert not re.search("timeout|interval|duration|retries", code, re.IGNORECASE), (
@@ -72,7 +72,7 @@ class Route:
 
 
 def _variant(address: str, heading: str, language: str) -> str:
-    blocks = [each for each in blocks_of("recipes.md", language) if address in each]
+    blocks = [each for each in blocks_of("clients.md", language) if address in each]
     [variant] = [each for each in blocks if re.match(rf"(#|//) .*{heading}", each)]
     return variant
 
