@@ -42,8 +42,9 @@ def running(*words, **environment):
             process.kill()
 
 
-def lines_of(heading):
-    return "".join(blocks_of("swap.md", "sh", heading)).splitlines()
+def lines_of(heading, start="respraft "):
+    lines = "".join(blocks_of("swap.md", "sh", heading)).splitlines()
+    return [line for line in lines if line.startswith(start)]
 
 
 class Hosts:
@@ -113,7 +114,7 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
     jobs, names, redis_conf = Jobs(hosts), hosts.names(), tmp_path / "1/redis.conf"
     names["Redis 7.0"] = "Redis 7.4"  # Hash fields have TTLs.
     check, alone = lines_of("The steps")
-    first, joining = lines_of("On three hosts")
+    first, joining = lines_of("Grow to three nodes")
 
     def worked():
         jobs.work()
@@ -132,7 +133,7 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
 
     with (
         Console("swap.md", tmp_path, names, slice(2)) as there,
-        Console("back-to-redis.md", tmp_path, names) as back,
+        Console("swap.md", tmp_path, names, slice(2, None)) as back,
         ExitStack() as nodes,
     ):
         with serving(*hosts.arguments(alone)):
@@ -163,12 +164,12 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
         assert hosts.contents() == expected
 
 
-@pytest.mark.requires_tool("redis-cli", "openssl")
+@pytest.mark.requires_tool("openssl")
 def test_a_client_of_the_trial_on_one_host_counts_on_when_its_node_is_killed(tmp_path, monkeypatch):
     monkeypatch.setenv("REDISCLI_AUTH", PASSWORD)
     hosts = Hosts(tmp_path)
     names = hosts.names() | {f"700{number}": free_base([100, 200]) for number in (1, 2, 3)}
-    names |= {"/var/tmp": tmp_path, '"600"': '"2"'}
+    names |= {"/var/tmp": tmp_path}
 
     def words(line):
         return shlex.split(replaced(line, names), comments=True)[1:]
@@ -177,23 +178,27 @@ def test_a_client_of_the_trial_on_one_host_counts_on_when_its_node_is_killed(tmp
         hosts.contents()
         alone.terminate()
         assert alone.wait() == 0
-    [secret] = lines_of("Grow to three nodes")
+    [secret] = lines_of("Grow to three nodes", "(umask")
     subprocess.run(["sh", "-ec", replaced(secret, names)], check=True)
 
-    with Console("swap.md", tmp_path, names, slice(2, None)) as console, ExitStack() as stack:
+    addresses = [f"127.0.0.1:{names[f'700{number}']}" for number in (1, 2, 3)]
+    with (
+        Console("swap.md", tmp_path, {"10.0.0.1:6379": addresses[0]}, slice(1, 2)) as console,
+        ExitStack() as stack,
+    ):
         lines = lines_of("On one host, for a trial")
         nodes = [stack.enter_context(serving(*words(line)[1:])) for line in lines]
         console.repeat("status")
-        proxy = forked.start(words(lines_of("Put the proxy in front")[1]), {}, sys.__stdout__, sys.__stderr__)
+        proxy = forked.start(["proxy", "--port", hosts.port, *addresses], {}, sys.__stdout__, sys.__stderr__)
         stack.callback(proxy.wait)
         stack.callback(proxy.kill)
-        console.repeat("ping")
+        hosts.contents()
         with hosts.connection() as client:
             assert client.ask(["INCR", "trial:counter"]) == 1
-            pid = int(re.search(r"process_id:(\d+)", console.peek("info").stdout)[1])
-            console.run("info")
+            pid = int(re.search(rb"process_id:(\d+)", client.ask(["INFO", "server"]))[1])
             [in_use] = [node for node in nodes if node.pid == pid]
             in_use.kill()
             in_use.wait()
             assert client.ask(["INCR", "trial:counter"]) == 2
-        console.run("get")
+        with hosts.connection() as client:
+            assert client.ask(["GET", "trial:counter"]) == b"2"
