@@ -24,6 +24,7 @@ VARIES = {
     "ENTRY": r"entry \d+|entries \d+ to \d+, \d+ backups?|match_index: \d+|index: \d+, term: \d+",
     "FILES": r"\d+ backups, and \d+ files",
     "SNAPSHOT": r"time_ms: \d+, size: \d+",
+    "VERSION": r"(?<= )\d+\.\d+\.\d+(\.dev\d+)?(?= \d+ [\d.]+ ms)",
     "AGE": r"\d+ s old",
     "ROLE": r"(?<=\d )(leader|follower)\b",
     "HOST": r"[\d.]+ ms [\d.]+ [GT]iB \d+ ms",
@@ -75,6 +76,7 @@ class Console:
             f'respraft() {{ {shlex.quote(sys.executable)} -u -m respraft "$@"; }}',
             f'redis-cli() {{ command redis-cli --no-raw -p {names.get("6379", 0)} "$@"; }}',
             'sudo() { "${@:3}"; }',
+            'runuser() { "${@:4}"; }',
         ]
 
     def __enter__(self):
@@ -125,7 +127,7 @@ class Console:
         output = ended.stdout
         command, shown = (replaced(each, self._names) for each in self._examples.popleft())
         assert is_as_shown(output, shown), f"`{command}` prints\n{output}\nbut the manual shows\n{shown}"
-        assert ended.returncode == code, command
+        assert ended.returncode == code, f"`{command}` prints\n{output}"
         assert output.count(" leader ") == shown.count(" leader ") or "..." in shown
-        if command.startswith("export "):
+        if command.startswith(("export ", "cd ", "set -a")):
             self._profile.append(command)

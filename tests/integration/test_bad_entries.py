@@ -177,7 +177,7 @@ def test_status_names_a_silent_member_and_the_command_that_ends_the_wait(start):
     assert ask(cluster, 1, "PING") and cluster.http(1, "/readyz")[0] == 503
     with pytest.raises(redis.ResponseError, match=f"is blocked at entry {index} of term"):
         ask(cluster, 1, "RAFT.SKIP", index, 999)
-    [(example, shown)] = commands_of("bad-entries.md")
+    [(example, shown)] = commands_of("recovery.md")[2:]
     assert re.sub(r"\d+", "N", example).endswith(re.sub(r"\d+", "N", command))
     reply = supervised(cluster, lambda: ask(cluster, 1, *command.split()), without=[3])
     assert reply == shown.strip()

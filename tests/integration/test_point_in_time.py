@@ -139,7 +139,7 @@ def test_an_accident_is_found_and_undone(saved, tmp_path):
 
 
 def test_the_script_of_the_manual_copies_keys_back_and_spares_later_writes(tmp_path, capsys):
-    [script] = blocks_of("point-in-time.md", "python")
+    [script] = blocks_of("backup.md", "python")
     with Cluster(tmp_path / "copy", nodes=1) as copy, Cluster(tmp_path / "live", nodes=1) as live:
         with copy.start().client(1) as old, copy.client(1, db=3) as third, live.start().client(1) as new:
             old.set("lost", 1, pxat=5 * 10**12), old.set("counter", 100), third.rpush("list", "a", "b")
