@@ -94,14 +94,14 @@ def _add_changes(actions: Any) -> None:
 
 def _add_moves(actions: Any) -> None:
     goes_on = "The groups store the plan, so the moves continue if you interrupt this command."
-    move = _add_action(actions, "move", "move some slots", f"Move slots to a group.{goes_on}")
+    move = _add_action(actions, "move", "move some slots", f"Move slots to a group. {goes_on}")
     move.add_argument("--slots", required=True, metavar="RANGES", help="such as 0-99,200")
     move.add_argument("--to", type=int, required=True, metavar="GROUP", help="the number of the group")
     rebalance = _add_action(
-        actions, "rebalance", "even out the slots", f"Give all groups equally many slots.{goes_on}"
+        actions, "rebalance", "even out the slots", f"Give all groups equally many slots. {goes_on}"
     )
     drain = _add_action(
-        actions, "drain", "move all slots of a group", f"Give its slots to the others.{goes_on}"
+        actions, "drain", "move all slots of a group", f"Give its slots to the others. {goes_on}"
     )
     drain.add_argument("group", type=int, metavar="GROUP", help="the number of the group")
     for parser in (move, rebalance, drain):
