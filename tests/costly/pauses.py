@@ -33,7 +33,7 @@ from tests.costly.scripts import NOW_MS, pace
 from tests.support.long_commands import apply_entry
 
 SECONDS_MAX: Final = {"single": 2.0, "content": 2.0, "lengths": 0.5, "upkeep": 0.25}
-"""The README promises that reads wait for 2 s at most. Upkeep has the time of a first try. A script has
+"""The manual promises that reads wait for 2 s at most. Upkeep has the time of a first try. A script has
 less than half the work of a read."""
 
 ARGUMENT_BYTES: Final = 64 << 20
