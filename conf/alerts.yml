@@ -1,7 +1,7 @@
 # Alerting rules for Prometheus. A job may have any name, and other targets too. The nodes with the same `job`,
 # `namespace` and `group` are one Raft cluster. Only the targets of a sharded cluster need `group` (prometheus.yml).
 # `critical`: the cluster does not serve clients, or soon will not. `warning`: look at it today. Each description says
-# what to do. `make generate` copies the descriptions into docs/monitoring.md.
+# what to do. `make generate` copies the descriptions into docs/findings.md.
 groups:
   - name: respraft
     rules:
@@ -174,7 +174,7 @@ groups:
           summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: the long {{ $labels.kind }} {{ $labels.command }} has been running for over 5 s"
           description: >-
             During a long write, other writes get BUSY. A long read holds up nobody. RAFT.KILL ends the command and undoes
-            it. See `docs/long-commands.md`.
+            it. See `docs/limits.md#long-commands`.
 
       - alert: RespraftLongCommandsFail
         expr: max by (job, namespace, group, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
@@ -183,7 +183,7 @@ groups:
           summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: a long command was stopped ({{ $labels.outcome }})"
           description: >-
             It has changed nothing, so a retry may fail again. SLOWLOG GET shows the command. Split it, or allow it more
-            time or memory. See `docs/long-commands.md`.
+            time or memory. See `docs/limits.md#long-commands`.
 
       - alert: RespraftSlowFsync
         expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1

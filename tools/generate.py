@@ -19,6 +19,7 @@ import json
 import re
 import shutil
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +33,7 @@ from tools.library_reference import library_reference
 from tools.man_page import man_page
 from tools.markdown import size, table
 from tools.monitoring import alert_table, finding_table, metric_table, proxy_metric_table
+from tools.moved_pages import CITED, moved_page
 from tools.published import published_commands
 from tools.source import PROJECT
 
@@ -46,8 +48,9 @@ WHOLE: Final[dict[Path, Callable[[], str]]] = {
     MAN_PAGE_PATH: man_page,
     PROJECT / "conf/respraft@.service": unit_template,
     **FROM_CHART,
+    **{PROJECT / f"docs/{name}.md": partial(moved_page, name) for name in CITED},
 }
-PAGES: Final = sorted(PROJECT.glob("docs/*.md"))
+PAGES: Final = sorted(set(PROJECT.glob("docs/*.md")) - WHOLE.keys())
 PATHS: Final = (*WHOLE, *PAGES)
 
 

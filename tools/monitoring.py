@@ -44,8 +44,8 @@ def finding_table() -> str:
     logged = {Onset.LASTING: "at once", Onset.PASSING: "if it lasts", Onset.TOOL: "no"}
     rows = []
     for kind in Kind:
-        parts = re.split(r"docs/([\w-]+\.md)", kind.remedy)
-        remedy = "".join(f"[{each}]({each})" if each.endswith(".md") else with_code(each) for each in parts)
+        parts = re.split(r"docs/([\w-]+\.md(?:#[\w-]+)?)", kind.remedy)
+        remedy = "".join(f"[{each}]({each})" if ".md" in each else with_code(each) for each in parts)
         rows.append((f"`{kind.label}`", kind.severity, logged[kind.onset], with_code(kind.meaning), remedy))
     return table(("name", "severity", "logged", "meaning", "remedy"), rows)
 

@@ -15,7 +15,7 @@ featureLevelMax: 0
 # Empty: /readyz, or /servez with groups. Release 0.4.0 has only /readyz.
 readinessPath: ""
 
-# The volume of each pod: three times its data (docs/sizing.md). Kubernetes refuses to change these values later.
+# The volume of each pod: three times its data (docs/production.md#sizing). Kubernetes refuses to change these values later.
 storage:
   size: 20Gi
   # Empty: the default StorageClass.

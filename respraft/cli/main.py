@@ -294,7 +294,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
         description="Drop the commands of one log entry on a stopped node. Run this on every member before "
         "you start any of them. The last line in the log of a node names index and term. The command lists "
         "what it drops, and asks first. You rarely need this, because restarted nodes normally get past the "
-        "entry by themselves: see docs/bad-entries.md.",
+        "entry by themselves: see docs/recovery.md.",
     )
     settings.add_to_tool(skip)
     skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")

@@ -183,7 +183,8 @@ class ClientConfig:
 
     unixsocket: str = ""
     """Path of a Unix socket for Redis clients, in addition to `listen`. It has the same users and passwords,
-    and never uses TLS. With --port 0, a single node has only this socket. "": no socket."""
+    and never uses TLS. With --port 0, a single node has only this socket. Its clients count as being on
+    this host. The path can have at most 107 bytes. "": no socket."""
 
     unixsocketperm: int = 0
     """Permissions of `unixsocket`, in octal digits as for chmod: 700 for the user of the node, 770 for its
@@ -557,7 +558,7 @@ class ClusterConfig:
     group_wait_ms: int = limit(30_000, 0, _DAY_MS)
     """For a sharded cluster: a group whose nodes have all restarted asks the other groups whether it still
     owns its slots. If some do not answer within this time, it logs a warning and serves its slots. 0: it
-    waits until all have answered. See docs/lost-groups.md."""
+    waits until all have answered. See docs/recovery-reference.md."""
 
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
@@ -616,7 +617,7 @@ class RaftConfig:
 
     heartbeat_ms: int = limit(100, TICK_MS, 60_000)
     """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms. If neither
-    this nor `election_timeout_ms` is set, a server sends one every 60 ms."""
+    this nor `election_timeout_ms` is set, a server sends one every 60 ms, from feature level 7 on."""
 
     election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
     """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:

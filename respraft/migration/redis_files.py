@@ -319,7 +319,7 @@ def _unloaded(config: Config, files: RedisFiles) -> list[str]:
     renews_dump = renews_aof or save_points_of(config, known) or (files.rdb and known.is_own(files.rdb))
     return [
         f"{path} has the data from before the swap, and this node does not keep it current. Do not import it "
-        "or use it as a backup. The way back to Redis is in docs/back-to-redis.md"
+        "or use it as a backup. The way back to Redis is in docs/swap.md"
         if _predates_swap(data_dir, files, path)
         else f"this node neither loads {path} nor keeps it current. `respraft import` gets its data, but "
         "overwrites keys with the same names. `respraft export` writes current files for Redis"

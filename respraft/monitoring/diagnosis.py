@@ -357,7 +357,7 @@ def _after_bad_entry(cluster: Cluster) -> Iterator[Finding]:
         yield Finding(
             Kind.QUARANTINE,
             f"In quarantine: {', '.join(kinds)}. Calls like those that crashed nodes are slow or refused, "
-            "until `quarantine-time` has passed without a failure. See docs/bad-entries.md.",
+            "until `quarantine-time` has passed without a failure. See docs/recovery-reference.md.",
         )
 
 

@@ -57,13 +57,13 @@ class Kind(Enum):
         Weight.WARNING,
         Onset.TOOL,
         "The watchdog of a node reports that it hangs in a command. Other nodes report `node_silent`.",
-        "See docs/bad-entries.md.",
+        "See docs/recovery.md.",
     )
     BAD_ENTRY = (
         Weight.WARNING,
         Onset.LASTING,
         "Nodes wait in front of a log entry that has hung or crashed one.",
-        "Start all members, and see docs/bad-entries.md.",
+        "Start all members, and see docs/recovery.md.",
     )
     NO_CLUSTER = (
         Weight.DOWN,
@@ -88,7 +88,7 @@ class Kind(Enum):
         Weight.NO_SLOTS,
         Onset.PASSING,
         "This group may not serve its slots.",
-        "See docs/lost-groups.md.",
+        "See docs/sharding.md#lost-groups.",
     )
     DISK_STOPS_WRITES = (
         Weight.NO_WRITES,
@@ -142,13 +142,13 @@ class Kind(Enum):
         Weight.WARNING,
         Onset.TOOL,
         "`respraft shard status` cannot reach a group.",
-        "Start its nodes, or see docs/lost-groups.md.",
+        "Start its nodes, or see docs/sharding.md#lost-groups.",
     )
     MAPS_CONTRADICT = (
         Weight.WARNING,
         Onset.TOOL,
         "`respraft shard status` finds that the slot maps of the groups contradict each other.",
-        "See docs/lost-groups.md.",
+        "See docs/sharding.md#lost-groups.",
     )
     MOVES_WAIT = (
         Weight.WARNING,
@@ -361,7 +361,7 @@ class Kind(Enum):
         Weight.WAITING,
         Onset.PASSING,
         "A new, emptied or restored group serves no keys yet.",
-        "Add it with `respraft shard`, or see docs/lost-groups.md.",
+        "Add it with `respraft shard`, or see docs/sharding.md#lost-groups.",
     )
     SNAPSHOT_RUNNING = (Weight.NOTE, Onset.PASSING, "A node sends a snapshot.", "Wait.")
     BAD_ENTRY_PASSED = (
@@ -386,7 +386,7 @@ class Kind(Enum):
         Weight.NOTE,
         Onset.LASTING,
         "Calls like those that crashed nodes are slow or refused.",
-        "See docs/bad-entries.md.",
+        "See docs/recovery-reference.md#the-quarantine.",
     )
     # It never ends, so it must not change the exit code.
     LARGE_REVISIONS = (

@@ -11,6 +11,9 @@ A *fence* gives a connection's record the highest epoch. Any link that is logged
 are due. A connection whose writes were held all along needs none. So however long an outage lasts, there are
 no more fences than there were clients when the first one became due.
 
+The order has two exceptions. If departures queue for over 0.5 s, clients that have left may pass each other,
+but one that stays never does. And a half-closed client that leaves 4 MiB of replies unread holds nobody.
+
 `place.py` has the part of each connection.
 """
 

@@ -41,7 +41,7 @@ TOLERANCE_MS: Final = 1000
 """Clocks that differ by no more than this agree."""
 
 LAG_MS_MAX: Final = 100
-"""A new leader leaves so much lag out of the offset. So a TTL can end this much early (docs/hosts.md)."""
+"""A new leader leaves so much lag out of the offset. So a TTL can end this much early (docs/settings.md)."""
 
 SMALL_CORRECTION_MS: Final = 20_000.0
 SMALL_CORRECTION_MAX: Final = 0.0005

@@ -18,6 +18,8 @@ may be unreachable now. So neither a timeout nor a majority may drop it. These r
 * A node looks for rulings in all entries that its log gets, so that no replay runs a dropped entry. A new
   node applies nothing before it is a member (`Membership.lets_apply`). So it is asked, or has the ruling.
 
+A majority would do only if each reply waited until a quorum had executed its entry: one more round trip.
+
 If a member is silent or may have shown the entry, only an operator can drop it: SKIP. A node that turns out
 to have executed such an entry gives up its state. So does one whose workers cannot execute a kept entry.
 

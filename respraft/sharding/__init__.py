@@ -31,7 +31,7 @@ Two kinds of coroutines change the maps, through the commands of `commands/shard
 **What this package does not do:**
 
 * It does not keep invariant 2 for a group whose disks were all set back or emptied, or that was replaced and
-  runs again, while that group and the others cannot reach each other (`docs/lost-groups.md`).
+  runs again, while that group and the others cannot reach each other (`docs/recovery-reference.md`).
 * It does not order two repairs that run at the same time.
 * It does not bring back what was written after a backup.
 """

@@ -14,13 +14,13 @@ class Standing(Enum):
     WITHOUT_MAP = (
         "this node is meant for a group, but is in no sharded cluster yet. If the group is new, run "
         "`respraft shard create` or `shard add`, or `shard enable` if there is no other. If it has lost its "
-        "data, restore it and run `shard repair`: see docs/lost-groups.md"
+        "data, restore it and run `shard repair`: see docs/sharding.md#lost-groups"
     )
     EMPTIED = (
         "a sharded cluster has a group at this node's address, but this node has no map. Repeat an "
         "interrupted `respraft shard create` or `shard add`. If the group has lost its data, restore it: "
-        "see docs/lost-groups.md. Without a backup, run `shard repair`, after FLUSHALL if clients have "
-        "written here since"
+        "see docs/sharding.md#lost-groups. Without a backup, run `shard repair`, after FLUSHALL if "
+        "clients have written here since"
     )
     RESTORED = (
         "this group serves no slots, because it was restored or recovered, or a restored group has its "

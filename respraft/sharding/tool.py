@@ -104,7 +104,7 @@ async def seed_of(tool: Tool, server: Server, about: Description) -> Group:
     if about.map is None:
         raise Failed(
             f"the cluster at {server.address} is not sharded. If it is a group that has lost its data, see "
-            "docs/lost-groups.md. Otherwise see `respraft shard create` and `respraft shard enable`",
+            "docs/sharding.md#lost-groups. Otherwise see `respraft shard create` and `respraft shard enable`",
             EXIT_WRONG,
         )
     group = Group(server, about, about.map)
@@ -124,7 +124,8 @@ async def ask_group(
             raise ServerFailed(f"{server.address} has no map yet. Repeat `respraft shard create` or `add`")
         if about.map is None:
             raise ServerFailed(
-                f"{server.address} runs without the data of group {card.group} (see docs/lost-groups.md)"
+                f"{server.address} runs without the data of group {card.group} "
+                "(see docs/sharding.md#lost-groups)"
             )
         if (about.map.name, about.map.group) != (seed.map.name, card.group):
             raise ServerFailed(f"{server.address} is not in group {card.group}")

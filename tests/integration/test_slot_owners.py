@@ -115,11 +115,13 @@ def test_each_status_leads_from_an_emptied_group_to_its_backup(tmp_path, needs_m
     with Sharded(tmp_path, nodes=1, settings={"node": {"sharded": needs_map}}) as groups:
         first, second = groups.start().create().addresses()
         groups[2].kill(1), groups[2].wipe(1), groups[2].start()
-        check_refuses(groups[2], "docs/lost-groups.md", code=0 if needs_map else 1)
+        check_refuses(groups[2], "docs/sharding.md#lost-groups", code=0 if needs_map else 1)
         of_first = " ".join(in_process("shard", "status", first).stdout.split())
-        assert f"{second} runs without the data of group 2 (see docs/lost-groups.md)" in of_first
+        assert f"{second} runs without the data of group 2 (see docs/sharding.md#lost-groups)" in of_first
         of_second = in_process("shard", "status", second)
-        assert (of_second.returncode, "docs/lost-groups.md" in of_second.stderr) == (2, True), of_second
+        assert (of_second.returncode, "docs/sharding.md#lost-groups" in of_second.stderr) == (2, True), (
+            of_second
+        )
 
 
 @pytest.mark.parametrize("is_told", [True, False], ids=["it runs", "it is down"])

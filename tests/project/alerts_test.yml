@@ -63,7 +63,7 @@ tests:
               summary: "respraft: the long write eval has been running for over 5 s"
               description: >-
                 During a long write, other writes get BUSY. A long read holds up nobody. RAFT.KILL ends the command and
-                undoes it. See `docs/long-commands.md`.
+                undoes it. See `docs/limits.md#long-commands`.
       - eval_time: 2m
         alertname: RespraftLongCommandsFail
         exp_alerts:
@@ -72,7 +72,7 @@ tests:
               summary: "respraft: a long command was stopped (timed_out)"
               description: >-
                 It has changed nothing, so a retry may fail again. SLOWLOG GET shows the command. Split it, or allow it
-                more time or memory. See `docs/long-commands.md`.
+                more time or memory. See `docs/limits.md#long-commands`.
 
   - interval: 15s
     input_series:

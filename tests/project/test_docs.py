@@ -8,8 +8,8 @@ from typing import Final
 import pytest
 
 import respraft
+from respraft import manual
 from respraft.commands.internal import REPLICATED
-from respraft.manual import sections
 from respraft.server.commands.settings import SETTINGS
 from tests.integration.releases import COMMITS, code_of
 from tools.manual import on_page_markdown
@@ -18,15 +18,15 @@ PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [
     path for place in ("", "docs", "benchmarks") for path in sorted((PROJECT / place).glob("*.md"))
 ]
-MOVED: Final = {PROJECT / "docs" / name for name in ("applications.md", "operating.md", "slot-owners.md")}
-"""Pages that only point to others. They stay because earlier releases cite them."""
+MOVED: Final = {PROJECT / f"docs/{name}.md" for name in (*manual.MOVED, "operating")}
+"""Pages of earlier releases. Those that a message has cited still exist, and point to others."""
 UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
 
 _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]*)(?:#([^)\s]+))?\)")
 _PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.-]*[\w/*])")
 """A relative path, and its first directory."""
-_CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]*)"\s+in\s+`?)?(docs/[\w-]+\.md)')
+_CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]*)"\s+in\s+`?)?(docs/[\w-]+\.md)(?:#([\w-]+))?')
 """A page that a message or a comment names, and the heading if it quotes one."""
 
 
@@ -43,7 +43,7 @@ def _headings(document: Path) -> list[str]:
 
 
 def _anchors(document: Path) -> set[str]:
-    return set(sections(document.read_text(encoding="utf-8")))
+    return set(manual.sections(document.read_text(encoding="utf-8")))
 
 
 def test_links_lead_to_files_and_headings_that_exist() -> None:
@@ -102,8 +102,9 @@ def test_pages_and_headings_that_messages_cite_exist(commit: str | None, tmp_pat
     sources = [*(code / "respraft").rglob("*.py"), *(code / "conf").rglob("*.*")]
     assert sources
     for source in sources:
-        for heading, page in _CITATION.findall(_text(source)):
+        for heading, page, anchor in _CITATION.findall(_text(source)):
             assert (PROJECT / page).exists(), f"{source.name} cites {page}"
+            assert not anchor or anchor in _anchors(PROJECT / page), f"{source.name} cites {page}#{anchor}"
             assert not heading or heading in _headings(PROJECT / page), f"{source.name} cites {heading!r}"
 
 
@@ -119,7 +120,7 @@ def test_the_library_tutorial_uses_only_public_names() -> None:
 
 
 def test_the_configuration_guide_names_each_setting_that_can_change() -> None:
-    guide = (PROJECT / "docs/configuration.md").read_text(encoding="utf-8")
+    guide = manual.sections(_text(PROJECT / "docs/settings.md"))["change-settings-at-run-time"]
     patterns = re.findall(r"`([\w*-]+)`", guide)
     names = [*REPLICATED, *(name for name, setting in SETTINGS.items() if setting.keys)]
     assert [name for name in names if not any(fnmatchcase(name, pattern) for pattern in patterns)] == []

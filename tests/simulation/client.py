@@ -306,7 +306,7 @@ class Client:
         self._end(bundle, Outcome.ANSWERED)
 
     def _dropped(self, operation: AccountOperation, reply: Any, node: SimulatedNode) -> None:
-        """Follow docs/retries.md: the error of RAFT.ONCE is final, but that of an EXEC around it is not."""
+        """Follow docs/errors.md: the error of RAFT.ONCE is final, but that of an EXEC around it is not."""
         if node.replica.compat.records_dropped_once and not (operation.atomic and reply is DROPPED):
             self._customer.failed(operation)
 

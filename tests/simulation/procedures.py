@@ -7,7 +7,7 @@ killed. A procedure is repeated until it succeeds, at last without faults.
 
 Checked:
 
-* at most one group serves a slot, outside the cases of `docs/lost-groups.md` (`Site.excused_s`);
+* at most one group serves a slot, outside the cases of `docs/recovery-reference.md` (`Site.excused_s`);
 * a key has all writes, unless a group that held it was lost. Then it has at least those of that group's copy,
   if its slot has not moved since;
 * no working group is taken for set back;

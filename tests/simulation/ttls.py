@@ -1,4 +1,4 @@
-"""The promise of docs/hosts.md, in real time: with right clocks, no TTL ends early.
+"""The promise of docs/settings.md, in real time: with right clocks, no TTL ends early.
 
 Any committed entry may begin a TTL, and any later one may end it. So the stamps of all pairs are checked.
 A client also holds real locks, and reads them on all nodes.

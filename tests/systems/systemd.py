@@ -149,7 +149,7 @@ def units_and_programs_of_two_releases_work_together(guest: Guest) -> None:
     assert when_ready(guest).set("key", "value")
     wait_for_log(guest, "respraft 0.4.0")
     assert shown(guest, "ActiveState") == "activating"
-    edit_unit(guest, "Type=simple")  # The remedy in docs/upgrade.md.
+    edit_unit(guest, "Type=simple")  # The remedy in CHANGELOG.md.
     guest.run("systemctl restart respraft")
     assert when_ready(guest).get("key") == b"value"
     guest.run(f"""

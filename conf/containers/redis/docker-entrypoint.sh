@@ -1,5 +1,5 @@
 #!/bin/sh
-# The entry point of the image that stands in for `redis` (docs/redis-image.md). Services call it by this name.
+# The entry point of the image that stands in for `redis` (docs/redis-conf.md#the-image). Services call it by this name.
 
 as_redis="setpriv --reuid=redis --regid=redis --clear-groups --no-new-privs"
 

@@ -186,7 +186,7 @@ def _state_of(tool: BlockingTool, seed: Group, group: int) -> tuple[GroupState, 
         others = "answers" if works else "does not answer"
         text = f"It {others} group {known.group}, and this tool cannot reach it: {error}."
         if not works:
-            text += " Start the nodes that are down. If their data is lost, see docs/lost-groups.md."
+            text += " Start the nodes that are down. If their data is lost, see docs/sharding.md#lost-groups."
         said = [Finding(Kind.GROUP_UNREACHED, text)]
         return GroupState(*slots, None, len(card.nodes), None, None, works, said), None
     verdict = judge([replace(node, silent_groups=()) for node in nodes])  # Each group has its own row.

@@ -1,1 +1,1 @@
-"""Commands that are too much work for one turn of the event loop (docs/long-commands.md)."""
+"""Commands that are too much work for one turn of the event loop (docs/limits.md#long-commands)."""

@@ -42,7 +42,7 @@ _log: Final = logging.getLogger("respraft.server")
 
 @command("SAVE", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI, differs=True)
 def save(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
-    """Flush this node's state, and write its [dump](backup.md#backup-scripts-of-redis) if it keeps one."""
+    """Flush this node's state, and write its [dump](redis-conf.md#save-and-bgsave) if it keeps one."""
     dumps = _dumping(server, client)
     return server.persistence.save() if dumps is None else _dump(server, dumps)
 
@@ -126,7 +126,7 @@ def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     "SHUTDOWN", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY, differs=True
 )
 def shutdown(server: ServerView, client: ClientView, args: Args) -> LocalReply:
-    """Stop this node. A single one [saves](back-to-redis.md) as Redis does, others with SAVE. ABORT fails."""
+    """Stop this node. A single one [saves](redis-conf.md) as Redis does, others with SAVE. ABORT fails."""
     options = {arg.lower() for arg in args[1:]}
     if not options <= {b"save", b"nosave", b"now", b"force", b"abort"} or {b"save", b"nosave"} <= options:
         raise syntax_error()
