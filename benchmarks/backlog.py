@@ -175,7 +175,7 @@ PUBLISHED: Final = {
     "transaction of DELs": (500_000, 1),
     "ZUNIONSTORE": (1_000_000, 1),
 }
-"""The rows of docs/performance.md, each with its size and its runs."""
+"""The rows of results.md, each with its size and its runs."""
 
 
 @dataclass(frozen=True, slots=True)

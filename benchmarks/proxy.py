@@ -1,6 +1,6 @@
 """`respraft proxy` beside direct connections and HAProxy: `python -m benchmarks.proxy`.
 
-All three ways lead to the leader of the same three nodes, and take turns. docs/performance.md describes the
+All three ways lead to the leader of the same three nodes, and take turns. results.md describes the
 parts. It needs haproxy and redis-benchmark.
 """
 

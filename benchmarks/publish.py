@@ -1,4 +1,4 @@
-"""Rewrite the figures of README.md and docs/performance.md: `python -m benchmarks.publish result.json`.
+"""Rewrite the figures of the README and the manual: `python -m benchmarks.publish result.json`.
 
 The file is that of `--json` of the other programs. A block whose section it lacks stays as it is, and the
 exit code is 1. The figures of an `--against` version are not published. `--print` shows them.
@@ -31,13 +31,12 @@ from benchmarks.table import (
 from benchmarks.workload import Measurement
 from tests.integration.cluster import REPOSITORY
 
+PAGES: Final = [REPOSITORY / name for name in ("README.md", "docs/performance.md", "benchmarks/results.md")]
+
 HEADLINES: Final = {
     "GET 50 clients P=1": "GET",
     "SET 50 clients P=1": "SET",
     "SET 50 clients P=16": "SET, pipelines of 16",
-    "SET 50 clients P=16 among 2,000,000 keys": "SET, pipelines of 16, among 2 million keys",
-    "SET NX PX 50 clients P=1 with a TTL of 2 s": "SET NX PX, with a TTL of 2 s",
-    "ZADD 50 clients P=1 among 100,000 members": "ZADD",
     "Lua rate limiter 50 clients P=1 (3 calls)": "Lua rate limiter",
     "SET 1 client P=1": "SET, one client",
 }
@@ -175,7 +174,7 @@ def main() -> int:
     if options.print:
         print(*(make(document) for section, make in BLOCKS.values() if document.get(section)), sep="\n\n")
         return 0
-    for page in (REPOSITORY / "README.md", REPOSITORY / "docs/performance.md"):
+    for page in PAGES:
         page.write_text(filled(page.read_text(encoding="utf-8"), document), encoding="utf-8")
     public = _without_earlier(document)
     if cells := {key: cell for key, cell in _cells(public).items() if not _about_expiry(key[0])}:

@@ -8,10 +8,9 @@ import pytest
 from benchmarks import applications, backlog, queues, results, zones
 from benchmarks.backlog import Timing
 from benchmarks.machine import Machine
-from benchmarks.publish import BLOCKS, HEADLINES, filled
+from benchmarks.publish import BLOCKS, HEADLINES, PAGES, filled
 from benchmarks.workload import Measurement
 from respraft.cli.inspection.bench import Figures
-from tests.integration.cluster import REPOSITORY
 
 RATES = {"respraft": 12_345.0, "redis": 50_000.0, "etcd": 2000.0, "earlier": 7777.0}
 RUNS = [
@@ -61,7 +60,7 @@ def words(table: str) -> str:
     ("name", "expected"),
     [
         ("benchmark", "respraft 0.4 Redis 8.8 etcd 3.4"),
-        ("benchmark", "ZADD 12,000 50,000 2,000"),
+        ("benchmark", "Lua rate limiter 12,000 50,000 2,000"),
         ("results", "GET 50 clients P=1 2,001 -0 +0 % 2.00 20.0 6.17"),
         ("background", "locks a second expire 1.50 (1.50 to 1.50)"),
         ("background", "ZADD in its worst second 0.75"),
@@ -90,7 +89,7 @@ def test_a_block_without_figures_stays() -> None:
 
 
 def test_the_pages_have_each_block_once() -> None:
-    pages = "".join((REPOSITORY / page).read_text() for page in ("README.md", "docs/performance.md"))
+    pages = "".join(page.read_text() for page in PAGES)
     assert {pages.count(f"<!-- {name} -->") for name in BLOCKS} == {1}
 
 
