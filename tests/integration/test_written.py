@@ -16,8 +16,11 @@ from respraft.version import VERSION
 from tests.fixtures.record import WRITTEN, run_library, run_respraft, shown, unpacked
 from tests.fixtures.release import (
     MOVED_KEY,
+    REDIS_CONF,
     flushes_in,
     record_proxied,
+    record_swapped,
+    shown_after_swap,
     shown_groups,
     shown_with_records,
     shown_with_scores,
@@ -25,6 +28,7 @@ from tests.fixtures.release import (
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.groups import Sharded
 from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
+from tests.integration.swapping.instance import REDIS, Instance
 
 MISREADING: Final = ("0.1.0", "0.2.0")
 """The releases that use a directory of the first release without converting its large strings."""
@@ -117,6 +121,22 @@ def test_the_writes_and_records_of_proxied_connections_are_kept(name: str, tmp_p
     with Cluster(tmp_path, nodes=1) as cluster:
         shutil.copytree(archive / "data", cluster.nodes[1].data)
         assert shown_with_records(cluster.start()) == json.loads((archive / "data.json").read_text())
+
+
+@pytest.mark.requires_tool(REDIS)
+@pytest.mark.parametrize("name", sorted({*VERSIONS, VERSION} - {"0.4.0", "0.5.0", "0.6.0"}))
+def test_a_node_that_has_replaced_a_redis_keeps_its_data_and_its_way_back(name: str, tmp_path: Path) -> None:
+    if name in VERSIONS:
+        archive = unpacked(name, tmp_path) / "swapped"
+    else:
+        record_swapped(archive := tmp_path / "swapped", tmp_path / "swapping")
+    node = Instance(archive / "data", REDIS_CONF)
+    try:
+        assert shown_after_swap(node.start()) == json.loads((archive / "data.json").read_text())
+        assert node.stop() == 0
+        assert node.start_redis().ask("GET tail") == b"3", node.log
+    finally:
+        node.kill()
 
 
 def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) -> None:
