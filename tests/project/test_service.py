@@ -102,3 +102,4 @@ def test_the_drop_in_allows_a_node_its_calls_in_a_unit_of_redis(tmp_path: Path, 
     [calls] = re.findall(r"SystemCallFilter: (.*)", merged)
     assert {"openat", "socket", "fdatasync", "setpriority"} <= set(calls.split())
     assert "Type: notify" in merged and "TimeoutStopSec: infinity" in merged and "gone" not in merged
+    assert "EnvironmentFile: -/etc/default/respraft" in merged
