@@ -1,7 +1,7 @@
 """Nodes are set back to snapshots of their running disks, beside the other faults of a seed.
 
-Raft cannot survive every rollback (docs/recovery.md). So a node is set back only if it loses no vote, and
-only entries that both other nodes have. It must heal, whether a heartbeat proves the loss or not.
+Raft cannot survive every rollback (docs/recovery-reference.md). So a node is set back only if it loses no
+vote, and only entries that both other nodes have. It must heal, whether a heartbeat proves the loss or not.
 """
 
 from collections.abc import Callable
