@@ -35,6 +35,11 @@ INSTANCE: Final = "instance.json"
 
 Stamps: TypeAlias = dict[str, tuple[int, int]]
 
+AOF_LAGS: Final = (
+    "lacks all writes since the last save, which are in the Raft log. Send BGSAVE before you copy it. After "
+    "a crash, start the node and save before you give the directory to Redis"
+)
+
 
 class Instance(msgspec.Struct):
     """What tells two instances of Redis in one `dir` apart. `INSTANCE` has that of the node's last start."""
@@ -116,8 +121,10 @@ def decide(config: Config) -> Decision:
             _refuse_unless_alone(config, source)
             _refuse_second_load(config, files, source)
         other = files.aof if source == files.rdb else None
-        ignored = [f"{other} is not loaded, because appendonly is no"] if other else []
-        return Decision(source, ignored if source else _unloaded(config, files))
+        warnings = [f"{other} is not loaded, because appendonly is no"] if other else []
+        if source and source == files.aof:
+            warnings.append(f"unlike in Redis, the AOF of a node {AOF_LAGS}")
+        return Decision(source, warnings if source else _unloaded(config, files))
     except OSError as error:
         problem = f"{error.filename} cannot be read: {error.strerror}"
         if not is_first_start(config):

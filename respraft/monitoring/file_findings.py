@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from respraft.migration.redis_files import AOF_LAGS
 from respraft.monitoring.findings import Finding, Kind, age_text
 from respraft.server.stats.node_view import FilesStatus, NodeView
 
@@ -58,3 +59,5 @@ def _settings(name: str, files: FilesStatus) -> Iterator[tuple[Kind, str]]:
             f"The AOF of {name} does not get each write, and no save point renews it, so a copy of it is "
             "old. Set `save` and `appendonly yes`.",
         )
+    elif files.renews_aof:
+        yield Kind.AOF_LAGS, f"The AOF of {name} {AOF_LAGS}."

@@ -476,6 +476,12 @@ class Kind(Enum):
         "No save point renews the dump or the AOF of a node.",
         "Set `save`. For a directory of 0.6.0, also set storage.renew_files.",
     )
+    AOF_LAGS = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "A node has `appendonly yes`, but only a save renews its AOF.",
+        "Send BGSAVE before you copy the AOF, or set `appendonly no` and move the AOF away.",
+    )
     SAVE_WITHOUT_DUMP = (
         Weight.NOTE,
         Onset.LASTING,

@@ -68,6 +68,7 @@ class Persistence:
             awaits_opt_in=is_old and bool(storage.save or storage.appendonly == "yes" or sight.has_dump),
             has_single_aof=file.may_renew and sight.has_single_aof,
             aof_ages=sight.has_aof and not (points.points and file.renews_aof),
+            renews_aof=file.renews_aof,
             has_saved_nothing=self.has_saved_nothing and not keeps_dump,
         )
 

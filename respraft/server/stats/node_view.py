@@ -107,6 +107,7 @@ class FilesStatus:
     awaits_opt_in: bool = False
     has_single_aof: bool = False
     aof_ages: bool = False
+    renews_aof: bool = False
     has_saved_nothing: bool = False
 
 

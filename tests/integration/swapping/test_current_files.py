@@ -37,6 +37,15 @@ def test_save_points_renew_both_files_and_keep_those_of_redis_once(instance):
     assert node.start_redis().ask("DBSIZE") == 121
 
 
+@pytest.mark.parametrize("has_aof", [False, True])
+def test_whoever_relies_on_the_aof_is_told_that_it_lacks_the_last_writes(instance, has_aof):
+    node, text = instance("appendonly yes" * has_aof).left_by_redis(), "lacks all writes since the last save"
+    assert (text in node.run("server", "--check")[1]) == has_aof
+    assert (text in node.start().log, "aof_lags" in node.findings()) == (has_aof, has_aof)
+    node.ask("CONFIG SET appendonly yes")
+    eventually(lambda: node.findings().get("aof_lags") == "note")
+
+
 def test_a_point_without_room_for_three_copies_is_a_finding_until_a_save_succeeds(instance):
     node = instance('save ""').left_by_redis()
     os.truncate(node.dump, shutil.disk_usage(node.directory).free // 2)  # It takes no room.
