@@ -8,6 +8,7 @@ has swapped, and a Redis has written since     is refused: only the operator kno
 finds the data of another instance             is refused: instances of Redis can share a `dir`, nodes cannot
 """
 
+import os
 import re
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
@@ -16,7 +17,7 @@ import msgspec
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
-from respraft.config.defaults import SAVE_POINTS
+from respraft.config.defaults import DATA_DIR, SAVE_POINTS
 from respraft.config.file import content_of
 from respraft.migration.known_files import KnownFiles, read_note
 from respraft.migration.redis_directory import MANIFEST, MARK, NOTE, redis_in
@@ -124,7 +125,7 @@ def decide(config: Config) -> Decision:
         warnings = [f"{other} is not loaded, because appendonly is no"] if other else []
         if source and source == files.aof:
             warnings.append(f"unlike in Redis, the AOF of a node {AOF_LAGS}")
-        return Decision(source, warnings if source else _unloaded(config, files))
+        return Decision(source, _overlooked_node(config) + (warnings if source else _unloaded(config, files)))
     except OSError as error:
         problem = f"{error.filename} cannot be read: {error.strerror}"
         if not is_first_start(config):
@@ -313,6 +314,14 @@ def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
                 "Redis, run `respraft adopt` with the same file and flags, which sets the node's data aside. "
                 "To go on with the node's data, move the files of Redis away. Nothing was changed"
             )
+
+
+def _overlooked_node(config: Config) -> list[str]:
+    """For Redis, `--dir .` or a redis.conf without `dir` changes nothing. For a node it is another place."""
+    inner = config.node.data_dir / DATA_DIR
+    if not os.path.lexists(inner / MARK):
+        return []
+    return [f"{inner} has the data of a node, which this start does not use. To use it, give `--dir {inner}`"]
 
 
 def _unloaded(config: Config, files: RedisFiles) -> list[str]:

@@ -179,6 +179,13 @@ def test_a_node_that_began_empty_notices_a_redis_after_an_export(tmp_path):
         started(tmp_path)
 
 
+def test_a_start_beside_the_default_directory_of_a_node_names_it(tmp_path):
+    (inner := tmp_path / "respraft-data").mkdir()
+    assert decide(config_for(tmp_path)).warnings == []
+    started(inner)
+    assert f"`--dir {inner}`" in decide(config_for(tmp_path)).warnings[0]
+
+
 def test_a_node_that_has_run_only_warns(tmp_path):
     assert started(tmp_path) == {}
     put(tmp_path, {"dump.rdb": rdb(ctime=LATER_S)})
