@@ -48,11 +48,7 @@ class LastSave:
 
     def is_due(self, *, saves: bool | None) -> bool:
         """Tell whether this is a single node, and Redis would keep its data. `saves`: SAVE or NOSAVE."""
-        membership = self._host.node.replica.membership
-        is_single = membership.newest is not None and membership.newest.ids() == {self._host.node.node_id}
-        return (
-            is_single and self._host.slots is None and not membership.has_yielded and self._would_keep(saves)
-        )
+        return self._is_single() and self._would_keep(saves)
 
     def begin(self, *, saves: bool | None, may_fail: bool, spared: int = 0) -> asyncio.Task[bool]:
         """Close all clients but the one with the id `spared`, and save. The task tells whether all is well.
@@ -77,7 +73,14 @@ class LastSave:
                 "them with `respraft export`",
                 self._dumps.file.path.parent,
             )
+        elif self._is_single():
+            _log.info("this node keeps no dump.rdb. To give its data to Redis, use `respraft export`")
         return True
+
+    def _is_single(self) -> bool:
+        membership = self._host.node.replica.membership
+        is_alone = membership.newest is not None and membership.newest.ids() == {self._host.node.node_id}
+        return is_alone and self._host.slots is None and not membership.has_yielded
 
     def _would_keep(self, saves: bool | None) -> bool:
         file = self._dumps.file

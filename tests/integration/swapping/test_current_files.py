@@ -111,6 +111,11 @@ def test_shutdown_runs_nothing_behind_it_and_closes_when_the_dump_is_there(insta
         assert trial.connect_ex(("127.0.0.1", node.port))
 
 
+def test_a_node_that_stops_without_a_dump_names_the_way_to_redis(instance):
+    node = instance('save ""').start()
+    assert node.stop() == 0 and "keeps no dump.rdb" in node.log and not node.files()
+
+
 def test_a_failed_last_save_refuses_shutdown_and_fails_a_signal(instance):
     node = instance().start()
     node.dump.mkdir()
