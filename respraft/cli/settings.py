@@ -36,7 +36,11 @@ _COMMON: Final = {
     "node.data_dir": ("DIR", f"directory for the data (default: {defaults.DATA_DIR})"),
     "client.requirepass": ("PASSWORD", "password of clients; without one, only this host is served"),
     "client.unixsocket": ("PATH", "also serve clients on this Unix socket"),
-    "cluster.join": ("HOST:PORT", "join the cluster of the node that serves clients there"),
+    "cluster.join": (
+        "HOST:PORT",
+        "join the cluster of the node that serves clients there. Later give it to the first node too, "
+        "or that would serve empty data for a moment after losing its disk",
+    ),
     "cluster.members": (
         "1=HOST:PORT,...",
         "the first members of a cluster, with their addresses for clients",

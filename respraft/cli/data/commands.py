@@ -437,7 +437,7 @@ def _say_how_to_start(arguments: argparse.Namespace, node_id: int) -> None:
         print(f"Then start {names} with an empty data directory. This node adds them to the cluster.")
         print("Restore no other node, and stop the old cluster first. Otherwise two clusters accept writes.")
     else:
-        print("If its old cluster has other nodes, stop them first. Otherwise two clusters accept writes.")
+        print("If it replaces the old cluster, stop all nodes of that first. Otherwise both accept writes.")
 
 
 def _list_points(arguments: argparse.Namespace) -> int:

@@ -119,7 +119,7 @@ def replicaof(server: ServerView, _client: ClientView, args: Args) -> LocalReply
     raise ReplyError(
         "ERR",
         "nodes are no replicas of each other, or of a Redis. To copy and follow a Redis, run "
-        "`respraft import`. To add this node to a cluster, use RAFT.CLUSTER JOIN",
+        "`respraft import`. To add this node to a cluster, start it with --join and an empty data directory",
     )
 
 
