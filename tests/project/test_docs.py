@@ -24,7 +24,7 @@ UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
 
 _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]*)(?:#([^)\s]+))?\)")
-_PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.-]*[\w/*])")
+_PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.@-]*[\w/*])")
 """A relative path, and its first directory."""
 _CITATION: Final = re.compile(r'(?:"([A-Z][^"\n]*)"\s+in\s+`?)?(docs/[\w-]+\.md)(?:#([\w-]+))?')
 """A page that a message or a comment names, and the heading if it quotes one."""
