@@ -54,6 +54,8 @@ FROM python:3.11-slim
 # A fixed user id, so that the owner of a volume is the same for each version of the image.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /data --shell /usr/sbin/nologin respraft \
     && install --directory --owner=respraft --group=respraft --mode=0700 /data
+# For the socket of a proxy. A new volume gets the owner and the mode of the directory that it is mounted on.
+RUN install --directory --owner=respraft --group=respraft --mode=0755 /run/respraft
 COPY --from=build /opt/respraft /opt/respraft
 COPY conf/containers/respraft.toml /etc/respraft/
 RUN chmod -R a+rX /etc/respraft

@@ -4,9 +4,12 @@
 #   docker compose -f conf/compose.yaml -f conf/compose-proxy.yaml up --build
 #   docker compose -f conf/compose.yaml kill node-1
 #
-# The proxy listens only on loopback, so the application shares its network namespace. Publish the ports of the
-# application under `proxy`. Other containers also reach it by that name. When the container of the proxy restarts,
-# it gets a new namespace: then restart the application, too. `docker compose restart proxy` does both.
+# The application reaches the proxy through a Unix socket in a volume. So they can start in any order, as they do after
+# a reboot, and each can restart alone. Only containers that mount the volume can connect, and they need the password.
+#
+# If your client cannot use a Unix socket, add `--port 6379` to the proxy and `network_mode: service:proxy` to the
+# application, which then uses localhost. Publish its ports under `proxy`. You must then restart the application after
+# each restart of the proxy, and run `up -d` at each boot, because Docker may start it too early and does not try again.
 
 services:
   proxy:
@@ -15,7 +18,10 @@ services:
     # Only because node-1 builds the image.
     depends_on: [node-1]
     # It needs the names of all nodes, because these announce the ports that they publish on the host.
-    command: proxy --port 6379 --http-listen 6579 node-1:7001 node-2:7001 node-3:7001
+    command: >-
+      proxy --unixsocket /run/respraft/proxy.sock --unixsocketperm 666 --http-listen 6579
+      node-1:7001 node-2:7001 node-3:7001
+    volumes: ["proxy:/run/respraft"]
     restart: unless-stopped
     read_only: true
     cap_drop: [ALL]
@@ -23,14 +29,22 @@ services:
     ulimits:
       nofile: 65536
 
-  # Replace the image and the command. Your application uses redis://:PASSWORD@localhost.
+  # Replace the image and the command. Your application uses unix://:PASSWORD@/run/respraft/proxy.sock.
   application:
     image: redis:7.2
-    command: [sh, -c, "REDISCLI_AUTH=$$(cat /run/secrets/client_password) exec redis-cli -p 6379 -r -1 -i 1 incr count"]
+    command:
+      - sh
+      - -c
+      - |
+        export REDISCLI_AUTH=$$(cat /run/secrets/client_password)
+        while true; do redis-cli -s /run/respraft/proxy.sock -r -1 -i 1 incr count; sleep 1; done
     init: true
     tty: true
     secrets: [client_password]
-    network_mode: service:proxy
+    volumes: ["proxy:/run/respraft:ro"]
     depends_on:
-      proxy: {condition: service_healthy, restart: true}
+      proxy: {condition: service_healthy}
     restart: unless-stopped
+
+volumes:
+  proxy:

@@ -106,13 +106,25 @@ def test_the_unit_of_the_proxy_has_valid_arguments_and_waits_for_the_drain() -> 
     assert arguments.drain_timeout < int(settings["TimeoutStopSec"])
 
 
-def test_the_proxy_of_compose_names_the_nodes_and_shares_its_network() -> None:
+def test_the_proxy_of_compose_names_the_nodes_and_shares_only_a_socket() -> None:
     services = yaml.safe_load((CONF / "compose-proxy.yaml").read_text())["services"]
     arguments = make_parser().parse_args(services["proxy"]["command"].split())
     members = tomllib.loads((CONF / "containers/node-1.toml").read_text())["cluster"]["members"]
     assert arguments.addresses == [each["client"] for each in members]
-    assert services["application"]["network_mode"] == "service:proxy"
-    assert f"-p {arguments.port} " in services["application"]["command"][-1]
+    # After a reboot, Docker gives up on a container if the one whose namespace it joins is not yet running.
+    assert not any({"network_mode", "pid", "ipc"} & set(each) for each in services.values())
+    assert not (arguments.port or arguments.bind)
+    directory = Path(arguments.unixsocket).parent
+    assert services["proxy"]["volumes"] == [f"proxy:{directory}"]
+    assert services["application"]["volumes"] == [f"proxy:{directory}:ro"]
+    assert (
+        f"--owner=respraft --group=respraft --mode=0755 {directory}\n" in (PROJECT / "Dockerfile").read_text()
+    )
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "compose-proxy.yaml"])
+def test_the_commands_in_a_compose_file_name_their_files(name: str) -> None:
+    assert not re.findall(r"docker compose (?!-f conf/compose.yaml).*", (CONF / name).read_text())
 
 
 def test_the_sidecar_names_the_nodes_and_is_probed_where_it_listens() -> None:
