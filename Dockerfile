@@ -9,7 +9,7 @@
 #
 # Three of them: docker compose -f conf/compose.yaml up
 #
-# In place of `image: redis` (docs/redis-image.md):
+# In place of `image: redis` (docs/swap.md#in-a-container):
 #
 #   docker build --target redis -t respraft-redis .
 
@@ -26,6 +26,8 @@ RUN RESPRAFT_COMPILE=release \
     /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
 
 FROM python:3.11-slim AS redis
+# The base image has no bytecode, so each start and health check would compile the standard library's modules again.
+RUN python -m compileall -q -x site-packages /usr/local/lib
 # The ids are those of the image `redis`. The user comes first, because redis-tools would create it with others.
 RUN groupadd --system --gid 999 redis \
     && useradd --system --uid 999 --gid redis --home-dir /data redis \
@@ -51,6 +53,7 @@ CMD ["redis-server"]
 
 # The last stage is the default target.
 FROM python:3.11-slim
+RUN python -m compileall -q -x site-packages /usr/local/lib
 # A fixed user id, so that the owner of a volume is the same for each version of the image.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /data --shell /usr/sbin/nologin respraft \
     && install --directory --owner=respraft --group=respraft --mode=0700 /data
