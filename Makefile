@@ -44,7 +44,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
-	test-lowest endurance costly soak large-data applications differential moving redis-suite systems fuzz fuzz-compiled generate docs clean
+	test-lowest test-wheels endurance costly soak large-data applications differential moving redis-suite systems fuzz fuzz-compiled generate docs clean
 
 help:
 	@awk -F ':.*## ' '/^## / { printf "%s%s\n", seen++ ? "\n" : "", substr($$0, 4) } \
@@ -107,6 +107,9 @@ test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests on the 
 
 test-lowest: $(LOWEST)/.installed ## Test with the lowest allowed versions of packages, on Python 3.11. ARGS="--quick" runs more
 	PYTHONPATH=$(LOWEST) $(BIN)/python -m pytest $(PARALLEL) $(or $(ARGS),$(LOWEST_TESTS))
+
+test-wheels: $(INSTALLED_RELEASE) ## Ask the package index whether each dependency has a wheel for each supported Python and processor
+	@$(BIN)/python -u -m tools.wheels
 
 sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" repeats one run
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
