@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 import zipfile
 from pathlib import Path
 from typing import Final
@@ -73,6 +74,41 @@ def test_the_wheel_of_the_sdist_has_the_package_and_the_manual_and_nothing_else(
     words = [sys.executable, "-m", "respraft", "docs"]
     overview = subprocess.check_output(words, cwd=tmp_path, env={"LC_ALL": "C"}, text=True)
     assert str(tmp_path / manual.INSTALLED) in overview
+
+
+@pytest.mark.slow
+def test_the_tests_of_cibuildwheel_pass_with_only_a_wheel_and_their_listed_sources(tmp_path: Path) -> None:
+    settings = tomllib.loads((PROJECT / "pyproject.toml").read_text())["tool"]["cibuildwheel"]
+    for directory, names in {"checkout": image_context(), "copy": settings["test-sources"]}.items():
+        (tmp_path / directory).mkdir()
+        subprocess.run(["cp", "-r", "--parents", *names, tmp_path / directory], cwd=PROJECT, check=True)
+    shutil.unpack_archive(build("build_wheel", tmp_path / "checkout"), tmp_path / "installed", "zip")
+    environment = {
+        "PATH": f"{Path(sys.executable).parent}:{os.defpath}",
+        "PYTHONPATH": str(tmp_path / "installed"),
+    }
+    environment["PYTEST_ADDOPTS"] = "-k example_of_raft_once"  # All are imported. CI runs the others anyway.
+    command = " && ".join(settings["test-command"]).replace("grep compiled", "grep interpreted")
+    subprocess.run(["sh", "-c", command], cwd=tmp_path / "copy", env=environment, check=True)
+
+
+def test_the_build_of_the_image_fails_if_it_cannot_compile(tmp_path: Path) -> None:
+    [mode] = re.findall(r"RESPRAFT_COMPILE=(\w+)", (PROJECT / "Dockerfile").read_text())
+    environment = {"PYTHONPATH": str(PROJECT), "RESPRAFT_COMPILE": mode, "CC": "missing-compiler"}
+    words = [sys.executable, "-c", "import build_backend; build_backend.build_wheel('dist')"]
+    done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert done.returncode and "respraft cannot be compiled" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "stage", re.split(r"(?m)^FROM ", (PROJECT / "Dockerfile").read_text())[2:], ids=["redis", "default"]
+)
+def test_each_image_has_the_bytecode_of_the_standard_library(tmp_path: Path, stage: str) -> None:
+    [command] = re.findall(r"(?m)^RUN python (-m compileall .*)", stage.partition("\nUSER ")[0])
+    (package := tmp_path / "lib/python3.11/http").mkdir(parents=True)
+    (package / "client.py").touch()
+    subprocess.run([sys.executable, "-E", *command.replace("/usr/local", str(tmp_path)).split()], check=True)
+    assert list(package.glob("__pycache__/client.*.pyc"))
 
 
 @pytest.mark.requires_tool("helm")

@@ -57,3 +57,9 @@ def test_garbage_in_blob_files_waits_until_it_is_much(tmp_path: Path, monkeypatc
         assert options_file(tmp_path) == before and store.dead_bytes()
         monkeypatch.setattr(reclaimer, "GARBAGE_BYTES_MIN", 20 * BLOB_BYTES_MIN)
         assert store.reclaimer.reclaim(time.monotonic()) and not store.dead_bytes()
+
+
+def test_the_state_does_not_rely_on_syncs_of_ranges(tmp_path: Path) -> None:
+    """The wheel of rocksdict lacks `sync_file_range`, so `bytes_per_sync` would do nothing."""
+    with open_store(tmp_path):
+        assert "bytes_per_sync=0" in options_file(tmp_path).read_text().split()
