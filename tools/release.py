@@ -23,7 +23,7 @@ from respraft import manual
 from tools.source import PROJECT
 
 GLIBC_MINOR: Final = 28
-"""The README promises glibc 2.28."""
+"""docs/install.md promises glibc 2.28."""
 
 BUILD_FILES: Final = (
     *("pyproject.toml", "setup.py", "build_backend.py", "MANIFEST.in"),
