@@ -12,7 +12,7 @@ permissions:
 jobs:
   pure:
     runs-on: ubuntu-24.04
-    timeout-minutes: 15
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
         with:
