@@ -30,7 +30,7 @@ first choice. Constants that must fit each other share a line, and each choice h
 
 _IMPORTERS: Final = (
     *("respraft.keyspace.", "respraft.engine.", "respraft.commands.", "respraft.proxy."),
-    *("respraft.backup.", "respraft.server.backups.archiver", "respraft.server.cluster.backup_"),
+    *("respraft.backup.", "respraft.server.backups."),
 )
 
 _PACKED: Final = ((2, 1, 4096), (2, 1, 60), (8, 4, 300), (128, 4, 100), (128, 32, 4096))
