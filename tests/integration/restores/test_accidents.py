@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.integration.cluster import REPOSITORY, Cluster
-from tests.integration.commands import address
+from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.monitoring.verdicts import status
@@ -63,7 +63,15 @@ def is_green(cluster):
 def answer(cluster):
     """Run the command that `status` names."""
     text = " ".join(status(cluster, cluster.living()[0])["findings"])
-    run(*re.search(r"`respraft (member accept-backups \S+)`", text)[1].split())
+    words = re.search(r"`respraft (member accept-backups \S+)`", text)[1].split()
+
+    def is_accepted():
+        """A node that has just started shows its stored conflict before it takes an answer."""
+        ended = in_process(*words)
+        assert ended.returncode == 0 or "has not compared its backups yet" in ended.stderr, ended
+        return ended.returncode == 0
+
+    eventually(is_accepted)
     eventually(lambda: is_green(cluster), what="the findings end")
 
 
