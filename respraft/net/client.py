@@ -27,7 +27,10 @@ READ_BYTES: Final = 1 << 20
 
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
 
-_LONG_ARRAY: Final = re.compile(rb"\n[*%~>|]\d{5}")
+ELEMENTS_MAX: Final = 4096
+"""Of one array, if the input is limited."""
+
+_ARRAY_LENGTH: Final = re.compile(rb"\n[*%~>|](\d{1,5})")
 
 _HINTS: Final = {
     "password": f"name its file with --password-file, or set the environment variable {PASSWORD_VARIABLE}",
@@ -171,10 +174,11 @@ class Replies:
     def feed(self, data: bytes) -> None:
         """Take the next bytes."""
         if self._room is not None:
-            self._room -= len(data)
             self._tail = self._tail[-6:] + data
-            # hiredis allocates an array as soon as it knows the length.
-            if self._room < 0 or _LONG_ARRAY.search(self._tail):
+            # hiredis allocates an array as soon as it knows the length, so its elements count at once.
+            lengths = list(map(int, _ARRAY_LENGTH.findall(self._tail)))
+            self._room -= len(data) + sum(lengths)
+            if self._room < 0 or max(lengths, default=0) > ELEMENTS_MAX:
                 raise ValueError("the reply is too long")
         self._reader.feed(data)
 

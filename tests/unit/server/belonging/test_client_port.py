@@ -109,6 +109,11 @@ def test_a_huge_array_is_refused_before_it_is_allocated(cut):
         replies.feed(data[cut:])
 
 
+def test_nested_arrays_are_refused_before_they_are_allocated():
+    with pytest.raises(ValueError, match="too long"):
+        Replies(REPLY_BYTES_MAX).feed(b"*4000\r\n" * 1000)
+
+
 def test_a_closed_connection_is_reported() -> None:
     with pytest.raises(NoAnswer, match="it closed the connection"):
         asked(b"")
