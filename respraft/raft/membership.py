@@ -120,7 +120,7 @@ def check(
         raise ChangeForgotten(
             "outcome unknown: the request is too old to tell whether it was carried out; see RAFT.NODE LIST"
         )
-    _check_members(current, members)
+    _check_members(state.configurations.committed or current, members)
     _check_one_at_a_time(state, current, members)
     _first_step(state, current, members)
     return members
@@ -284,7 +284,8 @@ def _check_addresses(member: Member) -> None:
         raise WrongMembers(f"invalid node address: {error}") from error
 
 
-def _check_members(current: Configuration, members: tuple[Member, ...]) -> None:
+def _check_members(committed: Configuration, members: tuple[Member, ...]) -> None:
+    """An id counts as used only when that is committed. The refused node may have to give up its log."""
     if not any(member.voter for member in members):
         raise WrongMembers("this change would leave no voter; a cluster needs at least one")
     if len(members) > MEMBERS_MAX:
@@ -297,13 +298,13 @@ def _check_members(current: Configuration, members: tuple[Member, ...]) -> None:
         if member.id == NOBODY:
             raise WrongMembers("a member has the node id 0; ids start at 1")
         _check_addresses(member)
-        known = current.member(member.id)
+        known = committed.member(member.id)
         if known is not None and known.incarnation != member.incarnation:
             raise IdUsed(
                 f"node id has already been used in this cluster: {member.id} belongs to another node; "
                 "give the new node an id that was never used, or 0 to have one chosen"
             )
-        if member.id in current.removed_ids:
+        if member.id in committed.removed_ids:
             raise IdUsed(
                 f"node id has already been used in this cluster: {member.id} belonged to a removed node; "
                 "give the new node an id that was never used, or 0 to have one chosen"

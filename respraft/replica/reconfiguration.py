@@ -36,7 +36,7 @@ import msgspec
 from msgspec.structs import replace
 
 from respraft.raft.configuration import ChangeId, Configuration, Member
-from respraft.raft.membership import ChangeForgotten, ChangeInProgress, ChangeRefused, IdUsed, LeaderNotReady
+from respraft.raft.membership import ChangeForgotten, ChangeInProgress, ChangeRefused, LeaderNotReady
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
@@ -253,14 +253,9 @@ class Reconfigurator:
                 self._change(change_id, action, linked)
                 return
             for member in new_members:
-                if member.incarnation and member == self.invited.get(member.id):
-                    # It must keep its id, because the earlier request may still add it.
-                    raise ChangeInProgress(f"node {member.id} is being added already; try again")
                 if member.id in self.invited:
-                    raise IdUsed(
-                        f"node id has already been used in this cluster: another node is being added as "
-                        f"{member.id}; give the new node another id, or 0 to have one chosen"
-                    )
+                    # It must keep its id: the earlier request may be its own, or may fail.
+                    raise ChangeInProgress(f"node {member.id} is being added already; try again")
             if len(self._invited) >= ACTIONS_MAX:
                 raise ChangeInProgress("too many changes wait for their nodes to be reached; try again")
             invited = _Invited(change_id, action, new_members, now_ms + INVITATION_MS)

@@ -129,7 +129,7 @@ def test_a_node_that_asks_again_while_it_is_invited_keeps_its_id() -> None:
     for number, incarnation in enumerate((7, 7, 8)):
         action = AddMember(member(4, incarnation=incarnation))
         reconfigurator.execute(AdminRequest(core.node_id, core.term, (1, number), action), {}, now_ms=0.0)
-    assert [response.code for response in responses] == ["ChangeInProgress", "IdUsed"]
+    assert [response.code for response in responses] == ["ChangeInProgress"] * 2
 
 
 def test_a_refused_change_has_a_reason_and_changes_nothing() -> None:
