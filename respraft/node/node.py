@@ -399,6 +399,10 @@ class ConsensusNode(Generic[M]):
         """See `Introduction.address` and `configured_at`."""
         return self.replica.membership.own_address
 
+    def committed_address(self) -> str:
+        """See `Introduction.committed_address`."""
+        return self.replica.membership.committed_address
+
     def log_is_empty(self) -> bool:
         """See `Introduction.empty`."""
         return self.replica.status().raft.last_index == 0
@@ -688,6 +692,7 @@ def _identity_of(peer: Introduction) -> PeerIdentity:
         peer.life,
         peer.level,
         peer.held_level,
+        peer.committed_address,
     )
 
 

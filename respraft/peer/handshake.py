@@ -501,8 +501,8 @@ def _fields(form: "msgspec.msgpack.Decoder[Any]", body: bytes) -> Any:
 def _check_address(introduction: Introduction) -> None:
     """Raise PeerProtocolError if the peer tells an invalid address."""
     try:
-        if introduction.address:
-            parse_address(introduction.address)
+        for address in filter(None, (introduction.address, introduction.committed_address)):
+            parse_address(address)
     except ConfigError as error:
         raise PeerProtocolError(f"node {introduction.node_id} tells an invalid address: {error}") from error
 

@@ -63,6 +63,7 @@ class Introduction(msgspec.Struct, array_like=True, frozen=True):
     arithmetic: Bits64 = 0  # `Identity.arithmetic`.
     held_level: Count = 0  # `Identity.held_level`.
     client: str = ""  # `Identity.client`.
+    committed_address: str = ""  # Its address before a move to `address` that may not be committed.
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +116,10 @@ class Gatekeeper(Protocol):
 
     def own_address(self) -> tuple[str, int]:
         """Return the current `Introduction.address` and `configured_at` of this node."""
+        ...
+
+    def committed_address(self) -> str:
+        """Return the current `Introduction.committed_address` of this node."""
         ...
 
 

@@ -471,6 +471,7 @@ class PeerNetwork(Generic[M]):
             arithmetic=self._identity.arithmetic,
             held_level=self._identity.held_level,
             client=self._identity.client,
+            committed_address=self._gatekeeper.committed_address(),
         )
 
     def _log_unknown_peer(self, link: ReceivingLink[M]) -> None:

@@ -11,7 +11,7 @@ configuration, because every turn uses it several times.
 from collections.abc import Container
 from typing import Final
 
-from respraft.raft.configuration import Configuration
+from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import Index, NodeId
 
 
@@ -95,6 +95,13 @@ class ConfigurationHistory:
     def known(self) -> list[Configuration]:
         """All configurations that count or may count again: the newest committed one and all later ones."""
         return [configuration for _, configuration in self._known if configuration is not None]
+
+    def member(self, node_id: NodeId) -> Member | None:
+        """The member with that id in the newest known configuration that has one."""
+        for configuration in reversed(self.known()):
+            if (member := configuration.member(node_id)) is not None:
+                return member
+        return None
 
     def append(self, index: Index, configuration: Configuration) -> None:
         """Note that an entry with `configuration` was appended at `index`. It counts from now on."""

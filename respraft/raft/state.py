@@ -87,6 +87,7 @@ class RaftState:
         )
         assert hard_state.term >= log.last_term, "the log holds entries of a newer term than the hard state"
         self.node_id = node_id
+        self.incarnation = 0  # Of the data directory, if the driver sets it.
         self.config = config
         self.log = log
         self.clock = clock
@@ -212,8 +213,13 @@ class RaftState:
         newer one is committed. Such a node may have the longest log among the voters that an election needs.
         If it did not campaign, there might never be a leader (Raft dissertation, section 4.2.2 and figure
         4.6). Its own vote counts only if the newest configuration gives it one.
+
+        It may not if its log gives its id to another data directory: it would cast that member's vote.
         """
         if self.retired or self.abstains or self.rollback is not None:
+            return False
+        own = self.configurations.member(self.node_id)
+        if own is not None and self.incarnation not in (0, own.incarnation):
             return False
         return any(known.is_voter(self.node_id) for known in self.configurations.known())
 

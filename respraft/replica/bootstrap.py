@@ -43,6 +43,7 @@ class PeerIdentity(msgspec.Struct, frozen=True):
     life: int = 0  # The nonce of its session: see `rollback_check.py`.
     level: int = 1  # The feature level that it supports: see `feature_level.py`.
     held_level: int = 0  # Its `cluster.feature_level_max`.
+    committed_address: str = ""  # Its peer address in its committed configuration, if that is another one.
 
 
 class Objection(msgspec.Struct, frozen=True):
@@ -116,7 +117,10 @@ def check_peer(
     * nodes that are being added;
     * unknown nodes of the same cluster, because this node's log may be behind.
 
-    A node counts as removed only when the configuration without it is committed.
+    Only a committed configuration proves that a node was removed, or has the wrong data directory. An id that
+    was never committed is handed out again. So a node that contradicts an uncommitted entry counts as
+    unknown: it may campaign and lead, but none of its answers counts (`Membership.heeds`). The first
+    configuration of a cluster counts as committed, because no leader replaces it.
 
     Both sides of a link check each other, and one objection is enough. So a node without a log can be less
     strict than a member, which knows the incarnation of each data directory.
@@ -148,11 +152,12 @@ def check_peer(
         # `removed` makes the peer stop serving for good. So only a node that certainly belongs to this
         # cluster is told so. A node without an origin may be about to join or to found another cluster.
         return Objection(_REMOVED.format(node_id), removed=bool(peer.origin))
-    members = [member for each in known if (member := each.member(node_id)) is not None]
-    if members:
-        incarnation = members[-1].incarnation
-        if incarnation != peer.incarnation:
-            return Objection(_OTHER_DIRECTORY.format(node_id, peer.incarnation, incarnation))
+    member = configurations.member(node_id)
+    if member is not None and member.incarnation != peer.incarnation:
+        if committed.member(node_id) is not None:
+            return Objection(_OTHER_DIRECTORY.format(node_id, peer.incarnation, member.incarnation))
+        return None if peer.origin and committed.origin else Objection(_IN_DOUBT.format(node_id))
+    if member is not None:
         if is_older_copy(peer.life, newest_life):
             return Objection(_OLDER_COPY.format(node_id), older_copy=True)
         return None
@@ -181,6 +186,10 @@ _UNKNOWN_PEER: Final = (
     "node id {} is not a member of this cluster yet. If it is joining, or if a restored node lists it in "
     "cluster.members, wait: it will be added. Otherwise start it with an empty data directory and without "
     "cluster.members, and let it join with --join or RAFT.CLUSTER JOIN"
+)
+_IN_DOUBT: Final = (
+    "a change of the members gives node id {} to another data directory, but the peer does not know yet "
+    "whether that change is committed. Wait until a leader has decided it"
 )
 _REMOVED: Final = (
     "node id {} was removed from this cluster, and its id cannot be used again. Stop this node. To use its "

@@ -13,8 +13,8 @@ A node is in one of these states:
   connects to nobody, and tells its clients.
 
 The node connects to the members of the newest configuration in its log, and of the committed one while the
-newest may still be replaced. If a peer knows a newer configuration, the node uses the address that the peer
-has given. After a start, it also tries those of `cluster.members` (`relisted.py`).
+newest may still be replaced. It also connects to nodes that its log may lack (`addresses.py`). After a start,
+it tries the addresses of `cluster.members`, too (`relisted.py`).
 
 Changes of the membership are in `reconfiguration.py`. This module sends and receives their messages.
 """
@@ -40,6 +40,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
+from respraft.replica.addresses import PeerAddresses
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check_peer
 from respraft.replica.bundle import Client
@@ -88,7 +89,7 @@ class Membership:
         """Another cluster has this node's place, or a later state of its own. It takes part in nothing."""
         self._has_joined = self._has_left = False  # See `lets_apply`.
         self._node_id = identity.node_id
-        self._incarnation = identity.incarnation
+        self._incarnation = core.incarnation = identity.incarnation
         self._core = core
         self._send = send
         listed = {member.id: member.peer for member in config.cluster.members}
@@ -98,7 +99,7 @@ class Membership:
         own = listed.get(identity.node_id)
         self._relisted = Relisted(
             {node_id: peer for node_id, peer in listed.items() if node_id != identity.node_id},
-            core.configuration,
+            self._possible_members(),
             has_moved=own == config.announced[0] and own != self.own_address[0],
         )
         self._looks_first = bool(config.cluster.join)  # For a cluster that exists, before it forms one.
@@ -108,10 +109,7 @@ class Membership:
         self._reconfigurator = Reconfigurator(core, self._respond)
         self.linked: dict[NodeId, PeerIdentity] = {}
         """The peers to which this node is connected."""
-        # The address that each node has given for itself, and the index of the configuration that has it.
-        self._heard: dict[NodeId, tuple[Index, str]] = {}
-        # Nodes that sent messages while this node had no configuration. So they have accepted this node.
-        self._acquainted: set[NodeId] = set()
+        self._peer_addresses = PeerAddresses(core)
         self._dialled: tuple[object, ...] = ()  # What `_addresses` was computed from.
         self._addresses: dict[NodeId, str] = {}  # The nodes to connect to.
         self._answers: list[Answer] = []
@@ -174,14 +172,20 @@ class Membership:
 
     @property
     def own_address(self) -> tuple[str, Index]:
-        """Return this node's peer address in the newest configuration, and the index of that configuration.
+        """Return this node's newest peer address, and the index of the newest configuration.
 
-        ("", 0): the configuration does not have this node.
+        ("", 0): no configuration that may still count has this node.
         """
         configurations = self._core.configurations
-        current = configurations.current
-        member = current.member(self._node_id) if current is not None else None
+        member = configurations.member(self._node_id)
         return (member.peer, configurations.index) if member is not None else ("", 0)
+
+    @property
+    def committed_address(self) -> str:
+        """Return this node's peer address before a move that may not be committed; "": there is none."""
+        known = self._core.configurations.known()
+        member = known[0].member(self._node_id) if known else None
+        return member.peer if member is not None and member.peer != self.own_address[0] else ""
 
     @property
     def invited(self) -> tuple[NodeId, ...]:
@@ -265,8 +269,8 @@ class Membership:
     def check_peer(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
         """Return why `peer` must be refused, or None; see `bootstrap.check_peer`."""
         objection = self._objection(peer, newest_life)
-        if objection is None and peer.address:
-            self._heard[peer.node_id] = (peer.configured_at, peer.address)
+        if objection is None:
+            self._peer_addresses.introduced(peer)
         return objection
 
     def _objection(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
@@ -290,24 +294,29 @@ class Membership:
 
         A member may send every message. Another node may be a member of a configuration that has not arrived
         here yet, and may already lead. So it may send the messages of leaders and candidates, and no others.
+        That includes a node whose id an uncommitted entry gives to another data directory.
         """
-        configuration = self._core.configuration
-        if configuration is None:
-            self._acquainted.add(sender)
+        if self._core.quorum.incarnations.get(sender) == incarnation:
             return True
-        known = self._core.quorum.incarnations.get(sender)
-        if known is not None:
-            return known == incarnation
-        committed = self._core.configurations.committed
-        if committed is not None and sender in committed.removed_ids and sender != self._removed_leader:
-            return False
-        return type(message) in MESSAGES_OF_LEADERS and not self.has_yielded
+        known = self._core.configurations.known()
+        if known:
+            member = known[0].member(sender)
+            if member is not None and member.incarnation != incarnation:
+                return False
+            if sender in known[0].removed_ids and sender != self._removed_leader:
+                return False
+        is_of_leader = type(message) in MESSAGES_OF_LEADERS and not self.has_yielded
+        if is_of_leader:
+            self._peer_addresses.awaits_answers(sender, incarnation)
+        return is_of_leader or not known
 
     def link_up(self, peer: PeerIdentity) -> None:
         """Note that this node is connected to `peer`."""
         if self._bootstrap is not None:
             self._bootstrap.link_up(peer)
         self.linked[peer.node_id] = peer
+        if peer.node_id in self._addresses:
+            self._peer_addresses.answered(peer, self._addresses[peer.node_id])
         self._reconfigurator.linked(self.linked)
 
     def link_down(self, peer: NodeId) -> None:
@@ -339,7 +348,7 @@ class Membership:
             self.invited,
             self._removed_leader,
             self.removed and self._core.role is not Role.LEADER,
-            self._newer_addresses(),
+            self._peer_addresses.chosen(),
             self._relisted.addresses,
         )
         before = self._dialled
@@ -364,32 +373,20 @@ class Membership:
         linked = self.linked.get(peer.node_id)
         return linked is not None and linked.incarnation == peer.incarnation
 
-    def _newer_addresses(self) -> dict[NodeId, str]:
-        """Return the addresses of nodes that know a newer configuration than this node.
-
-        Such a node may have been added or moved while this node was away, and may lead now. It sends entries
-        only if this node answers. So this node needs the address before it gets the entry that contains it.
-
-        Before this node has a configuration, a peer may belong to another cluster of the same name. That peer
-        would refuse this node and send no messages. So only nodes that have sent messages count."""
-        index = self._core.configurations.index
-        return {
-            node_id: address
-            for node_id, (known_at, address) in self._heard.items()
-            if known_at > index and (index or node_id in self._acquainted)
-        }
+    def _possible_members(self) -> Configuration | None:
+        """Return the members of all configurations that may still count, with their newest addresses."""
+        known = self._core.configurations.known()
+        members = {member.id: member for each in known for member in each.members}
+        return Configuration(tuple([members[node_id] for node_id in sorted(members)])) if known else None
 
     def _targets(self) -> dict[NodeId, str]:
         if self.removed and self._core.role is not Role.LEADER:
             return {}
-        known = self._core.configurations.known()
-        targets = {} if known else dict(self._contacts)
-        for configuration in known:
-            targets.update({member.id: member.peer for member in configuration.members})
-        targets.update({member.id: member.peer for member in self._reconfigurator.invited.values()})
+        targets = dict(self._contacts) if self._core.configuration is None else {}
         if self._removed_leader in self._addresses:
             targets[self._removed_leader] = self._addresses[self._removed_leader]
-        targets.update(self._newer_addresses())
+        targets.update(self._peer_addresses.chosen())
+        targets.update({member.id: member.peer for member in self._reconfigurator.invited.values()})
         targets.update(self._relisted.addresses)
         targets.pop(self._node_id, None)
         return dict(sorted(targets.items()))
@@ -421,13 +418,14 @@ class Membership:
     def tick(self, now_ms: float) -> None:
         """Check all timeouts."""
         self._reconfigurator.tick(now_ms)
-        if self._relisted.others and (stored := self._core.configuration) is not None:
+        if self._relisted.others and (stored := self._possible_members()) is not None:
             self._relisted.tick(
                 now_ms,
                 stored,
                 self.linked,
                 has_leader=self._core.leader == self._node_id or self._core.leader in self.linked,
             )
+        self._peer_addresses.tick(now_ms, self.linked, self._relisted.addresses)
         if self._asker.asked:
             self._answers += self._asker.tick(now_ms)
 

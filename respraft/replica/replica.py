@@ -170,7 +170,8 @@ class Replica:
         # After a start, the state may be behind the log, and lack rulings and the newest processes of peers.
         unapplied = core.log.iterate(self._applier.index + 1)
         of_replicas = [entry for entry in unapplied if entry.payload and not has_commands(entry.payload[0])]
-        self._lives_in_log = lives_in(of_replicas)
+        # These entries may be replaced, and their ids given to other data directories.
+        self._lives_in_log = {self._directory(node): life for node, life in lives_in(of_replicas).items()}
         self.suspects.note(of_replicas)
         self.leading = Leader(core=core, applier=self._applier, machine=machine, raft=config.raft)
         self._forwarding = Forwarding(
@@ -526,7 +527,13 @@ class Replica:
     def newest_life(self, node_id: NodeId) -> int:
         """Return the newest known nonce of a node; 0: unknown. See `rollback_check.py`."""
         session = self._applier.sessions.of(node_id)
-        return max(session.nonce if session is not None else 0, self._lives_in_log.get(node_id, 0))
+        in_log = self._lives_in_log.get(self._directory(node_id), 0)
+        return max(session.nonce if session is not None else 0, in_log)
+
+    def _directory(self, node_id: NodeId) -> tuple[NodeId, int]:
+        """Return the id with the incarnation that the log gives it now; 0: none."""
+        member = self._core.configurations.member(node_id)
+        return node_id, member.incarnation if member is not None else 0
 
     def adopt(self, node_id: NodeId) -> None:
         """Take the id that a cluster has given to this node. The node has not taken part in anything yet."""

@@ -309,6 +309,7 @@ class SimulatedNode:
             membership.founders,
             self.replica.identity.nonce,
             self.replica.identity.level,
+            committed_address=membership.committed_address,
         )
 
     # -- Life and death ------------------------------------------------------------------------------

@@ -80,6 +80,9 @@ class Owner:
     def log_is_empty(self) -> bool:
         return self.empty
 
+    def committed_address(self) -> str:
+        return ""
+
     def own_address(self) -> tuple[str, int]:
         return self.address, 1 if self.address else 0
 

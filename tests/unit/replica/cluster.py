@@ -258,6 +258,7 @@ class Cluster:
             founders,
             node.replica.identity.nonce,
             node.level,
+            committed_address=node.replica.membership.committed_address,
         )
 
     def change(self, node_id: NodeId, action: Action, *, timeout_ms: float = 5000) -> object:

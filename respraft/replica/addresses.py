@@ -1,0 +1,126 @@
+"""Chooses the address at which this node dials each peer.
+
+A peer can have several: one in each configuration that may still count, and those that it has told in a
+handshake. It may have been added or moved while this node was away, and it may lead now. It then sends
+entries only if this node answers. So this node needs the address before it gets the entry that contains it.
+
+An uncommitted entry may be replaced, and the indexes of diverged logs cannot be compared. So only a committed
+configuration rules an address out. The node dials the likeliest one first, and the others in turn while it
+has no link. The handshake checks who answers.
+
+**Namesakes.** An id that was never committed is handed out again, so two data directories can have it. A node
+gets a vote only after its id is committed. So the one that campaigns or leads is the member.
+"""
+
+from collections.abc import Container
+from typing import Final
+
+from respraft.raft.configuration import Configuration
+from respraft.raft.message import NodeId
+from respraft.raft.node import RaftNode
+from respraft.raft.ready import Role
+from respraft.replica.bootstrap import PeerIdentity
+from respraft.replica.relisted import TRY_MS
+
+INTRODUCTIONS_MAX: Final = 1024
+"""For so many data directories, the node remembers what they have told in their last handshake."""
+
+
+class PeerAddresses:
+    def __init__(self, core: RaftNode) -> None:
+        self._core = core
+        self._told: dict[tuple[NodeId, int], PeerIdentity] = {}  # By id and incarnation, the oldest first.
+        self._awaiting: dict[NodeId, int] = {}  # See `awaits_answers`.
+        self._answered: dict[NodeId, tuple[int, str]] = {}  # Incarnation and address of the last link.
+        self._choices: dict[NodeId, list[str]] = {}  # The likeliest address first.
+        self._chosen: dict[NodeId, str] = {}  # A change replaces the object.
+        self._unlinked_ms: dict[NodeId, float] = {}  # Since when the chosen address is dialled in vain.
+        self._made_from: tuple[object, ...] = ()  # What `_choices` was computed from.
+
+    def introduced(self, peer: PeerIdentity) -> None:
+        """Note the addresses of a peer that this node accepts."""
+        if peer.address:
+            self._told.pop((peer.node_id, peer.incarnation), None)
+            self._told[peer.node_id, peer.incarnation] = peer
+            if len(self._told) > INTRODUCTIONS_MAX:
+                del self._told[next(iter(self._told))]
+            self._made_from = ()
+
+    def awaits_answers(self, node_id: NodeId, incarnation: int) -> None:
+        """Note a message of a leader or candidate that the newest configuration lacks."""
+        if self._awaiting.get(node_id) != incarnation:
+            self._awaiting[node_id] = incarnation
+            self._made_from = ()
+
+    def answered(self, peer: PeerIdentity, address: str) -> None:
+        """Note where a link has come up. That address remains a choice until another one has worked.
+
+        A move may be committed long after the operator has given it up, and the quorum may need the member.
+        """
+        self._answered[peer.node_id] = (peer.incarnation, address)
+        self._made_from = ()
+
+    def chosen(self) -> dict[NodeId, str]:
+        """Return the address to dial now, for each node."""
+        history = self._core.configurations
+        made_from = (history.current, history.committed, history.index, self._core.role is Role.LEADER)
+        if made_from != self._made_from:
+            self._made_from = made_from
+            self._choose()
+        return self._chosen
+
+    def tick(self, now_ms: float, linked: Container[NodeId], relisted: Container[NodeId]) -> None:
+        """Go on to the next address of peers that do not answer. `relisted` ones are dialled elsewhere."""
+        for node_id, choices in self._choices.items():
+            if len(choices) == 1 or node_id in linked:
+                self._unlinked_ms.pop(node_id, None)
+            elif now_ms - self._unlinked_ms.setdefault(node_id, now_ms) >= TRY_MS and node_id not in relisted:
+                self._unlinked_ms[node_id] = now_ms
+                place = (choices.index(self._chosen[node_id]) + 1) % len(choices)
+                self._chosen = {**self._chosen, node_id: choices[place]}
+
+    def _choose(self) -> None:
+        known = self._core.configurations.known()
+        ids = {node_id for node_id, _ in self._told}.union(*[each.ids() for each in known])
+        before, dialled = self._choices, self._chosen
+        self._choices, self._chosen = {}, {}
+        for node_id in sorted(ids - {self._core.node_id}):
+            choices = self._choices_of(node_id, known)
+            stays = dialled.get(node_id) in choices and before[node_id][0] == choices[0]
+            if not stays:
+                self._unlinked_ms.pop(node_id, None)
+            if choices:
+                self._choices[node_id] = choices
+                self._chosen[node_id] = dialled[node_id] if stays else choices[0]
+
+    def _choices_of(self, node_id: NodeId, known: list[Configuration]) -> list[str]:
+        history = self._core.configurations
+        incarnation = self._incarnation_of(node_id, known)
+        members = [each.member(node_id) for each in reversed(known)]
+        choices = [each.peer for each in members if each is not None and each.incarnation == incarnation]
+        told = self._told.get((node_id, incarnation)) if incarnation is not None else None
+        if told is not None and (not choices or told.configured_at > history.committed_index):
+            own = list(filter(None, (told.address, told.committed_address)))
+            choices = own + choices if told.configured_at > history.index else choices + own
+        answered = self._answered.get(node_id)
+        if choices and answered is not None and answered[0] == incarnation:
+            choices.append(answered[1])
+        return list(dict.fromkeys(choices))
+
+    def _incarnation_of(self, node_id: NodeId, known: list[Configuration]) -> int | None:
+        """Return which data directory this node seeks under an id; None: it does not dial that id."""
+        history = self._core.configurations
+        if not known:
+            # A peer may belong to another cluster of the same name. It would then send no messages.
+            return self._awaiting.get(node_id)
+        member = history.member(node_id)
+        is_certain = known[0].member(node_id) is not None or node_id in known[0].removed_ids
+        if is_certain or self._core.role is Role.LEADER:  # It steps down before it answers another leader.
+            return member.incarnation if member is not None else None
+        if node_id in self._awaiting:
+            return self._awaiting[node_id]
+        if member is not None:
+            return member.incarnation
+        told = [each for each in self._told.values() if each.node_id == node_id]
+        newest = max(told, key=lambda each: (each.configured_at, each.incarnation))
+        return newest.incarnation if newest.configured_at > history.committed_index else None
