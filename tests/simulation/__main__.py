@@ -31,6 +31,7 @@ from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
 from tests.simulation.mutations_proxied import PROXY_MUTATIONS
+from tests.simulation.mutations_quorums import QUORUM_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_restores import RESTORE_MUTATIONS
 from tests.simulation.mutations_sharded import MOVE_MUTATIONS, SHARDED_MUTATIONS
@@ -38,6 +39,7 @@ from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
 from tests.simulation.procedures import ProcedureSimulation
 from tests.simulation.proxied.run import ProxiedSimulation
+from tests.simulation.quorums.run import QuorumSimulation
 from tests.simulation.restores.accidents import AccidentSimulation
 from tests.simulation.restores.run import RestoreSimulation
 from tests.simulation.sharded import MovingSimulation, ShardedSimulation
@@ -59,6 +61,7 @@ ALL_MUTATIONS: Final = (
     *DISTANCE_MUTATIONS,
     *CLOCK_MUTATIONS,
     *ELECTION_MUTATIONS,
+    *QUORUM_MUTATIONS,
     *SHARDED_MUTATIONS,
     *MOVE_MUTATIONS,
     *PROCEDURE_MUTATIONS,
@@ -69,6 +72,7 @@ ALL_MUTATIONS: Final = (
 )
 KINDS: Final[dict[str, type[Run]]] = {
     "conformance": RecordedSimulation,
+    "quorums": QuorumSimulation,
     "sharded": ShardedSimulation,
     "moves": MovingSimulation,
     "procedures": ProcedureSimulation,
@@ -97,6 +101,7 @@ def main() -> int:
     parser.add_argument("--mutations", action="store_true", help="print how many seeds find each mutation")
     parser.add_argument("--refresh-seeds", action="store_true", help="note a seed that finds each mutation")
     kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument("--quorums", action="store_true", help="cut changes off, and run each quorum alone")
     kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
     kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
     kinds.add_argument("--procedures", action="store_true", help="run `respraft shard` among lost groups")
@@ -120,6 +125,8 @@ def main() -> int:
     seeds = range(arguments.first, arguments.first + arguments.seeds)
     verdicts = [_all(seeds, arguments.ticks, arguments.jobs, kind)]
     if kind is Simulation:
+        print("with each quorum alone:")
+        verdicts.append(_all(seeds, arguments.ticks, arguments.jobs, QuorumSimulation))
         for title, other in (
             ("sharded:", ShardedSimulation),
             ("with bad entries:", BadEntrySimulation),
@@ -164,6 +171,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     moves: Counter[str] = Counter()
     procedures: Counter[str] = Counter()
     belonging: Counter[str] = Counter()
+    quorums: Counter[str] = Counter()
     proxied: Counter[str] = Counter()
     restores: Counter[str] = Counter()
     full_disks: Counter[str] = Counter()
@@ -187,6 +195,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         suspects += result.suspects
         procedures += result.procedures
         belonging += result.belonging
+        quorums += result.quorums
         proxied += result.proxied
         restores += result.restores
         full_disks += result.full_disks
@@ -206,6 +215,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         ("suspect entries", suspects),
         ("procedures", procedures),
         ("clusters", belonging),
+        ("members", quorums),
         ("proxies", proxied),
         ("backups", restores),
         ("on nearly full disks", full_disks),

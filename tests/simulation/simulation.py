@@ -132,6 +132,7 @@ class Result:
     restores: Counter[str] = field(default_factory=Counter)  # Restores, refusals and deletions.
     full_disks: Counter[str] = field(default_factory=Counter)  # Operations during a shortage, by their end.
     belonging: Counter[str] = field(default_factory=Counter)  # Accidents with disks, and what nodes did.
+    quorums: Counter[str] = field(default_factory=Counter)  # Those that served alone, and cut changes.
 
     @property
     def passed(self) -> bool:
@@ -198,7 +199,7 @@ class Simulation:
     """The run of one seed. Implements `node.World` and `client.History`."""
 
     core_type: type[WatchedCore] = WatchedCore
-    node_type = SimulatedNode
+    node_type, network_type, operator_type = SimulatedNode, Network, Operator
 
     def __init__(
         self,
@@ -272,8 +273,8 @@ class Simulation:
 
         self.configuration: Configuration | None = None
         self.nodes = self._make_nodes()
-        self.network = Network(self, self.nodes)
-        self.operator = Operator(self, self.nodes)
+        self.network = self.network_type(self, self.nodes)
+        self.operator = self.operator_type(self, self.nodes)
         self.chaos = Chaos(self, self.nodes, self.network, self.operator)
         self.clients = [
             Client(number, self, self.nodes, self, self.rng.getrandbits(64))

@@ -20,6 +20,7 @@ from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_elections import ELECTION_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS, WORKERS, with_dry_runs
 from tests.simulation.mutations_long import LONG_MUTATIONS
+from tests.simulation.mutations_quorums import QUORUM_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
@@ -43,6 +44,7 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
         *DISTANCE_MUTATIONS,
         *CLOCK_MUTATIONS,
         *ELECTION_MUTATIONS,
+        *QUORUM_MUTATIONS,
     ],
     ids=lambda mutation: mutation.breaks,
 )

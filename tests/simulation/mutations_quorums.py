@@ -1,0 +1,49 @@
+"""Deliberate errors that let a node trust an uncommitted configuration. See `mutations.py`."""
+
+from functools import partial
+from typing import Final
+
+from respraft.replica import bootstrap
+from respraft.replica.addresses import PeerAddresses
+from respraft.replica.membership import Membership
+from respraft.replica.replica import Replica
+from tests.simulation.mutations import Mutation
+from tests.simulation.mutations_sharded import _edit
+from tests.simulation.quorums.run import QuorumSimulation
+
+_mutation: Final = partial(Mutation, kind=QuorumSimulation, shows="a quorum elects nobody")
+
+REFUSES_A_MEMBER: Final = _mutation(
+    "an uncommitted entry proves a data directory wrong",
+    200,
+    _edit(bootstrap.check_peer, "if committed.member(node_id) is not None:", "if True:"),
+)
+HIDES_AN_ADDRESS: Final = _mutation(
+    "an uncommitted entry hides the address of a member",
+    200,
+    _edit(
+        PeerAddresses._choices_of,
+        "(not choices or told.configured_at > history.committed_index)",
+        "told.configured_at > history.index",
+    ),
+)
+QUORUM_MUTATIONS: Final = (
+    REFUSES_A_MEMBER,
+    HIDES_AN_ADDRESS,
+    _mutation(
+        "an uncommitted entry silences a candidate",
+        200,
+        _edit(Membership.heeds, "known[0].member(sender)", "known[-1].member(sender)"),
+    ),
+    _mutation(
+        "a node dials only the likeliest address",
+        400,
+        _edit(PeerAddresses.tick, "len(choices) == 1", "True"),
+    ),
+    _mutation(
+        "the session of a replaced entry proves an older copy",
+        400,
+        _edit(Replica._directory, "member.incarnation if member is not None else 0", "0"),
+        shows="is an older copy",
+    ),
+)

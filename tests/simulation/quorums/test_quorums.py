@@ -1,0 +1,18 @@
+"""Runs a few seeds with quorums that return. `test_mutations.py` checks what they find."""
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation.quorums.run import QuorumSimulation
+from tests.simulation.simulation import run_seed
+
+
+@pytest.mark.slow
+def test_every_quorum_serves_wherever_a_change_was_cut_off():
+    results = [run_seed(seed, kind=QuorumSimulation) for seed in range(16)]
+    assert [(each.seed, each.failure) for each in results if not each.passed] == []
+    counts = sum((each.quorums for each in results), Counter())
+    assert counts["quorums"] > 50 and counts["reused ids"]
+    assert all(counts[f"cuts at a {stage} configuration"] for stage in ("planned", "joint", "settled"))
+    assert run_seed(0, kind=QuorumSimulation).trace_digest == results[0].trace_digest
