@@ -98,6 +98,10 @@ def pytest_collection_finish() -> None:
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test that cannot run here. With RESPRAFT_REQUIRE_TOOLS=1, as in CI, a missing tool fails it."""
+    if item.get_closest_marker("process"):
+        os.environ[forked.INIT_WAIT] = "false"
+    else:
+        os.environ.pop(forked.INIT_WAIT, None)
     forked.is_allowed = not item.get_closest_marker("fresh")
     if (interpreted := item.get_closest_marker("interpreted")) and version.kind() == "compiled":
         pytest.skip(*interpreted.args)

@@ -219,7 +219,8 @@ def _add_server_parser(commands: "argparse._SubParsersAction[argparse.ArgumentPa
         help="run one node",
         usage="%(prog)s [FILE] [flags]",
         description="Run one node until SIGTERM. Without arguments, it is a cluster of its own, which other "
-        "nodes can join. Every write is durable.",
+        "nodes can join. At its first start, clients then wait for 1.5 s (--cluster-init-wait). Every write "
+        "is durable.",
         add_help=False,
         allow_abbrev=False,
     )

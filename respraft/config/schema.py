@@ -536,6 +536,11 @@ class ClusterConfig:
     """A node that has no data, no `members` and no `join` creates a new cluster, as with RAFT.CLUSTER INIT.
     Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless a file sets `peer.listen`."""
 
+    init_wait: bool = True
+    """A node that creates a cluster alone may be a member that has lost its disk. So at that first start, its
+    clients wait until former peers would have dialled it: `peer.reconnect_ms_max` and a quarter of
+    `peer.handshake_timeout_ms`. Turn this off only for throwaway nodes, as in tests."""
+
     members: tuple[MemberConfig, ...] = ()
     """The nodes that form the cluster at its first start. After that, the members are in the cluster's log,
     and this list can only give them new addresses. The short form is "1=HOST:PORT,2=HOST:PORT", with the
@@ -543,9 +548,9 @@ class ClusterConfig:
 
     join: tuple[str, ...] = ()
     """Client addresses of members, host:port. A node without data joins their cluster, and replaces a dead
-    member that has the same peer address. A node that is a member already ignores this setting. With
-    `members`, the listed nodes form a cluster only if none answers here, and a node that is not listed gets
-    its id from the cluster."""
+    member that has the same peer address. So does a node that has run alone and has taken no write. Any other
+    member stays in its cluster. With `members`, the listed nodes form a cluster only if none answers here,
+    and a node that is not listed gets its id from the cluster."""
 
     rejoin_after_removal: bool = False
     """A node that was removed sets its data aside at its next start, and joins as a new member. This needs

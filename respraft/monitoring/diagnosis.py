@@ -471,6 +471,16 @@ def _split_brain(cluster: Cluster) -> Iterator[Finding]:
             "one has the right data, and stop "
             'the other at once: see "End a split brain" in docs/recovery.md.',
         )
+        return
+    for node in cluster.nodes:
+        if node.unjoined:
+            yield Finding(
+                Kind.SPLIT_BRAIN,
+                f"Node {node.id} has data of its own, so it does not join the cluster at {node.unjoined}, "
+                "which its --join names. Both accept writes, which is a split brain. To join, save its data "
+                "with `respraft backup`, and start it with an empty data directory. To keep it apart, start "
+                "it without --join.",
+            )
 
 
 def _absences(cluster: Cluster, *, refuses: bool) -> Iterator[Finding]:

@@ -195,6 +195,7 @@ class Server(Upstream):
             data_differs=self._data_differs,
             standing=self.standing,
             rivals=self.place.rivals,
+            unjoined=self.place.unjoined,
             overridden=self.overrides.find if keyspace else tuple,
             raft_users=lambda: self.overrides.raft_users,
             old_password_ms=self.password_file.outdated_ms,
@@ -332,6 +333,7 @@ class Server(Upstream):
             self.subscriptions,
             node_id=lambda: self.node.node_id,
             is_lone_founder=partial(founded_alone, self.node),
+            is_in_doubt=self._is_in_doubt,
             peer_port=parse_address(peer)[1] if peer and self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
             has_automatic_timers=self.config.automatic_timers,
@@ -348,7 +350,7 @@ class Server(Upstream):
         self.drivers = Drivers()
         self.syncs = Syncs()
         self.held = HeldClients(self._loop, self.effects)
-        self._parked = ParkedCommands(self._loop, must_wait=self._is_asking, release=self._release)
+        self._parked = ParkedCommands(self._loop, must_wait=self._must_park, release=self._release)
         self.waiting = WaitingClients(
             cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
             is_stalled=lambda: (
@@ -649,6 +651,9 @@ class Server(Upstream):
 
     def submit(self, commands: Bundle, /) -> Refusal | None:
         """Give a client's commands to the node."""
+        if self.place.doubt and self._is_in_doubt():
+            self._parked.add(commands, self.config.client.park_ms / 1000)
+            return None
         standing = self.standing()
         if standing is not _SERVING and commands.count and not self.replica.membership.closed:
             if standing is Standing.ASKING:
@@ -683,6 +688,8 @@ class Server(Upstream):
             isinstance(client, ClientConnection) and client.id not in self.clients.by_id
         ):
             refusal = Refusal.NO_LEADER if self._ownership.asked_s is None else Refusal.NO_SLOTS
+        elif self._is_in_doubt() and not self.place.is_young():  # Only the first wait has a sure end.
+            refusal = Refusal.NO_CLUSTER
         else:
             refusal = self.submit(commands)
         if refusal is not None:
@@ -709,7 +716,7 @@ class Server(Upstream):
         if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
             return diverged()
         refused = self.replica.status().refused if refusal is Refusal.NO_CLUSTER else None
-        return refusal_error(refusal, no_cluster=refused or NO_CLUSTER)
+        return refusal_error(refusal, no_cluster=refused or self.place.doubt or NO_CLUSTER)
 
     def ready_keys(self) -> ReadyKeys:
         """Return what the keys of this node hold for blocked clients."""
@@ -784,7 +791,9 @@ class Server(Upstream):
     def _unready(self) -> str:
         standing = self.standing()
         has_left = standing is not _SERVING and standing.has_left
-        return standing.value if has_left else self._joining() or self.history_fetch.unready
+        if has_left:
+            return standing.value
+        return self._joining() or (self.place.doubt if self._is_in_doubt() else self.history_fetch.unready)
 
     def _needs_login(self) -> bool:
         """The users of a redis.conf count before they are stored."""
@@ -803,6 +812,12 @@ class Server(Upstream):
             refuse_group(link)  # Nobody who has logged in has named another group.
         else:
             self.groups.accept(link)
+
+    def _is_in_doubt(self) -> bool:
+        return bool(self.place.doubt) and not self.replica.membership.closed
+
+    def _must_park(self) -> bool:
+        return self._is_in_doubt() or self._is_asking()
 
     def _is_asking(self) -> bool:
         return self.standing() is Standing.ASKING

@@ -9,7 +9,8 @@ the next start:
     DIR/older-copy             exists if peers have refused this directory as an older copy of the node's data
     DIR/rolled-back            exists while the node regains lost entries (`node/rollback_note.py`)
     DIR/yielded.json           exists if the node serves nobody, because another cluster lists its address
-    DIR/removed                exists if the next start has to set the data of a removed node aside
+    DIR/removed                exists if the next start has to set the data aside, and join as an empty node
+    DIR/founding               exists until a node that founds a cluster alone has waited for former peers
 
 A crash may interrupt these steps. Then `respraft repair --rejoin` must run again; a start before that is
 refused (`check_rejoin`).
@@ -46,6 +47,8 @@ ROLLED_BACK: Final = "rolled-back"
 _REMOVED: Final = "removed"
 
 _YIELDED: Final = "yielded.json"
+
+FOUNDING: Final = "founding"
 
 _DATA: Final = (
     ACTIVITY,

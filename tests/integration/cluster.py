@@ -178,7 +178,7 @@ class Cluster:
             node.process = subprocess.Popen(
                 [*node.wrapper, *forked.PROGRAM, *words],
                 cwd=node.code,
-                env={**os.environ, **node.environment},
+                env=forked.environment_for(node.code, node.environment),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,

@@ -26,6 +26,9 @@ PROGRAM = (sys.executable, "-m", "respraft")
 TEMPLATES = 6
 """Two for each of three nodes, so that a restart changes the hash seed too. Each starts at its first use."""
 
+INIT_WAIT = "RESPRAFT_CLUSTER_INIT_WAIT"
+"""`tests/plugin.py` turns it off for tests with processes. With "", a node has the default."""
+
 _IMPORTED = ("respraft.cli.main", "respraft.cli.node.server")
 _READ_BEFORE_MAIN = ("PYTHON", "LD_", "MALLOC_", "GLIBC_", "LANG", "LC_", "LOCPATH", "TZ")
 _ENVIRONMENT = dict(os.environ)
@@ -40,7 +43,7 @@ is_allowed = False
 
 def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
     """Start respraft in a session of its own, with these variables in addition. Return its process."""
-    words, environment = [*map(str, words)], {**os.environ, **environment}
+    words, environment = [*map(str, words)], environment_for(code, environment)
     changed = environment.items() ^ _ENVIRONMENT.items()
     if (
         is_allowed
@@ -57,6 +60,11 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
         stderr=stderr,
         start_new_session=True,
     )
+
+
+def environment_for(code, variables):
+    """Return the whole environment of a process. An earlier release would warn of `INIT_WAIT`."""
+    return {**os.environ, **({} if code == REPOSITORY else {INIT_WAIT: ""}), **variables}
 
 
 def state_of(task):

@@ -105,7 +105,7 @@ def test_the_lines_before_a_node_executes_itself_again_arrive(make_cluster, pipe
     launch(cluster, 2, pipe)
     eventually(lambda: children_of(cluster.pid(2)))
     eventually(lambda: not children_of(cluster.pid(2)))
-    assert "starts again as a new member" in pipe.read_until("this node was removed, and its data is in")
+    assert "starts again as a new member" in pipe.read_until("this node joins anew, and its data is in")
 
 
 def test_a_failover_needs_the_output_of_neither_the_proxy_nor_the_nodes(make_cluster, pipe, run):

@@ -52,6 +52,19 @@ BELONGING_MUTATIONS: Final = (
         "old copy",
     ),
     _mutation("a rival is not reported", decision._run, "{*_rivals(disk, heard)}", "()", "does not report"),
+    _mutation(
+        "a new founder serves at once", decision._doubt, "disk.is_founding", "False", "before former peers"
+    ),
+    _mutation(
+        "a restart ends the wait of a founder",
+        Place.before_start,
+        "(node.config.node.data_dir / FOUNDING).exists()",
+        "False",
+        "before former peers",
+    ),
+    _mutation(
+        "an empty founder ignores --join", decision._doubt, "settings.joins", "False", "in spite of --join"
+    ),
     _mutation("a twin runs on", decision._serve, "_twin(disk, heard)", "None", "beside its twin"),
     _mutation(
         "nodes ask only on the client port",

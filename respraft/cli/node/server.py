@@ -114,9 +114,7 @@ def _serve(config: Config) -> int:
         if numpy_obstacle():
             vectors.chosen()  # It warns now, and the workers inherit the choice.
         if moved := set_aside_removed(config.node.data_dir):
-            _log.warning(
-                "this node was removed, and its data is in %s. Delete that when it has joined", moved
-            )
+            _log.warning("this node joins anew, and its data is in %s. Delete that when it has joined", moved)
         if (yielded := read_yielded(config.node.data_dir)) is not None and yielded.rejoins:
             repair.rejoin(config)
         own = _fit_to_host(arrival.configured(config))

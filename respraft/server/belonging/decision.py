@@ -7,6 +7,9 @@
     is empty                            anything else                          wait
     has a member                        another process with its id            refuse
     has a lone founder                  a cluster that lists its address       yield
+    has a new lone founder              nothing yet from former peers          wait
+    has a lone founder without a write  a working cluster at `cluster.join`    join, as an empty node
+    has a lone founder without a write  anything else there, but for itself    wait
     has the only member                 a voter of its cluster that it lacks   yield: it is an old copy
     has a member                        anything else                          run, and report rivals
     has yielded, and has no write                                              join, as a new member
@@ -15,6 +18,10 @@
 
 **Only a lone founder yields to another cluster.** A node that has lost its disk cannot know that it was a
 member. Any other node has data that somebody has chosen: a majority of leftovers must not displace it.
+
+**Silence is no consent.** A new lone founder serves only when former peers would have dialled it. One that is
+told to join, and has no write, waits as an empty node does. But others may join it, so that nodes which name
+each other get one cluster.
 
 **No second cluster.** The listed node that would form one never does so after it has seen a node with data,
 because that node may be away at the next look. It also waits while only some addresses of a name answer: the
@@ -33,6 +40,11 @@ from respraft.storage.rejoin import Yielded
 
 CLUSTER_SEEN: Final = "cluster-seen"
 """The note in the data directory for `Disk.has_seen_cluster`."""
+
+PROOF_S: Final = 9.0
+"""A new founder that was dialled waits so much longer for the caller's members: three looks (`place.py`)."""
+
+YOUNG: Final = "has started on an empty disk, and waits in case former peers dial it (cluster.init_wait)"
 
 _SAME_FLAGS: Final = "with the node's flags or --config FILE"
 
@@ -57,6 +69,12 @@ class Decision(msgspec.Struct, frozen=True):
     """With WAIT: the node stops serving, and stores this. Only then can it tell whether it has a write."""
     rivals: tuple[NodeId, ...] = ()
     """With RUN: the nodes of another cluster that takes addresses of this one for its own."""
+    unjoined: str = ""
+    """With RUN: the address in `cluster.join` at which another cluster works."""
+    is_young: bool = False
+    """With WAIT: former peers may still dial. The node adds no member, because it could not yield then."""
+    seeks: tuple[int, ...] | None = None
+    """Not None: a lone founder wants to join. These are the origins of the clusters at `cluster.join`."""
 
 
 def decide(program: Program, disk: Disk, settings: Settings, heard: Heard) -> Decision:
@@ -119,7 +137,6 @@ def _twin(disk: Disk, heard: Heard) -> str:
 
 
 def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
-    warning = ""
     for answer in heard.answers:
         if not answer.members:
             continue
@@ -140,12 +157,62 @@ def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
                 f"{answer.cluster_id!r} at {answer.address} has its node {listed_as} at this address"
             )
             return Decision(Act.WAIT, yields=_yielded(answer, listed_as, reason))
-        elif disk.is_alone and answer.contact.caller is None and answer.cluster_id != disk.cluster_id:
-            warning = (
-                f"this node does not join the cluster at {answer.address}, because it is a cluster of its "
-                f"own. To join, it needs an empty data directory in place of {disk.path}"
-            )
-    return Decision(Act.RUN, warning, rivals=tuple(sorted({*_rivals(disk, heard)})))
+    if doubt := _doubt(disk, settings, heard):
+        return doubt
+    others = [each for each in _at_join(heard) if disk.is_alone and _is_foreign(disk, each)]
+    unjoined = min(
+        [each.address for each in others if takes_members(each) and each.seeks is None], default=""
+    )
+    warning = unjoined and (
+        f"this node does not join the cluster at {unjoined}, because it is a cluster of its own, with data. "
+        f"Both accept writes. To join, it needs an empty data directory in place of {disk.path}. To stay "
+        "alone, remove cluster.join"
+    )
+    return Decision(Act.RUN, warning, rivals=tuple(sorted({*_rivals(disk, heard)})), unjoined=unjoined)
+
+
+def _doubt(disk: Disk, settings: Settings, heard: Heard) -> Decision | None:
+    """Return why a lone founder does not serve, although no cluster has claimed it."""
+    if not disk.is_lone_founder:
+        return None
+    seeking = _seek(disk, settings, heard) if settings.joins and not disk.has_writes else None
+    is_dialled = bool({*heard.callers} - {answer.contact.caller for answer in heard.answers})
+    if disk.is_founding and heard.listened_s < settings.dial_s + PROOF_S * is_dialled:
+        return Decision(Act.WAIT, YOUNG, is_young=True, seeks=seeking.seeks if seeking else None)
+    return seeking
+
+
+def _seek(disk: Disk, settings: Settings, heard: Heard) -> Decision | None:
+    """Decide for a lone founder with `cluster.join` and no write. None: that leads to its own cluster."""
+    answers = _at_join(heard)
+    others = [each for each in answers if each.members and _is_foreign(disk, each)]
+    seeks = tuple(sorted({each.origin for each in others}))
+    problems = {silence.text for silence in heard.silences}
+    for other in others:
+        if settings.cluster_id not in ("", other.cluster_id):
+            problems.add(f"{other.address} has cluster {other.cluster_id!r}, which is not cluster.id")
+        elif not takes_members(other):
+            problems.add(f"{other.address} knows no leader")
+        # Of two that name each other, only one may give its cluster up.
+        elif other.seeks is None or (disk.origin in other.seeks and other.origin < disk.origin):
+            reason = f"this node has taken no write, so it joins the cluster at {other.address}"
+            return Decision(Act.JOIN, reason, member=other, sets_aside=True, seeks=seeks)
+        else:
+            problems.add(f"{other.address} waits to join a cluster, too")
+    has_all = len(answers) >= settings.joins and not any(each.is_among_others for each in heard.silences)
+    names_itself = has_all and any(each.life == disk.life for each in answers)
+    if not others and (names_itself or settings.is_sole_member):
+        return None
+    return Decision(
+        Act.WAIT,
+        f"cannot join the cluster yet: {'; '.join(sorted(problems)) or 'no member answers'}. To let this "
+        "node serve alone, start it without cluster.join",
+        seeks=seeks,
+    )
+
+
+def _at_join(heard: Heard) -> list[Answer]:
+    return [each for each in heard.answers if each.contact.caller is None and not each.contact.member]
 
 
 def _is_foreign(disk: Disk, answer: Answer) -> bool:

@@ -1,6 +1,7 @@
 """What `decide` knows: a data directory, the settings, and what other nodes have said. No I/O."""
 
 import enum
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -39,6 +40,8 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     """See `is_lone_founder`."""
     has_writes: bool = True
     """False only if it is sure that no client has written anything."""
+    is_founding: bool = False
+    """It was empty, and no process has waited for former peers to the end."""
     has_seen_cluster: bool = False
     """A member of a cluster has answered this empty node before."""
     is_repaired: bool = False
@@ -64,6 +67,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     init: bool = False
     contacts: int = 0
     """The number of addresses at which the node would join."""
+    joins: int = 0
+    """The number of addresses in `cluster.join`."""
+    is_sole_member: bool = False
+    """`cluster.members` lists only this node."""
+    dial_s: float = 0.0
+    """Within this time, a running peer dials a member and completes a handshake."""
     can_form: bool = False
     """It is the first of `cluster.members`, and all of them are connected and empty."""
     rejoins_after_removal: bool = False
@@ -107,6 +116,8 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     origin: int = 0
     life: int = 0
     is_lone_founder: bool = False
+    seeks: tuple[int, ...] | None = None
+    """See `Decision.seeks`."""
 
     @property
     def address(self) -> str:
@@ -142,6 +153,8 @@ class Heard(msgspec.Struct, frozen=True):
     """The members at whose addresses a node says that it has another cluster of the same name."""
     is_starting: bool = False
     """This process listens on no port yet."""
+    listened_s: float = math.inf
+    """For how long peers could dial this process."""
 
 
 def began_empty(configuration: Configuration | None, index: Index, state_number: int = 0) -> bool:

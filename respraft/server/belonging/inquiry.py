@@ -234,6 +234,7 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         origin=int(status.get("origin", b"0"), 16),
         life=int(status.get("life", b"0"), 16),
         is_lone_founder=bool(status.get("lone_founder")),
+        seeks=tuple(int(each, 16) for each in status["seeks"]) if "seeks" in status else None,
     )
 
 

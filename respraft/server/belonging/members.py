@@ -93,7 +93,7 @@ class Cluster:
     """Changes members and leader. A refusal is a ReplyError, which is raised or becomes the reply."""
 
     def __init__(self, node: ConsensusNode[Any], is_young: Callable[[], bool]) -> None:
-        """`is_young`: see `place.YOUNG_S`."""
+        """`is_young`: see `Decision.is_young`."""
         self._node = node
         self._is_young = is_young
         self._login = partial(login_of, node)

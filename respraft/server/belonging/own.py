@@ -13,6 +13,8 @@ from respraft.storage.rejoin import NOTE as REJOIN
 
 _NO_DATA: Final = (
     [b"ACL", b"LOAD"],
+    [b"ACL", b"DELUSER"],
+    [b"ACL", b"SETUSER", b"DEFAULT"],
     [b"CONFIG", b"SET"],
     [b"SCRIPT", b"LOAD"],
     [b"SHORTAGE"],
@@ -21,6 +23,9 @@ _NO_DATA: Final = (
     [b"PUBLISH"],
 )
 """The beginnings of what a node logs by itself, as for its redis.conf, and of what no client can miss."""
+
+_HANDSHAKE_SHARE: Final = 0.25
+"""A slow handshake takes this share of its timeout."""
 
 _READ_BYTES: Final = 1 << 20
 
@@ -50,6 +55,9 @@ def settings_of(node: ConsensusNode[Any], contacts: Sequence[str] = ()) -> Setti
         cluster_id=config.cluster.id,
         init=config.cluster.init,
         contacts=len(contacts),
+        joins=len(set(config.cluster.join)),
+        is_sole_member=[each.id for each in config.cluster.members] == [config.node.id],
+        dial_s=(config.peer.reconnect_ms_max + _HANDSHAKE_SHARE * config.peer.handshake_timeout_ms) / 1000,
         can_form=node.replica.membership.can_form,
         rejoins_after_removal=config.cluster.rejoin_after_removal,
     )
@@ -74,17 +82,17 @@ def is_listed(node: ConsensusNode[Any]) -> bool:
     return configuration is not None and configuration.member(node.node_id) is not None
 
 
-def has_writes(log: LogStore) -> bool:
-    """Tell whether a client may have written anything. A compacted log may have had a write."""
-    index = log.first_index()
-    if index > 1:
+def has_writes(log: LogStore, after: int = 0) -> bool:
+    """Tell whether a client may have written anything after an index. Compacted entries count as writes."""
+    index = after + 1
+    if log.first_index() > index:
         return True
     while index <= log.last_index():
         entries = log.entries(index, log.last_index() + 1, _READ_BYTES)
         for entry in entries:
             for command in parse_commands(entry.payload)[0] if has_commands(kind_of(entry)) else ():
-                words = [word[:10].upper() for word in command[:2]]
-                if words not in _NO_DATA and words[:1] not in _NO_DATA:
+                words = [word[:10].upper() for word in command[:3]]
+                if words not in _NO_DATA and words[:2] not in _NO_DATA and words[:1] not in _NO_DATA:
                     return True
         index = entries[-1].index + 1
     return False

@@ -1,4 +1,4 @@
-"""Commands that wait in front of the replica, while a restarted node asks whether it still owns its slots."""
+"""Commands that wait in front of the replica, while a node finds out whether it may serve its keys."""
 
 import asyncio
 from collections.abc import Callable

@@ -47,6 +47,7 @@ class Proxies:
         *,
         node_id: Callable[[], int],
         is_lone_founder: Callable[[], bool],
+        is_in_doubt: Callable[[], bool] = lambda: False,
         peer_port: int,
         will_be_sharded: bool,
         has_automatic_timers: bool,
@@ -60,6 +61,7 @@ class Proxies:
         self.call_soon: Final = call_soon
         self._replica = replica
         self._is_lone_founder = is_lone_founder
+        self._is_in_doubt = is_in_doubt
         self._peer_port = peer_port
         self._keyspace = keyspace
         self._subscriptions = subscriptions
@@ -114,6 +116,7 @@ class Proxies:
         replica = self._replica
         refusal = "this is its Sentinel port. Give the client port" if at_sentinel else self._refusal()
         is_usable = (self.takes_links or bool(refusal)) and not replica.membership.refused
+        is_usable &= not self._is_in_doubt()  # Otherwise a proxy would bind itself to this cluster.
         newest = replica.membership.newest
         return Status(
             node=self.node_id(),

@@ -339,6 +339,7 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 
 def _status(server: ServerView) -> Reply:
     node = server.stats.raft_status()
+    seeks = server.place.seeks if node.is_lone_founder else None
     return {
         b"node_id": node.node_id,
         b"replaces": _node(node.replaces),
@@ -364,6 +365,7 @@ def _status(server: ServerView) -> Reply:
         b"origin": b"%016x" % node.origin,
         b"life": b"%016x" % node.life,
         b"lone_founder": node.is_lone_founder,
+        **({} if seeks is None else {b"seeks": [b"%016x" % origin for origin in seeks]}),
     }
 
 

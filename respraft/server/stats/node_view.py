@@ -187,6 +187,8 @@ class NodeView:
     """Keys of `OVERRIDES`."""
     rivals: tuple[int, ...] = ()
     """Nodes that belong to another cluster (`server/belonging/decision.py`)."""
+    unjoined: str = ""
+    """The address in its `cluster.join` at which another cluster works."""
     certificate_refusal: str = ""
     """Why a node with the same CA file refuses its certificate."""
     backups: BackupStatus | None = None

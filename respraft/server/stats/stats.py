@@ -50,6 +50,7 @@ class Stats:
         data_differs: Callable[[], bool],
         standing: Callable[[], Standing],
         rivals: Callable[[], tuple[int, ...]],
+        unjoined: Callable[[], str],
         overridden: Callable[[], tuple[str, ...]],
         raft_users: Callable[[], tuple[str, ...]] = tuple,
         old_password_ms: Callable[[], int],
@@ -71,6 +72,7 @@ class Stats:
             data_differs: Tells whether the nodes have different data, and no majority has the same.
             standing: Returns whether the node may serve keys.
             rivals: Returns the nodes of other clusters that take this one's addresses for their own.
+            unjoined: Returns `NodeView.unjoined`.
             overridden: Returns the settings that do not count, because the cluster has stored others.
             raft_users: Returns `NodeView.raft_users`.
             old_password_ms: Returns how long the password file has had another password than the node.
@@ -88,6 +90,7 @@ class Stats:
         self._data_differs = data_differs
         self._standing = standing
         self._rivals = rivals
+        self._unjoined = unjoined
         self._overridden = overridden
         self._raft_users = raft_users
         self._old_password_ms = old_password_ms
@@ -165,6 +168,7 @@ class Stats:
             silent_groups=self._silent_groups(),
             overridden=self._overridden(),
             rivals=self._rivals(),
+            unjoined=self._unjoined(),
             backups=backups,
             files=self._files(),
             unsaved_ms=self._unsaved.look(holds=is_unsaved),

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from tests.integration.cluster import REPOSITORY, SECRET, Cluster, NodeProcess
 from tests.integration.eventually import eventually
+from tests.integration.forked import INIT_WAIT
 from tests.integration.ports import LOOPBACK, free_base, free_ports
 
 PASSWORD = "pa55"
@@ -44,6 +45,12 @@ class Grown(Cluster):
     def lose_disk(self, node_id):
         self.kill(node_id)
         self.wipe(node_id)
+
+    def launch_waiting(self, node_id):
+        """Launch a node with the default of `cluster.init_wait`."""
+        self.nodes[node_id].environment = {INIT_WAIT: ""}
+        self.launch(node_id)
+        self.wait_listening(node_id)
 
     def wait_for_log(self, node_id, text):
         eventually(lambda: text in self.log_text(node_id), what=f"node {node_id} logs {text!r}")

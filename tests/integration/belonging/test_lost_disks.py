@@ -131,7 +131,7 @@ def test_a_second_emptied_node_does_not_join_the_first_before_that_has_yielded(t
         cluster.lose_disk(2)
         cluster.launch(2)
         cluster.wait_for_log(2, "cannot join the cluster yet")
-        cluster.launch(1)
+        cluster.launch_waiting(1)
         cluster.wait_for_log(1, "knows no leader")
         assert cluster.status(2)["members"] == []
 

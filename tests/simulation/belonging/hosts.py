@@ -1,6 +1,7 @@
 """Hosts, their disks and their processes. Host n has the addresses 127.0.0.n:6379 and 127.0.0.n:6479."""
 
 import asyncio
+import math
 import random
 import selectors
 from dataclasses import dataclass, field
@@ -31,6 +32,9 @@ from respraft.storage.rejoin import Rejoin, read_rejoin, read_yielded, write_rej
 from tests.unit.server.belonging.fakes import flat
 
 SECRET, PASSWORD = "the secret of the simulated nodes", "the password"
+
+DIAL_S: Final = 1.0
+"""The longest pause between two dials."""
 
 A_WRITE: Final = Body([[b"SET", b"k", b"v"]], [0], PACKED_BYTES_MAX).payload(1, 1)
 
@@ -74,6 +78,8 @@ class Disk:
     """Or loaded: its log begins with a gap."""
     is_lone_founder: bool = False
     """What the checks know. The node must find that out."""
+    has_listened: bool = False
+    """One process has listened for `DIAL_S` with it."""
 
     @property
     def origin(self) -> int:
@@ -135,6 +141,8 @@ class Process:
         self.refused = ""
         self.when_refused = lambda _peer: None
         self.removed = self.can_form = self.listens = False
+        self.listens_s = math.inf  # Since when.
+        self._dialled_s: dict[int, float] = {}
         self.place = Place(self)
         self._tasks = [world.spawn(self._run())]
 
@@ -143,7 +151,7 @@ class Process:
     async def _run(self) -> None:
         try:
             await self.place.before_start()
-            self.listens = True
+            self.listens, self.listens_s = True, self.world.loop.time()
             self.place.found_if_new()
             if (note := read_rejoin(self.disk.path)) is not None:
                 self._tasks.append(self.world.spawn(arrival.rejoin(self, note, self.config)))
@@ -213,6 +221,10 @@ class Process:
 
     @property
     def serves(self) -> bool:
+        return self.works and not self.place.doubt
+
+    @property
+    def works(self) -> bool:
         return self.listens and self.leading is not None and not (self.refused or self.removed)
 
     def introduction(self) -> Introduction:
@@ -232,7 +244,9 @@ class Process:
     def check(self, peer: Introduction) -> Objection | None:
         if self.refused:
             return Objection(self.refused)
-        history = SimpleNamespace(known=lambda: [self.newest] if self.newest else [])
+        history = SimpleNamespace(
+            known=lambda: [self.newest] if self.newest else [], member=self.newest and self.newest.member
+        )
         found = check_peer(history, (), (), {}, _identity_of(peer), 0, self.needs_names())
         return found and Objection(found.text, removed=found.removed)
 
@@ -257,9 +271,11 @@ class Process:
             other = self.world.reach(self.host, member.peer)
             if other is None:
                 self.refusals.pop(member.id, None)
+                self._dialled_s[member.id] = self.world.loop.time()
             elif links.get(member.id) is other and other.node_id == member.id:
                 self.links[member.id] = other
-            elif rng.random() < 0.4:
+            elif rng.random() < 0.4 or self.world.loop.time() - self._dialled_s.get(member.id, 0) >= DIAL_S:
+                self._dialled_s[member.id] = self.world.loop.time()
                 self._connect(member.id, other)
 
     def _connect(self, node_id: int, other: "Process") -> None:
@@ -311,7 +327,7 @@ class Process:
             case ["RAFT.CLUSTER", "CLAIM", client, listed_as]:
                 return self.place.claim(client, int(listed_as))
             case ["RAFT.NODE", "ADD", node_id, peer, client, "INCARNATION", incarnation, *replaces]:
-                if not (self.serves and self.leading.serves):
+                if not (self.works and self.leading.works):
                     raise ReplyError("CLUSTERDOWN", "no leader")
                 if self.place.is_young():
                     raise ReplyError("INPROG", "it has just founded its cluster")
@@ -365,6 +381,8 @@ class Process:
             b"life": b"%x" % self.identity.nonce,
             b"lone_founder": founded_alone(self),
         }
+        if self.place.seeks is not None and founded_alone(self):
+            fields[b"seeks"] = [b"%x" % origin for origin in self.place.seeks]
         return flat(fields)
 
     def accepts_inquiry(self, secret: bytes | None) -> bool:

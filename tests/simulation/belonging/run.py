@@ -125,6 +125,11 @@ class BelongingSimulation:
             assert not host.disk.writes, f"h{host.number} gives up its writes"
             self.note("rejoined", f"h{host.number} sets its data aside")
             hosts.repair(host, self._new_disk())
+        elif (host.disk.path / "removed").exists():
+            assert not host.disk.writes, f"h{host.number} gives up its writes"
+            assert host.disk.is_lone_founder, f"h{host.number} starts empty, although it is no lone founder"
+            self.note("joined late", f"h{host.number} sets its empty cluster aside")
+            host.disk = self._new_disk()
         self.say(f"h{host.number} starts with cluster {host.disk.origin}, and joins at {host.join}")
         host.process = Process(self, host)
 
@@ -141,7 +146,8 @@ class BelongingSimulation:
         if any(each.origin == node.disk.origin and each.changes > node.disk.changes for each in others):
             return  # It is an old copy.
         assert node.disk.is_lone_founder, f"h{node.host.number} yields, although it is no lone founder"
-        assert node.host.peer in self._listed, f"h{node.host.number} yields to an impostor"
+        is_told = node.host.join and not node.disk.writes
+        assert is_told or node.host.peer in self._listed, f"h{node.host.number} yields to an impostor"
 
     # -- The network -----------------------------------------------------------------------------------
 
@@ -247,6 +253,8 @@ class BelongingSimulation:
                 leader.commit()
                 for node in (leader, *leader.followers()):
                     node.leading = leader
+        for node in [node for node in nodes if node.disk.is_lone_founder]:
+            self._check_founder(node)
         for proxy in self._proxies:
             proxy.tick(writes=self._is_busy and ticks % 3 == 0)
         if ticks % 5 == 0:
@@ -254,6 +262,15 @@ class BelongingSimulation:
             self._wrong_s = {text: self._wrong_s.get(text, now_s) for text in self._wrong_states(nodes)}
             for text, since_s in self._wrong_s.items():
                 assert now_s - since_s < PATIENCE_S, text
+
+    def _check_founder(self, node: Process) -> None:
+        """Another cluster may hold the locks that it would grant."""
+        host, disk = node.host, node.disk
+        disk.has_listened |= self.loop.time() - node.listens_s >= hosts.DIAL_S
+        if node.serves:
+            assert disk.has_listened, f"h{host.number} serves before former peers could dial it"
+            is_sent_away = host.join and host.client not in host.join
+            assert disk.writes or not is_sent_away, f"h{host.number} serves empty data in spite of --join"
 
     def _wrong_states(self, nodes: list[Process]) -> Iterator[str]:
         """Yield what must not last."""
@@ -281,6 +298,14 @@ class BelongingSimulation:
                     and len(node.newest.members) == 1
                 ):
                     yield f"{name} serves beside its twin h{other.host.number}"
+            for other in [each for each in near if each.host.client in node.host.join and each.works]:
+                if node.works and len(node.newest.members) == 1 and other.disk.origin != disk.origin:
+                    is_mutual = node.host.client in other.host.join and bool(other.place.doubt)
+                    if disk.is_lone_founder and not disk.writes:
+                        if other.serves or is_mutual:
+                            yield f"{name} is empty, and does not join h{other.host.number}"
+                    elif other.serves and not node.place.unjoined():
+                        yield f"{name} does not report that it has not joined h{other.host.number}"
             if node.refused and not disk.writes and not disk.is_restored:
                 yield f"{name} has no write, and does not rejoin"
             contacts = (
@@ -325,7 +350,7 @@ class BelongingSimulation:
             self._refound(first, None)
         self.start(first)
         await asyncio.sleep(TICK_S)
-        self._snapshot = replace(first.disk)
+        self._snapshot = replace(first.disk, has_listened=True)
         for host in others:
             host.join = (first.client,) if rng.random() < 0.7 else tuple(client_of(n) for n in (1, 2, 3))
         for host in others[: rng.choice((0, 1, 2, 2, 2, 2, 4))]:
@@ -351,6 +376,8 @@ class BelongingSimulation:
             self._write,
             self._replace_all,
             self._roll_back,
+            self._join_late,
+            self._join_late,
         ]
         for _ in range(ACCIDENTS):
             await asyncio.sleep(rng.choice((0.1, 1, 3, 8, PATIENCE_S + 2)))
@@ -390,8 +417,24 @@ class BelongingSimulation:
         host.join = host.join if self.rng.random() < 0.8 else ()
         self.start(host)
         if self.rng.random() < 0.4:
-            await asyncio.sleep(0.25)
+            await asyncio.sleep(self.rng.choice((0.25, 2)))
             await self._write(host)
+
+    async def _join_late(self, host: Host) -> None:
+        """Nodes have started before their settings were in place. Two may name each other, or one itself."""
+        other = self.rng.choice(self.hosts)
+        pairs = [(host, other), (other, host)][: self.rng.choice((1, 1, 2))]
+        for each, _ in pairs if self.rng.random() < 0.8 else ():
+            self.stop(each)
+            each.disk, each.join = self._new_disk(), ()
+            self.start(each)
+        await asyncio.sleep(self.rng.choice((0.3, 3)))
+        if self.rng.random() < 0.4:
+            await self._write(host)
+        for each, named in pairs:
+            self.stop(each)
+            each.join = (named.client,)
+            self.start(each)
 
     async def _write(self, host: Host) -> None:
         if host.process is not None and host.process.serves:

@@ -312,6 +312,7 @@ class FakeStats(Stats):
             data_differs=bool,
             standing=lambda: Standing.SERVING,
             rivals=tuple,
+            unjoined=str,
             overridden=tuple,
             old_password_ms=lambda: 0,
             backups=None,
