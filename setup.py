@@ -176,6 +176,7 @@ MODULES: Final = (
     "respraft/rdb/streams.py",
     "respraft/rdb/values.py",
     "respraft/rdb/versions.py",
+    "respraft/replica/addresses.py",
     "respraft/replica/admission.py",
     "respraft/replica/answer.py",
     "respraft/replica/applier.py",

@@ -15,6 +15,7 @@
 * `gate`, `suspects`: entries that run in a worker, because they are long or have stopped a node
 * `snapshots`, `compaction`, `retention`: flush the state, compact the log, send and install snapshots
 * `bootstrap`, `membership`, `reconfiguration`: form a cluster, accept peers, change the members
+* `addresses`, `relisted`: where to dial each peer
 * `feature_level`: which commands and formats all members support
 * `fingerprints`, `rollback_check`: detect a state that has diverged, and a restored data directory
 * `replica`: calls all of these in the order of a *turn*, which is one iteration of the event loop
