@@ -43,7 +43,7 @@ TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
+.PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations explore chaos overload attack \
 	test-lowest test-wheels endurance costly soak large-data applications differential moving redis-suite systems fuzz fuzz-compiled generate docs clean
 
 help:
@@ -116,6 +116,9 @@ sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" rep
 
 mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put into the code; takes minutes
 	RARE_MUTATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/simulation/test_mutations.py $(ARGS)
+
+explore: $(INSTALLED_TEST) ## Search all orders of events, and all stages of membership changes. MINUTES=60; ARGS="--only transfer"
+	$(BIN)/python -m tests.explore --minutes $(MINUTES) --jobs $(JOBS) $(ARGS)
 
 chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Inject faults into real clusters, and write a report. MINUTES=60; ARGS="--only kill,part"
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
