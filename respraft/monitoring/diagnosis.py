@@ -67,6 +67,8 @@ _REFUSALS: Final = {
 
 _WITHOUT_LOG: Final = ("joining", "refused")
 
+_CHANGE: Final = " An interrupted change of the members can also need a voter that is down, so start those."
+
 _RECOVER: Final = (
     " Only if they are lost for ever, see `respraft recover`. It is dangerous: it can lose acknowledged "
     "writes, and if these nodes still run behind a broken network, it splits the cluster in two."
@@ -250,7 +252,7 @@ def _no_quorum(cluster: Cluster) -> Iterator[Finding]:
             Kind.NO_LEADER,
             "A majority of the nodes is up, but has no leader. An election takes a second. If this lasts "
             f"longer, the nodes cannot reach each other{f' (nodes {broken})' if broken else ''}: check the "
-            "network and the firewalls between their peer addresses.",
+            f"network and the firewalls between their peer addresses.{_CHANGE if up < len(voters) else ''}",
         )
 
 

@@ -1,5 +1,6 @@
 """What the kernel knows about a connection, although unread input lies in front of it."""
 
+import contextlib
 import fcntl
 import select
 import socket
@@ -21,6 +22,12 @@ def has_peer_closed(connection: socket.socket) -> bool:
     poll = select.poll()
     poll.register(connection.fileno(), getattr(select, "POLLRDHUP", select.POLLHUP))
     return bool(poll.poll(0))
+
+
+def cork(connection: socket.socket) -> None:
+    """Let the last bytes leave in one packet with the close, if this is TCP on Linux."""
+    with contextlib.suppress(OSError, ValueError, AttributeError):
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
 
 
 def input_age_s(connection: socket.socket) -> float | None:

@@ -55,6 +55,7 @@ from respraft.server.clients.cache_guard import CacheGuard
 from respraft.server.clients.disabled import DisabledCommands
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.drivers import Drivers
+from respraft.server.clients.farewell import Farewell
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.parked import ParkedCommands
@@ -168,6 +169,7 @@ class Server(Upstream):
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
         self._keyspace = keyspace
         self._joining = joining
+        self._knows_removal = False
         self._driver = node.driver
         self._loop = loop = asyncio.get_running_loop()
         self._listeners: list[Listener] = []
@@ -358,6 +360,7 @@ class Server(Upstream):
                 or self._has_lost_slots()
                 or self.replica.membership.has_yielded
             ),
+            has_left=self._has_left,
         )
         self.stats.meter.renew_script = ScriptRenewal(self._driver.submit, self._loop.call_soon).add
         self.watches = WatchedKeys(
@@ -405,7 +408,11 @@ class Server(Upstream):
 
     def _create_cluster_work(self) -> None:
         node, bus = self.node, self.bus
-        self.cluster = Cluster(node, self.place.is_young)
+        farewell = Farewell(
+            node, bus.sender(Topic.FAREWELL), clients=self._leavers, switchover=self._await_switchover
+        )
+        bus.receive(Topic.FAREWELL, farewell)
+        self.cluster = Cluster(node, self.place.is_young, farewell.prepare)
         self._peer_port = PeerPort(partial(run_for_node, self))
         self.backups = BackupSource(node.states)
         self.replica_waits = ReplicaWaits(
@@ -748,6 +755,31 @@ class Server(Upstream):
         clients.resume_reading()
         if self.fingerprint_check is not None and self.fingerprint_check.asleep is not None:
             self.fingerprint_check.wake()
+        self._notice_removal()
+
+    def _notice_removal(self) -> None:
+        """Close all clients once, after the messages that they are due (`clients/waiting.py`)."""
+        if self.replica.membership.removed and not self._knows_removal:
+            self._knows_removal = True
+            self.effects.when_delivered().when_resolved(lambda _: self._send_clients_away())
+
+    def _send_clients_away(self) -> None:
+        self.pause.end()
+        self.change_feed.tell_positions()
+        self.clients.send_away()
+
+    def _leavers(self) -> list[ClientConnection]:
+        """Proxies lose nothing at a removal, and subscribers get their messages until then."""
+        others = self.proxies, self.proxies.probes, self.change_feed
+        return [
+            client
+            for client in self.clients
+            if not (self.subscriptions.has(client) or any(client in each for each in others))
+        ]
+
+    def _has_left(self) -> bool:
+        membership = self.replica.membership
+        return membership.removed or (membership.has_yielded and bool(self.place.doubt))
 
     # -- Callbacks of the parts ----------------------------------------------------------------------
 
@@ -771,6 +803,7 @@ class Server(Upstream):
         self._older_history.tick()
         self.sentinel_ports.tick()
         self.switchover.tick(has_subscribers=self.subscriptions.awaits_announcement)
+        self._notice_removal()
         if self.waiting.must_leave:
             self.clients.close_waiting()
 

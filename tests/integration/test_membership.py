@@ -119,8 +119,10 @@ def is_turned_away(cluster: Cluster, node_id: int) -> bool:
     """Whether it knows that it was removed. Had it not led any more by then, it would hear so later."""
     try:
         run(cluster, node_id, "GET", "n")
-    except redis.ResponseError as error:
-        return str(error).startswith(("NOCLUSTER", f"node id {node_id} was removed"))
+    except redis.RedisError as error:
+        return (
+            isinstance(error, redis.ConnectionError) and "was removed" in cluster.http(node_id, "/readyz")[1]
+        )
     return False
 
 
@@ -154,8 +156,8 @@ def test_a_removed_node_that_comes_back_is_told_and_disturbs_nobody(steady_clust
 
     cluster.launch(victim)
     eventually(lambda: cluster.nodes[victim].alive and is_removed(cluster, victim), what="it is told")
-    assert "was removed" in refused(cluster, victim, "SET", "k", "v")
     cluster.wait_listening(victim)
+    assert is_turned_away(cluster, victim)
     assert cluster.http(victim, "/readyz")[0] == 503
     assert cluster.status(others[0])["term"] == term
     assert "its id cannot be used again" in cluster.log_text(victim)

@@ -43,7 +43,7 @@ def test_a_removed_node_cannot_change_the_users(tmp_path):
         [removed] = groups.start().create()[2].followers()
         with groups[2].client(groups[2].leader()) as leader, groups[2].client(removed) as client:
             leader.execute_command("RAFT.NODE", "REMOVE", removed)
-            with pytest.raises(redis.ResponseError, match="NOCLUSTER"):
+            with pytest.raises(redis.RedisError, match=r"NOCLUSTER|Connection closed"):
                 client.acl_setuser("ann")
             assert leader.acl_users() == ["default"]
 

@@ -7,7 +7,7 @@ failed.
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.conf_change import Action, AddMember, MoveMember
+from respraft.replica.conf_change import Action, AddMember, MoveMember, RemoveMember
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
@@ -79,7 +79,7 @@ class _TransferReply:
 async def reply_of(deferred: Deferred) -> Reply:
     """Wait for a reply in a coroutine."""
     done: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-    deferred.when_resolved(done.set_result)
+    deferred.when_resolved(lambda reply: None if done.cancelled() else done.set_result(reply))
     return await done
 
 
@@ -92,10 +92,16 @@ def voters_of(node: ConsensusNode[Any]) -> tuple[NodeId, ...]:
 class Cluster:
     """Changes members and leader. A refusal is a ReplyError, which is raised or becomes the reply."""
 
-    def __init__(self, node: ConsensusNode[Any], is_young: Callable[[], bool]) -> None:
-        """`is_young`: see `Decision.is_young`."""
+    def __init__(
+        self,
+        node: ConsensusNode[Any],
+        is_young: Callable[[], bool],
+        farewell: Callable[[NodeId], Awaitable[None]],
+    ) -> None:
+        """See `Decision.is_young` and `Farewell.prepare`."""
         self._node = node
         self._is_young = is_young
+        self._farewell = farewell
         self._login = partial(login_of, node)
         self._tasks: set[asyncio.Task[None]] = set()
         self._joining = False
@@ -133,6 +139,8 @@ class Cluster:
             raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
         if isinstance(action, AddMember) and self._is_young():
             raise ReplyError("INPROG", "this node has just founded its cluster. Try again")
+        if isinstance(action, RemoveMember):
+            return self._later(self._remove(action, then))
         return self._change(action, then)
 
     def announce(self, action: MoveMember) -> Deferred:
@@ -184,6 +192,12 @@ class Cluster:
         if refusal is not None:
             client.reply.resolve(_refused(refusal))
         return client.reply
+
+    async def _remove(self, action: RemoveMember, then: Callable[[ChangeDone], Reply]) -> Reply:
+        await self._farewell(action.id)
+        reply = await reply_of(self._change(action, then))
+        # A handshake may tell this node of its own removal before its log does.
+        return OK if action.id == self._node.node_id and self._node.replica.membership.removed else reply
 
     async def _move(
         self, action: MoveMember, then: Callable[[ChangeDone], Reply], *, identifies: bool

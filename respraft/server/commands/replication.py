@@ -56,7 +56,9 @@ def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
 
 
 def is_replica(server: ServerView, client: ClientView) -> bool:
-    """Tell whether this node calls itself a replica."""
+    """Tell whether this node calls itself a replica. A removed one does, for those who seek a master."""
+    if server.waiting.has_left():
+        return not server.is_standalone(client)
     has_replicas = server.config.client.follower_role == REPLICA or server.slots is not None
     return (
         has_replicas

@@ -87,6 +87,21 @@ def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
     return unless_sharded
 
 
+def _even_if_removed(function: Local) -> Local:
+    """Like `_naming_the_master`, but a removed node answers that it knows none, and does not close.
+
+    redis-py then asks the next sentinel at once. After a close, it would first use up its retries here.
+    """
+    naming = _naming_the_master(function)
+
+    @wraps(function)
+    def chosen(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+        is_removed = server.waiting.has_left() and not _leader(server.stats.raft_status())
+        return (function if is_removed else naming)(server, client, args)
+
+    return chosen
+
+
 def _naming_the_master(function: Local) -> Local:
     @wraps(function)
     def waiting(server: ServerView, client: ClientView, args: Args) -> LocalReply:
@@ -102,7 +117,7 @@ def _naming_the_master(function: Local) -> Local:
 
 
 @_sentinel("MASTERS", 2)
-@_naming_the_master
+@_even_if_removed
 def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the leader, under each of its names."""
     status = server.stats.raft_status()
@@ -127,7 +142,7 @@ def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args)
 
 @_sentinel("REPLICAS", 3)
 @_sentinel("SLAVES", 3)
-@_naming_the_master
+@_even_if_removed
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the nodes that do not lead."""
     status = _known(server, args[2])

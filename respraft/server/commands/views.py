@@ -29,6 +29,7 @@ from respraft.server.clients.pause import Pause
 from respraft.server.clients.proxies import Proxies
 from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
+from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.sentinel_ports import SentinelPorts
@@ -258,6 +259,7 @@ class ServerView(Protocol):
     backup_schedule: ScheduleView | None
     cluster: Cluster
     place: Place
+    waiting: WaitingClients
     fanout: FanOut
     groups: Groups
     kills: Kills

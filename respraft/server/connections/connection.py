@@ -27,7 +27,7 @@ from typing import Final
 
 from respraft.engine.catalog.definition import Definition
 from respraft.engine.outcomes import NeedsLog, replies_of
-from respraft.net.socket_state import has_peer_closed, input_age_s
+from respraft.net.socket_state import cork, has_peer_closed, input_age_s
 from respraft.proxy.wire import GREETING
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
@@ -108,6 +108,7 @@ class ClientConnection(ClientSocket):
         self.show: Callable[[ClientConnection, list[Command]], None] | None = None
         """Gets the commands of this client while somebody monitors them."""
         self.at_sentinel = False
+        self.is_leaving = False
         self.stale_reads = False
         self.no_evict = False
         self.no_touch = False
@@ -460,6 +461,23 @@ class ClientConnection(ClientSocket):
         if connection is not None and has_peer_closed(connection):
             self.stop()
 
+    # -- Before the removal of this node (`server/clients/farewell.py`) -------------------------------
+
+    def leave_if_idle(self) -> None:
+        if self._begins_to_leave():
+            self._when_idle()
+
+    def _begins_to_leave(self) -> bool:
+        """Execute no more commands, unless a pipeline or a transaction is under way."""
+        if self._transport is None or self._closing or not self.is_at_rest:
+            return False
+        if self.transaction is not None or self.watch.revisions:
+            return False
+        self._closing = self.lingers = True
+        if (connection := self._transport.get_extra_info("socket")) is not None:
+            cork(connection)  # A driver that has its reply must also see the close.
+        return True
+
     # -- Bundles --------------------------------------------------------------------------------------
 
     def _proceed(self) -> None:
@@ -495,7 +513,10 @@ class ClientConnection(ClientSocket):
                 refusal = self._submit(following, count, sent, None)
                 if refusal is None:
                     break
-                out.append(self._encode([refusal] * following.count, ran=0))
+                if self._server.waiting.closes_for(refusal):
+                    self._hang_up()
+                else:
+                    out.append(self._encode([refusal] * following.count, ran=0))
             else:
                 if not local_commands:
                     local_begin_s = clock_s()
@@ -630,6 +651,8 @@ class ClientConnection(ClientSocket):
             return None
         if self._may_wait and is_refusal(reply):
             return self._hang_up()
+        if self._server.waiting.closes_for(reply) and not self.last_local.startswith(b"RAFT"):
+            return self._hang_up()  # An operator's tool shows the error instead.
         if self.tracking is not None and self.last_local == b"EXEC":  # It may have ended without a bundle.
             self.tracking.caching = False
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
@@ -688,7 +711,9 @@ class ClientConnection(ClientSocket):
         else:
             if answer.unrun:  # These reads did not fit into the turn. Submit them again.
                 self._requeue(self._queue.as_sent(answer.unrun, len(replies)))
-            if error is not None:
+            if error is not None and not replies and server.waiting.closes_for(error):
+                data = self._hang_up()
+            elif error is not None:  # After a close, a driver would repeat the part that has run.
                 data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
             elif self.user is not pending.user:
                 data = self._encode(still_allowed(bundle, replies, self._queue.check, self._queue.on_refused))
@@ -775,6 +800,8 @@ class ClientConnection(ClientSocket):
         """Write replies, and continue with the next commands."""
         if self._transport is None:
             return
+        if self.is_leaving:
+            self._begins_to_leave()
         self.output_bytes_total += len(data)
         if data:
             self._send(self._transport, data)

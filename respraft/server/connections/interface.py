@@ -14,7 +14,6 @@ from respraft.server.clients.busy import Busy
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
-from respraft.server.clients.waiting import WaitingClients
 from respraft.server.commands.views import ServerView
 from respraft.server.connections.upstream import Upstream
 from respraft.server.runtime.hangs import Hangs
@@ -33,7 +32,6 @@ class Owner(ServerView, Protocol):
     limited_log: LimitedLog
     output_limits: OutputLimits
     scheduler: Scheduler
-    waiting: WaitingClients
 
     @property
     def may_only_read(self) -> Callable[[Command], bool]:

@@ -242,10 +242,7 @@ class ConnectionRegistry:
         `seconds`.
         """
         self._spared = spared
-        for client in self._unspared():
-            client.lingers = True
-            client.hand_over()
-            client.finish()
+        self.send_away()
         await self._until_all_gone(seconds / 2)
         for client in self._unspared():
             client.stop()
@@ -253,6 +250,13 @@ class ConnectionRegistry:
         await self._until_all_gone(seconds)
         self.abort()
         self._spared = 0
+
+    def send_away(self) -> None:
+        """Let each connection close when its commands are answered. Proxies resume theirs elsewhere."""
+        for client in self._unspared():
+            client.lingers = True
+            client.hand_over()
+            client.finish()
 
     def _unspared(self) -> list[ClientConnection]:
         return [client for client in self.by_id.values() if client.id != self._spared]

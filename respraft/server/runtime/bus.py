@@ -36,6 +36,7 @@ class Topic(bytes, Enum):
     WATCH_HISTORY = b"w"
     SWITCHOVER = b"o"
     WAITERS = b"l"
+    FAREWELL = b"x"
 
 
 class Bus(BusReceiver):

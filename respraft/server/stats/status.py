@@ -21,7 +21,7 @@ from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import Index, NodeId, Term
+from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.ready import Role
 from respraft.raft.status import RaftStatus
 from respraft.replica.conf_change import next_id, outcome_of
@@ -230,7 +230,8 @@ def node_status(
     log = node.log_store.status()
     peers = node.network.status()
     members = _members(raft, peers, replica)
-    leader = next((member.client for member in members if member.id == raft.leader), None)
+    leader_id = NOBODY if state.removed else raft.leader  # It would never hear of the next one.
+    leader = next((member.client for member in members if member.id == leader_id), None)
     is_ready, reason = replica.readiness.check()
     problems = (
         (DNS, RESOLVER.problems()),
@@ -246,7 +247,7 @@ def node_status(
         next_node_id=next_id(raft.configuration, state.invited) if raft.configuration is not None else 1,
         role=raft.role,
         term=raft.term,
-        leader_id=raft.leader,
+        leader_id=leader_id,
         leader_addr=leader,
         voted_for=raft.vote,
         first_index=raft.first_index,

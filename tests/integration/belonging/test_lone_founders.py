@@ -43,7 +43,7 @@ def test_an_emptied_first_node_does_not_grant_a_held_lock_even_after_a_kill(tmp_
             thief = client.connection_pool.get_connection()
             thief.send_command("SET", "lock", "second", "NX")
             cluster.start(2, 3)
-            with pytest.raises(redis.RedisError):
+            with pytest.raises(redis.ConnectionError):
                 thief.read_response()
         cluster.wait_for_log(1, "joined the cluster again")
         assert cluster.ask(1, "GET", "lock") == b"first"
