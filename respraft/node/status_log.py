@@ -152,9 +152,15 @@ class StatusLog:
             )
         voters = configuration.voters()
         reached = [voter for voter in voters if voter == node_id or voter in connected]
+        needed = str(len(voters) // 2 + 1)
+        if configuration.old_voters:
+            needed = (
+                f"majorities of both the old voters ({_list(configuration.old_voters)}) and the new ones "
+                f"({_list(configuration.new_voters())}), because a change of the members was interrupted"
+            )
         return (
             f"no leader for {now - self._leader_seen_at:.0f} s. This node reaches {len(reached)} of "
-            f"{len(voters)} voters, itself included. An election needs {len(voters) // 2 + 1}"
+            f"{len(voters)} voters, itself included. An election needs {needed}"
         )
 
 

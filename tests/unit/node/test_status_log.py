@@ -10,6 +10,7 @@ import pytest
 from respraft.config import ClusterConfig
 from respraft.node.status_log import REMIND_S, SECRET_REMIND_S, StatusLog
 from respraft.raft.configuration import Member
+from respraft.replica.conf_change import RemoveMember
 from respraft.replica.status import ReplicaStatus
 from tests.unit.peer.support import introduction
 from tests.unit.replica.cluster import Cluster
@@ -68,6 +69,17 @@ def test_without_a_leader_the_reason_is_logged_once_a_minute(
     assert lines[0] == (
         "no leader for 1 s. This node reaches 1 of 3 voters, itself included. An election needs 2"
     )
+
+
+def test_in_a_joint_configuration_both_majorities_are_named(logged: Callable[[], list[str]]) -> None:
+    cluster = Cluster()
+    cluster.lose = lambda sent: True
+    cluster.change(1, RemoveMember(3))
+    cluster.until(lambda: cluster.nodes[1].core.leader == 0)
+    watched = Watched(cluster, 1)
+    watched.now = 2.0
+    watched.status_log.log_changes(status_of(cluster, 1), [3])
+    assert "majorities of both the old voters (1, 2, 3) and the new ones (1, 2)" in logged()[-1]
 
 
 def test_missing_members_of_a_new_cluster_are_logged(logged: Callable[[], list[str]]) -> None:
