@@ -145,7 +145,8 @@ class Place:
             if self._yielded is None:
                 await asyncio.sleep(PAUSE_S)
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._news.wait(), self._pause_s())
+                    async with asyncio.timeout(self._pause_s()):
+                        await self._news.wait()
         await self._yield(self._yielded, start_again)
 
     def _pause_s(self) -> float:

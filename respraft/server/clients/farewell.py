@@ -60,7 +60,8 @@ class Farewell(BusReceiver):
         left = self._awaited.setdefault(node_id, asyncio.Event())
         self._tell(node_id, LEAVE)
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(left.wait(), WAIT_S)
+            async with asyncio.timeout(WAIT_S):
+                await left.wait()
 
     def link_up(self, peer: NodeId) -> None:
         """Do nothing: the wait has a limit."""
