@@ -60,6 +60,7 @@ class QuorumSimulation(Simulation):
         self.returns = Returns(self)
         self._cut_changes = CutChanges(self)
         self._appended: list[tuple[Entry, Configuration]] = []
+        self._removed: set[int] = set()  # By committed entries, which no node may have applied yet.
         self._wrong_objection = ""
 
     def run(self) -> Result:
@@ -142,9 +143,16 @@ class QuorumSimulation(Simulation):
             self._appended.append((entry, configuration))
             self._cut_changes.appended(configuration)
 
+    def committed(self, node: SimulatedNode) -> None:
+        super().committed(node)
+        log = node.core.log
+        for entry, configuration in self._appended:
+            if log.base.index < entry.index <= log.commit_index and log.term(entry.index) == entry.term:
+                self._removed.update(configuration.removed_ids)
+
     def objected(self, node: SimulatedNode, peer: PeerIdentity, objection: Objection) -> None:
         """No node may refuse a member that has its log."""
         if self.configuration is None or not peer.origin == node.replica.membership.origin != 0:
             return
-        if self.nodes[peer.node_id] in self.members():
+        if self.nodes[peer.node_id] in self.members() and peer.node_id not in self._removed:
             self._wrong_objection = f"n{node.id} refuses the member n{peer.node_id}: {objection.text}"
