@@ -239,8 +239,10 @@ def _listed_as(answer: Answer) -> NodeId:
         answer.origin or caller.origin,
     ):
         return NOBODY  # The caller has moved, and another cluster has its stored address.
-    is_listed = caller.sought != answer.node_id and answer.member(caller.sought) is not None
-    return caller.sought if is_listed else NOBODY
+    member = answer.member(caller.sought)
+    # A node gets its vote only after a committed entry has added it.
+    is_listed = member is not None and (answer.is_committed or member.voter)
+    return caller.sought if is_listed and caller.sought != answer.node_id else NOBODY
 
 
 def _is_outgrown(disk: Disk, answer: Answer) -> bool:
@@ -346,17 +348,26 @@ def _found_anew(disk: Disk, heard: Heard) -> Decision:
     for answer in answers:
         if answer.leader_id == answer.node_id != NOBODY:
             return _beside(
-                Act.REFUSE, f"is running: its leader, node {answer.node_id}, answers at {answer.address}"
+                Act.REFUSE,
+                f"is running: its leader, node {answer.node_id}, answers at {answer.address}",
+                is_proven=answer.is_committed,
             )
     running = {answer.node_id for answer in answers if answer.members}
-    for voters in [{each.id for each in answer.members if each.voter} for answer in answers]:
+    for answer in answers:
+        voters = {each.id for each in answer.members if each.voter}
         if 2 * len(voters & running) > len(voters):
-            places = ", ".join(sorted({answer.address for answer in answers}))
-            return _beside(Act.REFUSE, f"is running: a quorum answers at {places}, and can elect a leader")
+            places = ", ".join(sorted({each.address for each in answers}))
+            return _beside(
+                Act.REFUSE,
+                f"is running: a quorum answers at {places}, and can elect a leader",
+                is_proven=answer.is_committed,
+            )
     for answer in answers:
         if answer.leader_id != NOBODY:
             return _beside(
-                Act.WAIT, f"is running: {answer.address} follows the leader, node {answer.leader_id}"
+                Act.WAIT,
+                f"is running: {answer.address} follows the leader, node {answer.leader_id}",
+                is_proven=answer.is_committed,
             )
     if stranger := next((each for each in strangers if each.leader_id or each.is_lone_founder), None):
         return _beside(
@@ -371,19 +382,25 @@ def _found_anew(disk: Disk, heard: Heard) -> Decision:
     return Decision(Act.FOUND, warning if silent else "")
 
 
-def _beside(act: Act, sign: str) -> Decision:
+def _beside(act: Act, sign: str, *, is_proven: bool = True) -> Decision:
+    """Without committed members, that cluster may still need the data of this node."""
+    remedy = (
+        "To bring it back into the running cluster, use `respraft repair --rejoin`"
+        if is_proven
+        else "A change of the members is not committed, so keep its data, and start it with `respraft server`"
+    )
     return Decision(
         act,
-        f"the cluster {sign}. This node would start a second cluster, and both would accept writes. To "
-        "bring it back into the running cluster, use `respraft repair --rejoin`. To replace that cluster, "
-        "stop all nodes first. --even-if-running skips this check. Nothing was changed",
+        f"the cluster {sign}. This node would start a second cluster, and both would accept writes. "
+        f"{remedy}. To replace that cluster, stop all nodes first. --even-if-running skips this check. "
+        "Nothing was changed",
     )
 
 
 def _obstacle_to_recovery(disk: Disk) -> str:
     if disk.configuration is None:
         return f"the node in {disk.path} belongs to no cluster yet"
-    if disk.node_id in disk.configuration.removed_ids:
+    if disk.node_id in disk.configuration.removed_ids:  # A recovery would commit that entry.
         return f"node {disk.node_id} was removed from its cluster. Recover a member, or restore a backup"
     # `skip` needs a recovery if the log has a move, also in a group of one node.
     if disk.is_alone and not disk.has_moves and disk.yielded is None:

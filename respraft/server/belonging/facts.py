@@ -116,6 +116,8 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     origin: int = 0
     life: int = 0
     is_lone_founder: bool = False
+    is_committed: bool = True
+    """False: another leader may replace the configuration that has `members`."""
     seeks: tuple[int, ...] | None = None
     """See `Decision.seeks`."""
 

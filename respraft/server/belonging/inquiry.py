@@ -163,7 +163,8 @@ class Inquiry:
         asking = asyncio.create_task(at_all())
         try:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(done.wait(), within_s)
+                async with asyncio.timeout(within_s):
+                    await done.wait()
             if asking.done():
                 asking.result()
         finally:
@@ -223,6 +224,7 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         )
         for each in map(fields_of, status["members"])
     )
+    has_no_tail = status.get("commit_index") == status.get("last_index")  # All that 0.7.0 tells.
     return Answer(
         contact=contact,
         node_id=status["node_id"] or NOBODY,
@@ -234,6 +236,7 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         origin=int(status.get("origin", b"0"), 16),
         life=int(status.get("life", b"0"), 16),
         is_lone_founder=bool(status.get("lone_founder")),
+        is_committed=bool(status.get("members_committed", has_no_tail)),
         seeks=tuple(int(each, 16) for each in status["seeks"]) if "seeks" in status else None,
     )
 

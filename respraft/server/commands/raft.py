@@ -365,6 +365,7 @@ def _status(server: ServerView) -> Reply:
         b"origin": b"%016x" % node.origin,
         b"life": b"%016x" % node.life,
         b"lone_founder": node.is_lone_founder,
+        b"members_committed": node.members_committed,
         **({} if seeks is None else {b"seeks": [b"%016x" % origin for origin in seeks]}),
     }
 

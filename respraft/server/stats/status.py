@@ -148,6 +148,7 @@ class NodeStatus:
     origin: int = 0
     life: int = 0
     is_lone_founder: bool = False
+    members_committed: bool = True
     imports: int = 0
     """Running imports, whose keys only their sources expire."""
     unready: str = ""
@@ -282,6 +283,7 @@ def node_status(
         origin=raft.configuration.origin if raft.configuration is not None else 0,
         life=replica.identity.nonce,
         is_lone_founder=founded_alone(node),
+        members_committed=raft.configuration == state.applied_configuration,
         unready="" if is_ready else reason,
     )
 

@@ -56,6 +56,20 @@ def test_a_founder_yields_only_to_a_cluster_that_seeks_a_member_at_its_address(a
     assert serve(FOUNDER, answer).act is Act.RUN
 
 
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_founder_yields_to_no_entry_that_may_be_replaced(is_committed):
+    added = MEMBERS[0], MEMBERS[1]._replace(voter=False)
+    decision = serve(FOUNDER, replace(CLAIM, members=added, is_committed=is_committed))
+    assert (decision.yields is not None) == is_committed
+
+
+def test_recover_advises_no_repair_on_the_word_of_a_leader_with_uncommitted_members():
+    survivor = Disk(node_id=1, cluster_id="old", configuration=Configuration((OWN, replace(OWN, id=2))))
+    heard = Heard([replace(CLAIM, leader_id=2, is_committed=False)])
+    decision = decide(Program.RECOVER, survivor, Settings(), heard)
+    assert decision.act is Act.REFUSE and "repair" not in decision.reason
+
+
 def test_a_founder_whose_settings_name_another_cluster_only_reports_it():
     decision = serve(FOUNDER, CLAIM, cluster_id="new")
     assert (decision.act, decision.rivals) == (Act.RUN, (2,))
