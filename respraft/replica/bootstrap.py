@@ -155,6 +155,8 @@ def check_peer(
     member = configurations.member(node_id)
     if member is not None and member.incarnation != peer.incarnation:
         if committed.member(node_id) is not None:
+            if peer.origin and committed.origin:  # A node that has lost its disk never gets the log.
+                return Objection(_NEVER_JOINED.format(node_id))
             return Objection(_OTHER_DIRECTORY.format(node_id, peer.incarnation, member.incarnation))
         return None if peer.origin and committed.origin else Objection(_IN_DOUBT.format(node_id))
     if member is not None:
@@ -186,6 +188,11 @@ _UNKNOWN_PEER: Final = (
     "node id {} is not a member of this cluster yet. If it is joining, or if a restored node lists it in "
     "cluster.members, wait: it will be added. Otherwise start it with an empty data directory and without "
     "cluster.members, and let it join with --join or RAFT.CLUSTER JOIN"
+)
+_NEVER_JOINED: Final = (
+    "the join of this data directory as node id {} was never committed, and the cluster has given that id to "
+    "another one. If the member ran here, put its directory back. Otherwise stop this node, and let it join "
+    "with an empty data directory and an id that has not been used"
 )
 _IN_DOUBT: Final = (
     "a change of the members gives node id {} to another data directory, but the peer does not know yet "

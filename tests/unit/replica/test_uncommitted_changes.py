@@ -192,7 +192,8 @@ def test_a_node_of_a_replaced_entry_does_not_divert_the_leader_from_the_one_that
     cluster.serves(2, 3)
     assert [each.replica.check_peer(left_over) for each in cluster.live()] == [None, None]
     cluster.replace_node_3(ELSEWHERE)
-    assert "not the one that the cluster knows" in cluster.nodes[2].replica.check_peer(left_over).text
+    advice = cluster.nodes[2].replica.check_peer(left_over).text
+    assert "was never committed" in advice and "repair" not in advice, "a repair would replace the member"
 
 
 def test_no_answer_of_another_directory_counts():
