@@ -47,10 +47,16 @@ class PeerAddresses:
             self._made_from = ()
 
     def awaits_answers(self, node_id: NodeId, incarnation: int) -> None:
-        """Note a message of a leader or candidate that the newest configuration lacks."""
+        """Note a request of a leader or candidate that the newest configuration lacks."""
         if self._awaiting.get(node_id) != incarnation:
             self._awaiting[node_id] = incarnation
             self._made_from = ()
+
+    def is_namesake(self, peer: PeerIdentity) -> bool:
+        """Tell whether another data directory has campaigned with this id, which is not committed here."""
+        known = self._core.configurations.known()
+        is_other = self._awaiting.get(peer.node_id, peer.incarnation) != peer.incarnation
+        return is_other and bool(known) and known[0].member(peer.node_id) is None
 
     def answered(self, peer: PeerIdentity, address: str) -> None:
         """Note where a link has come up. That address remains a choice until another one has worked.

@@ -66,6 +66,9 @@ MESSAGES_OF_LEADERS: Final = frozenset(
 )
 """Messages that only leaders and candidates send."""
 
+_PROOFS_OF_A_VOTE: Final = frozenset({AppendRequest, HeartbeatRequest, PreVoteRequest, VoteRequest})
+"""The sender of these is a voter in its own log. Others may be refusals of a node that is taken for one."""
+
 Send = Callable[[NodeId, AdminRequest | AdminResponse], None]
 
 
@@ -269,6 +272,8 @@ class Membership:
     def check_peer(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
         """Return why `peer` must be refused, or None; see `bootstrap.check_peer`."""
         objection = self._objection(peer, newest_life)
+        if objection is None and self._peer_addresses.is_namesake(peer):  # It would take the member's link.
+            return Objection(f"another data directory has a vote as node id {peer.node_id}")
         if objection is None:
             self._peer_addresses.introduced(peer)
         return objection
@@ -306,7 +311,7 @@ class Membership:
             if sender in known[0].removed_ids and sender != self._removed_leader:
                 return False
         is_of_leader = type(message) in MESSAGES_OF_LEADERS and not self.has_yielded
-        if is_of_leader:
+        if is_of_leader and type(message) in _PROOFS_OF_A_VOTE:
             self._peer_addresses.awaits_answers(sender, incarnation)
         return is_of_leader or not known
 

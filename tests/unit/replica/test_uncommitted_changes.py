@@ -5,7 +5,14 @@ from msgspec.structs import replace
 
 from respraft.config import TICK_MS
 from respraft.raft.membership import ChangeInProgress, IdUsed
-from respraft.raft.message import AppendResponse, HeartbeatResponse, PreVoteResponse, VoteResponse
+from respraft.raft.message import (
+    AppendResponse,
+    HeartbeatResponse,
+    PreVoteRequest,
+    PreVoteResponse,
+    ReadIndexResponse,
+    VoteResponse,
+)
 from respraft.raft.ready import Role
 from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.conf_change import AddMember, MoveMember, RemoveMember
@@ -194,6 +201,16 @@ def test_a_node_of_a_replaced_entry_does_not_divert_the_leader_from_the_one_that
     cluster.replace_node_3(ELSEWHERE)
     advice = cluster.nodes[2].replica.check_peer(left_over).text
     assert "was never committed" in advice and "repair" not in advice, "a repair would replace the member"
+
+
+def test_of_two_nodes_with_one_id_the_one_that_campaigns_keeps_the_link():
+    cluster = with_uncommitted_join()
+    replica, first = cluster.nodes[1].replica, cluster.identity(cluster.nodes[4])
+    both = first, replace(first, incarnation=SECOND_DIRECTORY, address=ELSEWHERE)
+    replica.membership.heeds(4, SECOND_DIRECTORY, ReadIndexResponse(4, 9, (1, 1), 0))
+    assert [replica.check_peer(each) is None for each in both] == [True, True]
+    replica.membership.heeds(4, SECOND_DIRECTORY, PreVoteRequest(4, 9, 99, 8))
+    assert [replica.check_peer(each) is None for each in both] == [False, True]
 
 
 def test_no_answer_of_another_directory_counts():
