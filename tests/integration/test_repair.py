@@ -9,7 +9,7 @@ import redis
 
 from respraft.exit_codes import EXIT_WRONG
 from tests.integration.clients import THINK_S, Incrementer, progress
-from tests.integration.cluster import Cluster, ClusterFactory, NodeProcess
+from tests.integration.cluster import PATIENT, STEADY, Cluster, ClusterFactory, NodeProcess
 from tests.integration.commands import done
 from tests.integration.eventually import eventually
 from tests.integration.test_damage import _flip_middle_byte
@@ -50,6 +50,26 @@ def test_a_damaged_log_is_given_up_and_the_node_comes_back(cluster: Cluster) -> 
     cluster.start(victim)
     assert f"It replaces node {victim}" in cluster.log_text(victim)
     assert cluster.status(victim)["node_id"] == 4
+
+
+def test_a_second_repair_withdraws_the_unfinished_first_one(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster(settings={**PATIENT, **STEADY}).start()
+    cluster.kill(3)
+    cluster.wipe(3)
+    repair(cluster, 3)
+    cluster.pause(2)
+    cluster.wait_paused(2)
+    cluster.launch(3)
+    eventually(lambda: cluster.status(1)["membership"] == "planned")
+    cluster.kill(3)
+    cluster.wipe(3)
+    eventually(lambda: not cluster.status(1)["members"][-1]["connected"])
+    cluster.resume(2)
+
+    repair(cluster, 3)
+    cluster.launch(3)
+    assert come_back(cluster, 3, as_id=5)
+    eventually(lambda: [each["id"] for each in cluster.status(1)["members"]] == [1, 2, 5])
 
 
 def test_a_node_that_runs_on_an_older_copy_of_its_data_is_refused_for_good(cluster: Cluster) -> None:

@@ -243,7 +243,7 @@ class Joining:
                     error.code, f"{error.text} (answer of the node at {member.address})"
                 ) from error
             self._say(f"{error.code} {error.text}")
-            if error.code == "INPROG":
+            if error.code == "INPROG" and replaces:
                 await self._make_way(member)
             return False
         if replaces:
@@ -258,7 +258,13 @@ class Joining:
             _log.info("joining: %s; asking again", problem)
 
     async def _make_way(self, member: Answer) -> None:
-        """Called if another change of the members is in progress. The operator sees to it."""
+        """Remove an earlier node at this address that was lost while it caught up. Its change never ends."""
+        for each in self._at_own_address(member):
+            if each.id != self._node.node_id and each.is_catching_up and not each.is_connected:
+                with contextlib.suppress(NoAnswer, ReplyError):
+                    await self._inquiry.ask(
+                        member.contact, "RAFT.NODE", "REMOVE", str(each.id), timeout_s=ASK_S
+                    )
 
     def _replaced(self, member: Answer) -> NodeId:
         """Return the id of the member that this node replaces; NOBODY if it replaces none."""
@@ -412,12 +418,3 @@ class SelfJoining(Joining):
         return next(
             (each.id for each in self._at_own_address(member) if each.id != self._node.node_id), NOBODY
         )
-
-    async def _make_way(self, member: Answer) -> None:
-        """Remove an earlier node at this address that was lost while it caught up. Its change never ends."""
-        for each in self._at_own_address(member):
-            if each.id != self._node.node_id and each.is_catching_up and not each.is_connected:
-                with contextlib.suppress(NoAnswer, ReplyError):
-                    await self._inquiry.ask(
-                        member.contact, "RAFT.NODE", "REMOVE", str(each.id), timeout_s=ASK_S
-                    )
