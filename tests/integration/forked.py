@@ -64,7 +64,7 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
 
 def environment_for(code, variables):
     """Return the whole environment of a process. An earlier release would warn of `INIT_WAIT`."""
-    return {**os.environ, **({} if code == REPOSITORY else {INIT_WAIT: ""}), **variables}
+    return {**os.environ, INIT_WAIT: "false" if code == REPOSITORY else "", **variables}
 
 
 def state_of(task):

@@ -106,6 +106,8 @@ def test_a_copy_of_a_node_does_not_run_beside_it(make_cluster: ClusterFactory) -
     cluster = make_cluster(nodes=0)
     original = cluster.newcomer(1, cluster={"init": True})
     cluster.wait_ready(1)
+    with cluster.client(1) as client:
+        client.set("own", "write")  # Without one, the copy would wait to join.
     join = {"join": [f"{LOOPBACK}:{original.client_port}"]}
     cluster.configure(1, cluster=join)  # It finds itself there, as in Kubernetes.
     copy = cluster.newcomer(2)
