@@ -96,7 +96,8 @@ class Console:
 
         def is_right():
             tries.append(self.peek(word))
-            return is_as_shown(tries[-1].stdout, replaced(self._examples[0][1], self._names))
+            shown = replaced(self._examples[0][1], self._names)
+            return tries[-1].returncode == code and is_as_shown(tries[-1].stdout, shown)
 
         with suppress(AssertionError):  # `_end` says more.
             eventually(is_right)
