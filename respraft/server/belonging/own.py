@@ -27,6 +27,8 @@ _NO_DATA: Final = (
 _HANDSHAKE_SHARE: Final = 0.25
 """A slow handshake takes this share of its timeout."""
 
+_PROOF_ENTRIES_MAX: Final = 1000
+
 _READ_BYTES: Final = 1 << 20
 
 
@@ -80,6 +82,12 @@ def is_listed(node: ConsensusNode[Any]) -> bool:
     """Return whether the committed list of members contains this node, as a voter or as a learner."""
     configuration = node.replica.status().applied_configuration
     return configuration is not None and configuration.member(node.node_id) is not None
+
+
+def proves_no_writes(node: ConsensusNode[Any]) -> bool:
+    """Tell whether a lone founder has a short log that shows it has no write. Only then may it join."""
+    log = node.log_store
+    return log.last_index() <= _PROOF_ENTRIES_MAX and founded_alone(node) and not has_writes(log)
 
 
 def has_writes(log: LogStore, after: int = 0) -> bool:

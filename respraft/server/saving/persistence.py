@@ -5,6 +5,7 @@ from typing import Any
 from respraft.config import StorageConfig
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
+from respraft.server.belonging.own import proves_no_writes
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.saving.dumps import Dumps
 from respraft.server.saving.last_save import LastSave
@@ -75,7 +76,8 @@ class Persistence:
     def save(self, *, compact_all: bool = False) -> Deferred:
         """Flush the state and compact the log. The reply is OK when that is done.
 
-        Scripts send BGSAVE regularly. So only `compact_all` may cost an absent member a large snapshot.
+        Scripts send BGSAVE regularly. So only `compact_all` may cost an absent member a large snapshot,
+        or an empty node its right to join a cluster.
         """
         reply = Deferred()
 
@@ -84,7 +86,11 @@ class Persistence:
             reply.resolve(OK)
 
         self.saves_in_progress += 1
-        self._node.compact(done, for_absent=not compact_all)
+        if not compact_all and proves_no_writes(self._node):
+            self._node.states.when_flushed(done)
+            self.flush_soon()
+        else:
+            self._node.compact(done, for_absent=not compact_all)
         return reply
 
     def flush_soon(self) -> None:

@@ -68,7 +68,7 @@ def test_clients_wait_without_errors_and_only_at_the_first_start(tmp_path):
 def test_a_node_without_a_write_serves_nobody_until_it_can_join(tmp_path):
     with Grown(tmp_path, password=PASSWORD) as cluster:
         run_alone(cluster, 1, "SET lock first")
-        run_alone(cluster, 2, "GET lock", f"CONFIG SET requirepass {PASSWORD}")
+        run_alone(cluster, 2, "GET lock", "SAVE", f"CONFIG SET requirepass {PASSWORD}")
         launch_to_join(cluster, 2, 1, client={"park_ms": 100})
         cluster.wait_for_log(2, "cannot join the cluster yet")
         with pytest.raises(redis.ResponseError, match="NOCLUSTER cannot join the cluster yet"):
