@@ -264,6 +264,8 @@ class Compat:
         """One SCAN returns all keys if its COUNT is at least their number (`commands/keys.py`)."""
         self.exact_watch: Final = level >= 8
         """The state lists the latest deletions (`keyspace/deletions.py`), and there is `Watched.time_ms`."""
+        self.closes_before_removal: Final = level >= 8
+        """A node closes its clients when it is told that it is about to be removed."""
         self.places_subscriptions: Final = level >= 8
         """There is PLACE, so a transaction changes subscriptions at its place in the log."""
 

@@ -198,8 +198,10 @@ _IN_DOUBT: Final = (
     "a change of the members gives node id {} to another data directory, but the peer does not know yet "
     "whether that change is committed. Wait until a leader has decided it"
 )
+WAS_REMOVED: Final = "was removed from this cluster"
+"""`respraft status` knows a removed node by these words, also one of an earlier release."""
 _REMOVED: Final = (
-    "node id {} was removed from this cluster, and its id cannot be used again. Stop this node. To use its "
+    f"node id {{}} {WAS_REMOVED}, and its id cannot be used again. Stop this node. To use its "
     "machine in the cluster again, delete the data directory and let the node join under a new id"
 )
 OF_OTHER_CLUSTER: Final = "belongs to another cluster with the same name"

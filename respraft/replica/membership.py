@@ -25,6 +25,7 @@ from typing import Final
 
 from respraft.config import Config
 from respraft.raft.configuration import Configuration, Member
+from respraft.raft.membership import ChangeRefused
 from respraft.raft.message import (
     COUNT_MAX,
     NOBODY,
@@ -42,9 +43,9 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
 from respraft.replica.addresses import PeerAddresses
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check_peer
+from respraft.replica.bootstrap import WAS_REMOVED, Bootstrap, Objection, PeerIdentity, check_peer
 from respraft.replica.bundle import Client
-from respraft.replica.conf_change import Action
+from respraft.replica.conf_change import Action, wanted_members
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
 from respraft.replica.reconfiguration import Asker, Reconfigurator
 from respraft.replica.relisted import Relisted
@@ -412,6 +413,17 @@ class Membership:
         """
         return Refusal.NO_CLUSTER if self.closed else self._asker.ask(client, action, now_ms, timeout_ms)
 
+    def would_accept(self, action: Action) -> bool:
+        """Tell whether this node leads, and would begin this change now."""
+        core = self._core
+        if core.role is not Role.LEADER or core.configuration is None:
+            return False
+        try:
+            core.check_change(wanted_members(core.configuration, action))
+        except ChangeRefused:
+            return False
+        return True
+
     def on_request(self, request: AdminRequest, now_ms: float) -> None:
         """Carry out a change that a node asks for, if this node leads."""
         self._reconfigurator.execute(request, self.linked, now_ms)
@@ -460,7 +472,7 @@ class Membership:
             self._answers += self._asker.applied(self._node_id, index, configuration)
         self._has_left = configuration is not None and self._node_id in configuration.removed_ids
         if self._has_left and not self.removed:
-            self.expel(f"node id {self._node_id} was removed from this cluster")
+            self.expel(f"node id {self._node_id} {WAS_REMOVED}")
             return True
         return False
 

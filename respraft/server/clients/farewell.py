@@ -3,10 +3,12 @@
 A command that meets the removal cannot run, and some drivers never resend one, such as redis-py in Sentinel
 mode. But all reconnect if they find a connection closed.
 
-    the node with RAFT.NODE REMOVE:  LEAVE ─┐                                            ┌─> removes it
-    the node to remove:                     └─> transfers leadership, closes clients ─> LEFT
+    the node with RAFT.NODE REMOVE:  CHECK ─┐           ┌─> LEAVE ─┐                  ┌─> removes it
+    the leader:                             └─> ALLOWED ┘          │                  │
+    the node to remove:                                            └─> closes ─> LEFT ┘
 
-The wait has a limit, so a lost message or a node of an older release costs only this protection.
+A leader transfers leadership before it closes. So the check comes first: its successor would not know yet
+which voters are down. The wait has a limit, so a lost message costs only this protection.
 """
 
 import asyncio
@@ -14,11 +16,17 @@ import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol
 
+from respraft.compat import at_level
 from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
-from respraft.raft.message import NOBODY, NodeId
+from respraft.raft.message import NodeId
+from respraft.replica.conf_change import RemoveMember
 from respraft.server.runtime.bus import Send
 
+# The id of the node to remove follows each of these.
+CHECK: Final = b"c"
+ALLOWED: Final = b"+"
+REFUSED: Final = b"-"
 LEAVE: Final = b"?"
 LEFT: Final = b"!"
 
@@ -55,34 +63,44 @@ class Farewell(BusReceiver):
 
     async def prepare(self, node_id: NodeId) -> None:
         """Let a member close its clients, unless it is down, or its removal will be refused."""
-        if not self._is_removable(node_id):
+        leader = self._node.replica.leader
+        if not (self._takes_part(leader) and self._takes_part(node_id)):
             return
-        left = self._awaited.setdefault(node_id, asyncio.Event())
-        self._tell(node_id, LEAVE)
+        ended = self._awaited.setdefault(node_id, asyncio.Event())
+        self._tell(leader, CHECK, node_id)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
-                await left.wait()
+                await ended.wait()
+        self._end(node_id)
 
     def link_up(self, peer: NodeId) -> None:
         """Do nothing: the wait has a limit."""
 
     def link_down(self, peer: NodeId) -> None:
         """Wait no longer for that node."""
-        self.on_bus_message(peer, LEFT)
+        self._end(peer)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
-        if data == LEFT and sender in self._awaited:
-            self._awaited.pop(sender).set()
-        elif data == LEAVE and sender not in self._leaving:
+        kind, node_id = data[:1], int(data[1:])
+        if kind == CHECK:
+            is_allowed = self._node.replica.membership.would_accept(RemoveMember(node_id))
+            self._tell(sender, ALLOWED if is_allowed else REFUSED, node_id)
+        elif kind == ALLOWED and node_id in self._awaited:
+            self._tell(node_id, LEAVE, node_id)
+        elif kind == LEAVE and sender not in self._leaving:
             self._leaving[sender] = asyncio.get_running_loop().create_task(self._leave(sender))
+        elif kind in (REFUSED, LEFT):
+            self._end(node_id)
 
-    def _is_removable(self, node_id: NodeId) -> bool:
-        replica = self._node.replica
-        members, running = replica.membership.newest, {self._node.node_id, *replica.membership.linked}
-        if members is None or not members.settled or replica.leader == NOBODY:
-            return False
-        voters = set(members.voters()) - {node_id}
-        return node_id in running & members.ids() and 2 * len(voters & running) > len(voters)
+    def _end(self, node_id: NodeId) -> None:
+        if node_id in self._awaited:
+            self._awaited.pop(node_id).set()
+
+    def _takes_part(self, node_id: NodeId) -> bool:
+        peer = self._node.replica.membership.linked.get(node_id)
+        return node_id == self._node.node_id or (
+            peer is not None and at_level(peer.level).closes_before_removal
+        )
 
     async def _leave(self, asker: NodeId) -> None:
         try:
@@ -95,12 +113,10 @@ class Farewell(BusReceiver):
                 await asyncio.sleep(NEXT_REPLY_S)
                 for client in clients:
                     client.leave_if_idle()
-            self._tell(asker, LEFT)
+            self._tell(asker, LEFT, self._node.node_id)
         finally:
             del self._leaving[asker]
 
-    def _tell(self, node_id: NodeId, data: bytes) -> None:
-        if node_id == self._node.node_id:
-            self.on_bus_message(node_id, data)
-        else:
-            self._send(node_id, data)
+    def _tell(self, to: NodeId, kind: bytes, removed: NodeId) -> None:
+        deliver = self.on_bus_message if to == self._node.node_id else self._send
+        deliver(to, b"%b%d" % (kind, removed))

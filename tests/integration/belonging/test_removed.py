@@ -74,6 +74,21 @@ def test_drivers_and_proxies_leave_a_removed_leader_without_an_error(make_cluste
             assert blocked.read_response() == [b"jobs", b"one"]
 
 
+def test_a_removal_that_needs_a_hung_voter_is_refused_and_closes_nobody(make_cluster):
+    cluster = make_cluster(settings={"raft": {"election_timeout_ms": 1500}}).start()
+    leader = cluster.leader()
+    follower, hung = cluster.others(leader)
+    cluster.pause(hung)
+    with cluster.client(leader) as client:
+        assert client.blpop("nothing", 3) is None  # The leader has not heard it for two election timeouts.
+    for node_id in (leader, follower):
+        with cluster.client(node_id) as client, cluster.client(follower) as operator:
+            client_id = client.client_id()
+            with pytest.raises(redis.ResponseError, match=f"Unreachable voters: {hung}"):
+                operator.execute_command("RAFT.NODE", "REMOVE", node_id)
+            assert client.incr("n") and client.client_id() == client_id
+
+
 def test_a_node_that_removes_itself_says_so_and_closes_idle_and_waiting_clients(tmp_path):
     with Grown(tmp_path, password=PASSWORD) as cluster, cluster.grow().client(3, protocol=2) as client:
         idle, blocked, subscribed = [client.connection_pool.get_connection() for _ in range(3)]
