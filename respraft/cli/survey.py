@@ -31,6 +31,7 @@ from respraft.net.client import (
     text_of,
 )
 from respraft.peer.failure import Cause
+from respraft.replica.bootstrap import WAS_REMOVED
 from respraft.server.stats.node_view import (
     CONNECTED,
     FRESH_S,
@@ -88,11 +89,16 @@ class _Miss:
     stall: Stall | None = None
 
 
-def survey(server: Server) -> list[NodeView]:
-    """Return all members. Raises ServerFailed if `server` does not answer."""
+def survey(server: Server, warn: Callable[[str], None] = lambda _text: None) -> list[NodeView]:
+    """Return all members, and warn if `server` was removed. Raises ServerFailed if it does not answer."""
     begin_s = time.monotonic()
     members, first = _unless_stuck(server, _ask_first)
     server = first.server
+    if first.own.state == "refused" and WAS_REMOVED in first.own.unready:
+        warn(
+            f"Node {first.own.id} at {server.address} was removed from its cluster, and serves no clients. "
+            "Stop it. Its list of members may be outdated, so ask a member for the status of the cluster."
+        )
     if not members and first.own.link_failures:
         return [replace(first.own, address=server.address)]
     if not members:
@@ -113,13 +119,13 @@ def survey(server: Server) -> list[NodeView]:
     return picture.nodes()
 
 
-def survey_any(servers: Sequence[Server]) -> list[NodeView]:
+def survey_any(servers: Sequence[Server], warn: Callable[[str], None] = lambda _text: None) -> list[NodeView]:
     """Return all members, as the first server that answers knows them. Raises ServerFailed."""
     stalls: list[Stall] = []
 
     def attempt(server: Server) -> list[NodeView]:
         try:
-            return survey(server)
+            return survey(server, warn)
         except ServerStuck as error:
             stalls.append(error.stall)
             raise

@@ -1,7 +1,9 @@
 """`respraft status`: the whole cluster in a table, with sentences that say what is wrong and what to do."""
 
+import sys
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from rich.console import Console, Group, RenderableType
@@ -133,7 +135,7 @@ def _is_healthy(verdict: Diagnosis) -> bool:
 
 def show(servers: Sequence[Server], *, as_json: bool) -> int:
     """Print the cluster. Return 0 if it works and nothing is wrong."""
-    nodes = survey_any(servers)
+    nodes = survey_any(servers, partial(print, file=sys.stderr if as_json else sys.stdout))
     verdict = judge(nodes)
     if as_json:
         print_json(document_of(nodes, verdict))

@@ -52,7 +52,7 @@ def assert_serves_only_its_operator(cluster, node_id):
     assert cluster.status(node_id)["leader_addr"] is None
     assert cluster.http(node_id, "/metrics")[0] == cluster.http(node_id, "/")[0] == 200
     status = in_process("status", f"redis://:{PASSWORD}@{address(cluster, node_id)}")
-    assert "Ready voters" in status.stdout, status
+    assert "was removed from its cluster" in status.stdout and "Ready voters" in status.stdout, status
 
 
 def test_drivers_and_proxies_leave_a_removed_leader_without_an_error(make_cluster):
