@@ -695,7 +695,7 @@ class Server(Upstream):
             isinstance(client, ClientConnection) and client.id not in self.clients.by_id
         ):
             refusal = Refusal.NO_LEADER if self._ownership.asked_s is None else Refusal.NO_SLOTS
-        elif self._is_in_doubt() and not self.place.is_young():  # Only the first wait has a sure end.
+        elif self._is_in_doubt() and not self.place.doubt_ends_soon():
             refusal = Refusal.NO_CLUSTER
         else:
             refusal = self.submit(commands)

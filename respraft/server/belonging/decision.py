@@ -42,7 +42,8 @@ CLUSTER_SEEN: Final = "cluster-seen"
 """The note in the data directory for `Disk.has_seen_cluster`."""
 
 PROOF_S: Final = 9.0
-"""A new founder that was dialled waits so much longer for the caller's members: three looks (`place.py`)."""
+"""A new founder that was dialled waits so much longer for the caller's members: three looks (`place.py`).
+For a trusted caller, it waits as long as that one dials."""
 
 YOUNG: Final = "has started on an empty disk, and waits in case former peers dial it (cluster.init_wait)"
 
@@ -168,6 +169,13 @@ def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
         f"Both accept writes. To join, it needs an empty data directory in place of {disk.path}. To stay "
         "alone, remove cluster.join"
     )
+    closed = [
+        each.text for each in heard.silences if each.lack is Lack.CLOSED and each.contact.caller is None
+    ]
+    if disk.is_alone and closed and not warning:
+        warning = (
+            f"this node serves alone, and cannot tell whether cluster.join has another cluster: {min(closed)}"
+        )
     return Decision(Act.RUN, warning, rivals=tuple(sorted({*_rivals(disk, heard)})), unjoined=unjoined)
 
 
@@ -176,9 +184,20 @@ def _doubt(disk: Disk, settings: Settings, heard: Heard) -> Decision | None:
     if not disk.is_lone_founder:
         return None
     seeking = _seek(disk, settings, heard) if settings.joins and not disk.has_writes else None
-    is_dialled = bool({*heard.callers} - {answer.contact.caller for answer in heard.answers})
-    if disk.is_founding and heard.listened_s < settings.dial_s + PROOF_S * is_dialled:
+    asked = {answer.contact.caller for answer in heard.answers}
+    unasked = [each for each in heard.callers if each not in asked]
+    if disk.is_founding and heard.listened_s < settings.dial_s + PROOF_S * bool(unasked):
         return Decision(Act.WAIT, YOUNG, is_young=True, seeks=seeking.seeks if seeking else None)
+    if seeking is not None and seeking.sets_aside:
+        return seeking
+    trusted = [each for each in unasked if each.is_trusted and settings.cluster_id in ("", each.cluster_id)]
+    if disk.is_founding and trusted:
+        reason = (
+            f"has started on an empty disk, and another cluster seeks its node {trusted[0].sought} at this "
+            "address, but does not tell this node its members. Give this node the password or the secret of "
+            "that cluster, and --join. To let it serve alone, remove that member there"
+        )
+        return Decision(Act.WAIT, reason, is_young=True, seeks=seeking.seeks if seeking else None)
     return seeking
 
 

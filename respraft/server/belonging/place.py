@@ -118,6 +118,10 @@ class Place:
         """See `Decision.is_young`."""
         return self._is_founding and founded_alone(self._node)
 
+    def doubt_ends_soon(self) -> bool:
+        """Tell whether clients should wait beyond their usual limit."""
+        return self.doubt == YOUNG
+
     def unjoined(self) -> str:
         """See `Decision.unjoined`."""
         return self._decide(self._heard()).unjoined if self._yielded is None else ""
@@ -175,7 +179,7 @@ class Place:
             node.replica.stop_serving(decision.yields.reason)
             return decision
         self._follow(decision)
-        if not decision.is_young:
+        if decision.reason != YOUNG:
             self._report(decision)
         await asyncio.gather(*map(self._claim_at, heard.answers))
         return decision

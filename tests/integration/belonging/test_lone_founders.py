@@ -49,6 +49,17 @@ def test_an_emptied_first_node_does_not_grant_a_held_lock_even_after_a_kill(tmp_
         assert cluster.ask(1, "GET", "lock") == b"first"
 
 
+def test_an_emptied_first_node_that_lacks_the_password_of_its_callers_serves_nobody(tmp_path):
+    with Grown(tmp_path, secret="") as cluster:
+        cluster.grow().ask(1, "CONFIG", "SET", "requirepass", PASSWORD)
+        cluster.lose_disk(1)
+        cluster.configure(1, cluster=ALONE, peer={"reconnect_ms_max": 4000}, client={"park_ms": 100})
+        cluster.launch_waiting(1)
+        cluster.wait_for_log(1, "Give this node the password")
+        with pytest.raises(redis.ResponseError, match=r"NOCLUSTER .* seeks its node 1"):
+            cluster.ask(1, "SET", "lock", "second", "NX")
+
+
 def test_clients_wait_without_errors_and_only_at_the_first_start(tmp_path):
     with Grown(tmp_path) as cluster, ProxyProcess(addresses_of(cluster, 1)) as proxy:
         cluster.configure(1, cluster=ALONE, client={"park_ms": 100})
@@ -86,6 +97,15 @@ def test_a_node_with_writes_goes_on_and_its_status_is_red(tmp_path):
         assert status.returncode == 1
         assert f"does not join the cluster at {address(cluster, 1)}" in " ".join(status.stdout.split())
         assert cluster.ask(2, "INCR", "own") == 1 and len(cluster.status(1)["members"]) == 1
+
+
+def test_a_node_with_writes_warns_if_it_cannot_ask_the_cluster_that_it_names(tmp_path):
+    with Grown(tmp_path, secret="") as cluster:
+        run_alone(cluster, 2, "SET own write")
+        cluster.start(1).ask(1, "CONFIG", "SET", "requirepass", PASSWORD)
+        launch_to_join(cluster, 2, 1)
+        cluster.wait_for_log(2, "cannot tell whether cluster.join has another cluster")
+        assert cluster.ask(2, "GET", "own") == b"write"
 
 
 def test_a_node_that_names_itself_serves_and_two_that_name_each_other_become_one_cluster(tmp_path):
