@@ -310,6 +310,11 @@ class Process:
         disk.configuration, disk.changes, disk.writes = source.configuration, source.changes, source.writes
         disk.is_restored, disk.is_lone_founder = source.is_restored, False
 
+    def seeks_former_peers(self) -> bool:
+        """Tell whether it comes back after a repair, and knows several nodes that may have the data."""
+        note = read_rejoin(self.disk.path)
+        return note is not None and len({*note.contacts, *self.host.join}) > 1
+
     def commit(self) -> None:
         for each in self.followers():
             each.copy(self)
@@ -342,6 +347,9 @@ class Process:
             raise ReplyError("IDUSED", "the id has been used")
         if newcomer is None or newcomer.disk.incarnation != member.incarnation:
             raise ReplyError("UNREACHABLE", "the leader cannot reach it")
+        assert not (self.disk.is_lone_founder and newcomer.seeks_former_peers()), (
+            f"h{newcomer.host.number} joins h{self.host.number}, which can then not yield"
+        )
         members = wanted_members(before, action)
         gone = before.ids() - {each.id for each in members}
         if gone & {self.node_id, *self.links} or len({each.peer for each in members}) < len(members):

@@ -314,6 +314,8 @@ class BelongingSimulation:
                 else ()
             )
             found = [each for each in near if each.host.client in contacts and each.newest]
+            if node.seeks_former_peers():  # `Process.add` checks that it joins no lone founder.
+                found = found if not all(each.disk.is_lone_founder for each in found) else []
             if len({each.disk.origin for each in found}) == 1 and all(
                 self._has_room(each, node) for each in found
             ):
