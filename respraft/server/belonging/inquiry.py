@@ -25,6 +25,7 @@ from respraft.net.tls import Outgoing
 from respraft.node.node import ConsensusNode
 from respraft.peer.group_link import dial
 from respraft.peer.handshake import ANONYMOUS, FOR_INQUIRY, NONCE_BYTES, Dialing
+from respraft.peer.interface import Caller
 from respraft.peer.task_link import LinkLost
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError
@@ -52,20 +53,20 @@ class _NoRoute(Exception):
 
 class Inquiry:
     def __init__(
-        self, credentials: Callable[[], Credentials], peers: Callable[[], Mapping[str, str]] = dict
+        self, credentials: Callable[[], Credentials], callers: Callable[[], Mapping[str, Caller]] = dict
     ) -> None:
-        """`peers` returns the peer addresses that are known, by client address."""
+        """`callers` returns the nodes that have told their peer addresses, by client address."""
         self._credentials = credentials
-        self._peers = peers
+        self._callers = callers
 
     @classmethod
     def of(cls, node: ConsensusNode[Any]) -> Self:
         """Return one that asks in the name of a node, and knows those that have dialled it."""
 
-        def peers() -> dict[str, str]:
-            return {each.client: each.peer for each in node.callers.present() if each.is_trusted}
+        def callers() -> dict[str, Caller]:
+            return {each.client: each for each in node.callers.present() if each.is_trusted}
 
-        return cls(lambda: Credentials(node.config, node.certificates, node.secret), peers)
+        return cls(lambda: Credentials(node.config, node.certificates, node.secret), callers)
 
     async def ask(self, contact: Contact, *words: str, timeout_s: float) -> Any:
         """Send a command, and return the reply. The errors are those of `client_port.ask`."""
@@ -74,7 +75,12 @@ class Inquiry:
         request = Request(
             [word.encode() for word in words], digests_of([config.client.requirepass, config.raw_password])
         )
-        if secret and (peer := contact.peer or self._peers().get(contact.client)):
+        peer = contact.peer
+        if not peer and (caller := self._callers().get(contact.client)) is not None:
+            # It has told its stored address, where another node may be by now.
+            peer = caller.peer
+            request = msgspec.structs.replace(request, meant_for=(caller.node_id, caller.origin))
+        if secret and peer:
             with contextlib.suppress(_NoRoute):
                 return await self._ask_peer(
                     contact, peer, request, config.peer.handshake_timeout_ms, timeout_s
@@ -142,7 +148,7 @@ class Inquiry:
             except LookupFailed as error:
                 found.append(Silence(Contact(name), Lack.UNREACHABLE, str(error)))
                 return
-            peer = (listed.get(name) or self._peers().get(name, "")) if len(addresses) == 1 else ""
+            peer = listed.get(name, "") if len(addresses) == 1 else ""
             results = await asyncio.gather(*[at(Contact(each, peer)) for each in addresses])
             # A node may listen on only one of its IPv4 and IPv6 addresses.
             families = {each.address.startswith("[") for each in results if isinstance(each, Answer)}

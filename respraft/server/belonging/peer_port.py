@@ -34,7 +34,7 @@ class Request(msgspec.Struct, frozen=True):
     passwords: list[str]
     """`digests_of` the asker's `client.requirepass`. Clients must not find a member with another one."""
     meant_for: tuple[int, int] | None = None
-    """The id and the origin of the node, if only its client port has told where its peer port is."""
+    """The id and the origin of the node, if it was named by its client address."""
 
 
 def digests_of(passwords: Iterable[str]) -> list[str]:

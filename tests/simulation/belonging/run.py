@@ -162,6 +162,8 @@ class BelongingSimulation:
                 node = await world._connect(world.host_at(config.peer.listen), peer)
             if not isinstance(node, Process) or not node.accepts_inquiry(secret):
                 raise inquiry._NoRoute
+            if request.meant_for not in (None, (node.node_id, node.disk.origin)):
+                raise inquiry._NoRoute
             return node.answer([word.decode() for word in request.words])
 
         async def ask(address: str, *words: str, tls: Any, password: str, **_others: Any) -> Any:
@@ -173,8 +175,9 @@ class BelongingSimulation:
             return node.answer(list(words))
 
         async def probe(address: str, source: Host, _timeout_s: float) -> wire.Status:
-            await world._connect(source, address)
-            return wire.Status(0, 0, 0, 0, False, False, "", [], peer_port=6479)
+            node = await world._connect(source, address)
+            told = (node.node_id, node.disk.origin) if isinstance(node, Process) else (0, 0)
+            return wire.Status(*told, 0, 0, False, False, "", [], peer_port=6479)
 
         async def no_peer_port(*_arguments: object) -> bool:
             return False

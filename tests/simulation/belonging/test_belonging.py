@@ -10,7 +10,7 @@ from tests.simulation.simulation import TICKS, run_seed
 
 
 def test_accidents_leave_no_second_cluster_in_use():
-    results = [run_seed(seed, kind=BelongingSimulation) for seed in (*range(8), 10, 553)]
+    results = [run_seed(seed, kind=BelongingSimulation) for seed in (*range(8), 10, 553, 572)]
     for result in results:
         assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
     happened = sum([result.belonging for result in results], Counter())
