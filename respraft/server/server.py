@@ -44,7 +44,7 @@ from respraft.resp.replies import Encoded
 from respraft.search.schema import Schema
 from respraft.server.backups.source import BackupSource
 from respraft.server.belonging.members import Cluster, voters_of
-from respraft.server.belonging.own import founded_alone, is_newcomer
+from respraft.server.belonging.own import founded_alone, is_newcomer, proves_no_writes
 from respraft.server.belonging.peer_port import PeerPort
 from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
@@ -227,7 +227,7 @@ class Server(Upstream):
     def _create_persistence(self, workers: ProcessWorkers | None) -> None:
         node = self.node
         dumps = Dumps(node.config, node.states, workers.new_call, self._changes) if workers else None
-        self.persistence = Persistence(node, dumps)
+        self.persistence = Persistence(node, dumps, needs_log=partial(proves_no_writes, self.node))
         if dumps is not None:
             if not node.log_store.last_index():
                 dumps.file.disown(joins=is_newcomer(node))

@@ -1,11 +1,11 @@
 """Flushes of the state that the server asks for, and what it reports of the files of Redis."""
 
+from collections.abc import Callable
 from typing import Any
 
 from respraft.config import StorageConfig
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
-from respraft.server.belonging.own import proves_no_writes
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.saving.dumps import Dumps
 from respraft.server.saving.last_save import LastSave
@@ -14,8 +14,16 @@ from respraft.server.stats.node_view import FilesStatus
 
 
 class Persistence:
-    def __init__(self, node: ConsensusNode[Any], dumps: Dumps | None = None) -> None:
+    def __init__(
+        self,
+        node: ConsensusNode[Any],
+        dumps: Dumps | None = None,
+        *,
+        needs_log: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """`needs_log`: see `belonging.own.proves_no_writes`."""
         self._node = node
+        self._needs_log = needs_log
         self.dumps = dumps
         """None: this node has no workers."""
         self.points: SavePoints | None = None
@@ -86,7 +94,7 @@ class Persistence:
             reply.resolve(OK)
 
         self.saves_in_progress += 1
-        if not compact_all and proves_no_writes(self._node):
+        if not compact_all and self._needs_log():
             self._node.states.when_flushed(done)
             self.flush_soon()
         else:
