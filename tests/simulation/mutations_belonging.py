@@ -53,7 +53,11 @@ BELONGING_MUTATIONS: Final = (
     ),
     _mutation("a rival is not reported", decision._run, "{*_rivals(disk, heard)}", "()", "does not report"),
     _mutation(
-        "a new founder serves at once", decision._doubt, "disk.is_founding", "False", "before former peers"
+        "a new founder serves at once",
+        decision._doubt,
+        "disk.is_founding and heard",
+        "False and heard",
+        "before former peers",
     ),
     _mutation(
         "a restart ends the wait of a founder",
