@@ -81,6 +81,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("process")
             if not item.get_closest_marker("quick"):
                 item.add_marker("slow")
+        if item.get_closest_marker("release"):
+            item.add_marker("slow")
         if item.nodeid.startswith(COMPILED) and not item.get_closest_marker("interpreted"):
             item.add_marker("compiled")
 

@@ -5,13 +5,15 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "23 3 * * 1" # Weekly.
   workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
@@ -41,3 +43,5 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
+      - run: .ci/run release
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -42,6 +42,12 @@ _READS: Final = {
 }
 
 
+def upgrade_from(release: str, *values: object) -> Any:
+    """Return the parameters of a live upgrade. One from before 0.6.0 runs in the stage `release`."""
+    is_old = tuple(map(int, release.split("."))) < (0, 6, 0)
+    return pytest.param(release, *values, marks=[pytest.mark.release] if is_old else [])
+
+
 def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
     """Return a directory with links to parts of a commit, which nobody may change.
 

@@ -14,7 +14,7 @@ from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import COMMITS, code_of, upgrade_from
 from tests.integration.test_resharding import working
 
 KEYS = 50
@@ -23,7 +23,7 @@ PLAN = Plan(tuple(SlotRange(first, first + 127, 2) for first in range(0, SLOTS, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", [*map(upgrade_from, ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])])
 def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path, release):
     def server(number, node_id):
         return Server(host=LOOPBACK, port=groups.port(number, node_id))

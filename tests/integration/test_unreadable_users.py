@@ -14,6 +14,8 @@ from tests.integration.ports import LOOPBACK
 from tests.integration.releases import COMMITS, code_of
 from tests.integration.wire import Connection
 
+pytestmark = pytest.mark.release
+
 ALARM: Final = "the stored ACL rules of user '%s' cannot be loaded"
 
 

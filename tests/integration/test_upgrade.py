@@ -17,7 +17,15 @@ from tests.fixtures.record import FAR_MS, drawn, send, strings, text
 from tests.integration.clients import THINK_S, Incrementer, assert_counted_once, progress
 from tests.integration.cluster import PATIENT, REPOSITORY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
-from tests.integration.releases import COMMITS, FIRST, code_of, contents, open_cluster, plain_client
+from tests.integration.releases import (
+    COMMITS,
+    FIRST,
+    code_of,
+    contents,
+    open_cluster,
+    plain_client,
+    upgrade_from,
+)
 
 
 def replace_code(cluster: Cluster, code: Path, clients: list[Incrementer], *, kept: int = 0) -> None:
@@ -73,7 +81,7 @@ def test_each_release_has_a_commit() -> None:
     assert {path.name for path in FIXTURES.iterdir() if path.name[0].isdigit()} == {*COMMITS, VERSION}
 
 
-@pytest.mark.parametrize("release", COMMITS)
+@pytest.mark.parametrize("release", [*map(upgrade_from, COMMITS)])
 def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     release: str, make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
@@ -139,6 +147,7 @@ def flush(cluster: Cluster, node_id: int) -> None:
         client.execute_command("RAFT.SNAPSHOT", "NOW")
 
 
+@pytest.mark.release
 def test_nodes_of_the_first_release_get_the_same_rows_wherever_their_states_end(tmp_path: Path) -> None:
     with open_cluster(tmp_path, code_of(FIRST, tmp_path), nodes=3) as cluster:
         cluster.start()
@@ -157,6 +166,7 @@ def test_nodes_of_the_first_release_get_the_same_rows_wherever_their_states_end(
         assert_same_rows(cluster)
 
 
+@pytest.mark.release
 def test_values_of_the_first_release_return_when_a_rolling_upgrade_is_complete(tmp_path: Path) -> None:
     later = code_of(COMMITS["0.2.0"], tmp_path)
     with open_cluster(tmp_path, code_of(FIRST, tmp_path), nodes=3) as cluster:
@@ -185,6 +195,7 @@ def test_values_of_the_first_release_return_when_a_rolling_upgrade_is_complete(t
         assert_same_rows(cluster)
 
 
+@pytest.mark.release
 def test_a_node_of_the_first_release_is_refused_with_the_instruction_to_stop_all_nodes(
     tmp_path: Path,
 ) -> None:

@@ -18,7 +18,7 @@ from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.manual import Console
 from tests.integration.ports import LOOPBACK, free_ports
-from tests.integration.releases import COMMITS, code_of, contents
+from tests.integration.releases import COMMITS, code_of, contents, upgrade_from
 from tests.integration.test_backup import config, fill
 from tests.integration.test_point_in_time import document, run
 from tests.integration.test_resharding import working
@@ -138,7 +138,8 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
 
 
 held_releases = pytest.mark.parametrize(
-    ("release", "level"), [("0.4.0", "4"), ("0.5.0", "5"), ("0.6.0", "6"), ("0.7.0", "7")]
+    ("release", "level"),
+    [upgrade_from(*each) for each in [("0.4.0", "4"), ("0.5.0", "5"), ("0.6.0", "6"), ("0.7.0", "7")]],
 )
 
 

@@ -21,6 +21,7 @@ def test_clusters_with_nearly_full_disks_pass_all_checks() -> None:
     assert counts.keys() == {"adds refused", "moves refused", "moves run"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("mutation", FULL_DISK_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation_of_full_disks(mutation: Mutation) -> None:
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"

@@ -13,6 +13,7 @@ from typing import Final
 
 import pytest
 
+from tests.simulation.__main__ import ALL_MUTATIONS
 from tests.simulation.mutations import MUTATIONS, Mutation
 from tests.simulation.mutations_clock import CLOCK_MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
@@ -26,11 +27,16 @@ from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.mutations_suspects import SUSPECT_MUTATIONS
 from tests.simulation.simulation import TICKS
 
-pytestmark = pytest.mark.slow
-
 RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
 
 
+def test_every_mutation_applies_to_the_source() -> None:
+    for mutation in ALL_MUTATIONS:
+        with mutation.active():  # It raises if a replaced name or text is gone.
+            pass
+
+
+@pytest.mark.release
 @pytest.mark.parametrize(
     "mutation",
     [
@@ -60,6 +66,7 @@ def test_the_simulator_finds_the_mutation(mutation: Mutation) -> None:
     assert not re.search("(Attribute|Name|Type)Error", found.failure), "the mutation does not fit the code"
 
 
+@pytest.mark.slow
 def test_the_dry_runs_of_two_mutations_do_no_harm_by_themselves() -> None:
     harmless = Mutation("nothing", 1, lambda: [with_dry_runs(undone_at_the_limit=True)], WORKERS)
     assert harmless.hunt(ticks=TICKS) is None

@@ -28,7 +28,7 @@ def test_interrupted_procedures_leave_one_owner_and_all_writes() -> None:
     assert run_seed(0, kind=ProcedureSimulation).trace_digest == results[0].trace_digest
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("mutation", PROCEDURE_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation_of_ownership(mutation: Mutation) -> None:
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"

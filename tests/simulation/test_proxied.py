@@ -27,7 +27,7 @@ def test_the_same_seed_gives_the_same_trace_with_a_proxy() -> None:
     assert first.trace_digest == again.trace_digest
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("mutation", PROXY_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation_of_the_proxy(mutation: Mutation) -> None:
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"

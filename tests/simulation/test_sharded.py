@@ -34,7 +34,7 @@ def test_the_same_seed_gives_the_same_trace_of_all_groups() -> None:
     assert first.trace_digest == again.trace_digest
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(
     "mutation", [*SHARDED_MUTATIONS, *MOVE_MUTATIONS], ids=lambda mutation: mutation.breaks
 )

@@ -9,7 +9,7 @@ from tests.integration.belonging.test_running_cluster import config
 from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
 from tests.integration.history.feed import ask, is_compacted, written
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import COMMITS, code_of, upgrade_from
 
 
 def assert_ended(cluster, node_id, positions):
@@ -19,7 +19,7 @@ def assert_ended(cluster, node_id, positions):
     assert all(is_compacted(cluster, node_id, each) for each in positions)
 
 
-@pytest.mark.parametrize("release", [None, "0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", [None, upgrade_from("0.4.0"), upgrade_from("0.5.0")])
 def test_recover_ends_the_positions_that_the_survivor_has_and_lacks(make_cluster, tmp_path, release):
     cluster = make_cluster()
     present = cluster.nodes[1].code
@@ -60,6 +60,7 @@ def test_skip_ends_the_positions_of_its_entry_and_of_later_ones(make_cluster):
     assert_ended(cluster, 1, positions)
 
 
+@pytest.mark.release
 def test_a_backup_from_before_an_upgrade_ends_the_positions_from_after_it(make_cluster, tmp_path):
     cluster = make_cluster(nodes=1)
     node = cluster.nodes[1]

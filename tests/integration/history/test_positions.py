@@ -33,6 +33,7 @@ def test_a_position_outlasts_a_rolling_restart(cluster, end, busy):
         assert_resumes(cluster, node_id, position, revisions)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("keys", "is_idle"), [("*", True), ("*", False), ("other", False)])
 def test_a_position_outlasts_an_upgrade_unless_changes_may_be_hidden(make_cluster, tmp_path, keys, is_idle):
     cluster = make_cluster(nodes=2)

@@ -18,7 +18,7 @@ def test_accidents_leave_no_second_cluster_in_use():
     assert run_seed(0, kind=BelongingSimulation).trace_digest == results[0].trace_digest
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("mutation", BELONGING_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation(mutation):
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"

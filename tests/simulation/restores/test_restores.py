@@ -38,7 +38,7 @@ def test_a_further_seed_passes(seed: int) -> None:
     assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("mutation", RESTORE_MUTATIONS, ids=lambda mutation: mutation.breaks)
 def test_the_simulator_finds_the_mutation_of_restores(mutation: Mutation) -> None:
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
