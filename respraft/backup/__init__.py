@@ -14,7 +14,7 @@ Scheduled backups (`server/backups/schedule.py`) and archived log entries give a
 
     points.py           where a backup stands in the history of its cluster
     retention.py        which backups stay
-    witness.py          whether a node may write and delete, or is a clone or rolled back
+    ownership.py        whether a node may write and delete, or is a clone or rolled back
     promises.py         which ones must be there
     log_archive.py      the files with the entries
     catalog.py          what a backup directory holds

@@ -2,7 +2,7 @@
 
 A *history* is all that one Raft group has logged under one origin (`raft/configuration.py`). `restore` and
 `recover` begin another one. So do cloned or rolled-back disks, although their origin stays: theirs is a
-*branch* of the first history, the *trunk* (`witness.py`).
+*branch* of the first history, the *trunk* (`ownership.py`).
 
 Times are those of the log, which never fall, unless their names say "unix".
 """

@@ -13,11 +13,11 @@ from respraft.backup.archive import CHUNK_BYTES, Backup, BadBackup, Manifest, op
 from respraft.backup.catalog import SUFFIX, Catalog, History, Unusable, group_of
 from respraft.backup.log_archive import BEGINNING, END, NodeArchive
 from respraft.backup.log_reader import Deleted, LogReader, Unreadable, failure_of
+from respraft.backup.ownership import Mark
 from respraft.backup.parallel import Requests
 from respraft.backup.places import Place
 from respraft.backup.planner import Plan, Planner, Uncovered, part_to_list
 from respraft.backup.points import Stamp, time_text
-from respraft.backup.witness import Mark
 
 REQUESTS_AT_ONCE: Final = 64
 LISTINGS_AT_ONCE: Final = 8

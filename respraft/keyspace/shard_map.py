@@ -55,7 +55,7 @@ class Card(msgspec.Struct, frozen=True):
     displaces: int | msgspec.UnsetType = msgspec.UNSET
     """Only in the map of a group that has given way to this one: the origin of that group."""
     branch: str | msgspec.UnsetType = msgspec.UNSET
-    """From level 7: the history of its backups, if that is a branch (`backup/witness.py`)."""
+    """From level 7: the history of its backups, if that is a branch (`backup/ownership.py`)."""
 
     def leader_first(self) -> list[GroupNode]:
         """Return the nodes in the order in which to try them."""

@@ -15,7 +15,7 @@
         underway      its reads, and what its workers run (`watchdog/underway.py`)
         deaths.json   the work in which its processes have died (`replica/deaths.py`)
         suspects.json the entries that it runs only in a worker (`node/marks.py`)
-        witness.json  what it has written to backup.directory (`backup/witness.py`)
+        witness.json  what it has written to backup.directory (`backup/ownership.py`)
         skipped-N.txt the commands of a log entry that RAFT.SKIP or `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
         yielded.json  another cluster lists this node, which therefore serves nobody (`rejoin.py`)
@@ -48,7 +48,7 @@ ACTIVITY: Final = "activity"
 UNDERWAY: Final = "underway"
 DEATHS: Final = "deaths.json"
 SUSPECTS: Final = "suspects.json"
-WITNESS: Final = "witness.json"
+BACKUP_OWNERSHIP: Final = "witness.json"
 
 PARTIAL: Final = ".partial"
 """End of a file's name while it is being written."""

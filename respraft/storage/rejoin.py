@@ -26,10 +26,10 @@ import msgspec
 
 from respraft.storage.directory import (
     ACTIVITY,
+    BACKUP_OWNERSHIP,
     DEATHS,
     SUSPECTS,
     UNDERWAY,
-    WITNESS,
     DataDirectory,
     dated_directory,
     new_file,
@@ -67,7 +67,15 @@ _DATA: Final = (
 )
 """What is moved, in this order. While the mark is there, no start takes the directory for a new one."""
 
-OF_CLUSTER: Final = (NOTE, _YIELDED, _REMOVED, WITNESS, "announced.json", "new-cluster.json", "cluster-seen")
+OF_CLUSTER: Final = (
+    NOTE,
+    _YIELDED,
+    _REMOVED,
+    BACKUP_OWNERSHIP,
+    "announced.json",
+    "new-cluster.json",
+    "cluster-seen",
+)
 """What must go too if the node founds another cluster."""
 
 

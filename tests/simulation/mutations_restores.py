@@ -1,4 +1,4 @@
-"""Deliberate errors in each invariant of `backup/planner.py` and `backup/witness.py`. See `mutations.py`."""
+"""Deliberate errors in each invariant of `backup/planner.py` and `backup/ownership.py`. See `mutations.py`."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -8,12 +8,12 @@ from respraft.backup.catalog import spans_of
 from respraft.backup.inspection import Inspection
 from respraft.backup.log_archive import NodeArchive, Segment
 from respraft.backup.log_reader import LogReader
+from respraft.backup.ownership import BackupOwnership
 from respraft.backup.planner import Planner, Step
 from respraft.backup.points import Share
 from respraft.backup.retention import kept_by_count
-from respraft.backup.witness import Witness
 from respraft.server.backups.archiver import Archiver
-from respraft.server.backups.witness import BackupWitness
+from respraft.server.backups.ownership_check import OwnershipCheck
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit
 from tests.simulation.restores.accidents import AccidentSimulation
@@ -44,7 +44,7 @@ def _mutation(
     return Mutation(breaks, 500, _edit(function, old, new), shows=shows, kind=kind)
 
 
-def _of_witness(
+def _of_ownership(
     breaks: str, shows: str, function: Callable[..., Any], old: str, new: str, **focus: Any
 ) -> Mutation:
     kind = type("Focused", (AccidentSimulation,), focus)
@@ -166,30 +166,30 @@ RESTORE_MUTATIONS: Final = (
         "[]",
     ),
     # One history has the entries of one log.
-    _of_witness(
+    _of_ownership(
         "an entry of another log begins no branch",
         _HARM,
-        Witness.decide,
+        BackupOwnership.decide,
         "self.stamps_in(sight)",
         "[]",
         **_BLIND,
     ),
-    _of_witness(
+    _of_ownership(
         "a compacted log fits all backups",
         _HARM,
-        Witness._is_foreign,
+        BackupOwnership._is_foreign,
         "*self.memory.entries, ",
         "",
         **_BLIND,
     ),
-    _of_witness(
+    _of_ownership(
         "members do not follow each other's branch",
         "different histories",
-        BackupWitness._has_agreed,
+        OwnershipCheck._has_agreed,
         "in fellows or ()",
         "in ()",
     ),
-    _of_witness(
+    _of_ownership(
         "a branch has the backups of the original's groups",
         "among all groups|is refused",
         Share.histories,
@@ -199,74 +199,76 @@ RESTORE_MUTATIONS: Final = (
         sharded_share=1,
     ),
     # A running original keeps its history.
-    _of_witness(
+    _of_ownership(
         "a clone does not ask",
         f"original loses|{_HARM}",
-        Witness._may_be_copy,
+        BackupOwnership._may_be_copy,
         "bool(listed)",
         "False",
         **_IDLE,
     ),
-    _of_witness(
+    _of_ownership(
         "the original does not object",
         "original loses",
-        Witness.decide,
+        BackupOwnership.decide,
         "any(each.asks for",
         "any(False for",
         **_IDLE,
     ),
-    _of_witness(
+    _of_ownership(
         "a clone ignores the objection",
         f"original loses|{_HARM}",
-        Witness.decide,
+        BackupOwnership.decide,
         "self._strangers(own, log)",
         "False",
         **_IDLE,
     ),
     # Nothing is deleted while the operator owes an answer.
-    _of_witness(
+    _of_ownership(
         "only the clone reports a branch",
         "does not report",
-        Witness.unanswered.fget,
+        BackupOwnership.unanswered.fget,
         ", *memory.branches",
         "",
     ),
-    _of_witness(
+    _of_ownership(
         "a node prunes beside an unanswered branch",
         "in a conflict",
-        Witness.is_in_conflict.fget,
+        BackupOwnership.is_in_conflict.fget,
         "self.unanswered or ",
         "",
     ),
-    _of_witness(
+    _of_ownership(
         "a node prunes while a backup is missing",
         "in a conflict",
-        Witness.is_in_conflict.fget,
+        BackupOwnership.is_in_conflict.fget,
         " or self.memory.missing",
         "",
         only="_delete",
         sharded_share=0,
     ),
-    _of_witness(
+    _of_ownership(
         "a missing mount is not noticed",
         "false green",
-        Witness.decide,
+        BackupOwnership.decide,
         "self._compare_backups(sight)",
         "pass",
     ),
-    _of_witness("the answer leaves a backup missing", "never ends green", Witness.accept, ', missing=""', ""),
+    _of_ownership(
+        "the answer leaves a backup missing", "never ends green", BackupOwnership.accept, ', missing=""', ""
+    ),
     # No false alarms.
-    _of_witness(
+    _of_ownership(
         "a node without its memory takes its marks for a clone's",
         "a false alarm",
-        Witness._strangers,
+        BackupOwnership._strangers,
         "unknown - self._inherited",
         "unknown",
     ),
     _mutation(
         "a member that is behind begins a branch",
         "a false alarm",
-        BackupWitness._decide,
+        OwnershipCheck._decide,
         " and await self._confirmed.catch_up()",
         "",
     ),

@@ -3,7 +3,7 @@
 A backup is due an interval after the last one in the directory, by the log's time. So neither a restart nor a
 wrong clock changes that. An *extra* one is due when the group has other slots than its newest backup, and
 after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay, and
-`witness.py` whether the node may write and delete at all.
+`ownership_check.py` whether the node may write and delete at all.
 
 A backup that fails is logged and counted in the metrics, and tried again soon. The directory is often a
 network mount, so only a thread touches it (`config/outside.py`).
@@ -35,7 +35,7 @@ from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.server.backups.archiver import Archiver, Confirmed
 from respraft.server.backups.host import Host
-from respraft.server.backups.witness import BackupWitness
+from respraft.server.backups.ownership_check import OwnershipCheck
 from respraft.server.belonging.empty_start import EmptyStart
 from respraft.server.belonging.facts import began_empty
 from respraft.server.stats import metrics
@@ -86,8 +86,8 @@ class BackupSchedule:
         self._directory = host.place(config.directory)
         self._outside = host.outside(f"backup.directory ({config.directory})")
         self._confirmed = Confirmed(node)
-        self._witness = BackupWitness(node, host, self._directory, self._confirmed)
-        self._looked_at = 0, False  # The witness's changes and its permit, at the last look.
+        self._ownership = OwnershipCheck(node, host, self._directory, self._confirmed)
+        self._looked_at = 0, False  # The ownership check's changes and permit, at the last look.
         self._owes_pruning = False
         of_archive = host.outside(f"the archive in {config.directory}")
         self._archiver = Archiver(node, self._confirmed, of_archive) if config.archive else None
@@ -107,13 +107,13 @@ class BackupSchedule:
 
     async def run(self) -> None:
         """Make backups and archive, until the task is cancelled."""
-        node, witness = self._node, self._witness
-        await self._until_done(witness.load)
+        node, ownership = self._node, self._ownership
+        await self._until_done(ownership.load)
         while not self._confirmed.time_ms:  # Behind a barrier, the state is of the present history.
             await asyncio.sleep(TICK_S)
             if node.replica.readiness.is_ready:
                 await self._confirmed.renew()
-        witness.begin()
+        ownership.begin()
         state = node.replica.status()
         self._empty_start = EmptyStart(
             self._directory,
@@ -124,10 +124,10 @@ class BackupSchedule:
             has_founded=self._had_no_log and node.origin() == node.log_store.identity().incarnation,
         )
         while True:
-            own = witness.own
+            own = ownership.own
             async with asyncio.TaskGroup() as tasks:
                 saving = tasks.create_task(self._back_up(own)), tasks.create_task(self._archive(own))
-                await witness.watch(own)
+                await ownership.watch(own)
                 for task in saving:
                     task.cancel()
             self._forget()
@@ -138,11 +138,11 @@ class BackupSchedule:
             await self._archiver.finish()
         with suppress(OSError):
             async with asyncio.timeout(STOP_S):
-                await self._witness.stop()
+                await self._ownership.stop()
 
     async def accept(self) -> None:
         """Take the operator's answer to each conflict that `status` has. Raises OSError."""
-        await self._witness.accept()
+        await self._ownership.accept()
         if self._empty_start is not None and self._note_of_empty_start():
             await self._host.outside(f"backup.directory ({self._directory})").call(self._empty_start.accept)
 
@@ -161,7 +161,7 @@ class BackupSchedule:
             failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],
             empty_start=self._note_of_empty_start(),
         )
-        return self._witness.described(status)
+        return self._ownership.described(status)
 
     def _forget(self) -> None:
         """Prepare for another history."""
@@ -175,7 +175,9 @@ class BackupSchedule:
         if self._archiver is not None:
             await self._has_looked.wait()
             files = NodeArchive(self._directory, own.history, self._node.node_id)
-            await self._archiver.run(files, partial(self._witness.permits, own), self._witness.is_same_place)
+            await self._archiver.run(
+                files, partial(self._ownership.permits, own), self._ownership.is_same_place
+            )
 
     def _note_of_empty_start(self) -> str:
         return self._empty_start.finding(self._node.machine.slots) if self._empty_start else ""
@@ -219,9 +221,9 @@ class BackupSchedule:
         if self._failure:  # A lower `keep` makes room in a place that is full.
             with suppress(OSError):
                 await self._prune(own)
-        began_s, may_write = self._clock(), await self._witness.permits(own)
+        began_s, may_write = self._clock(), await self._ownership.permits(own)
         is_old = began_s - self._looked_s >= (NOTE_S if self._note_of_empty_start() else LOOK_S)
-        if self._failure or is_old or self._looked_at != (self._witness.changes, may_write):
+        if self._failure or is_old or self._looked_at != (self._ownership.changes, may_write):
             await self._look(own, may_write=may_write)
         if not may_write:
             return
@@ -252,13 +254,13 @@ class BackupSchedule:
     def _keeps_all(self) -> bool:
         """A backup from before 0.5.0 names no history, so after an empty start it may be of the lost one."""
         may_be_older = any(each.point.last == BEGINNING for each in self._backups[:1])
-        return self._witness.is_in_conflict or (may_be_older and bool(self._note_of_empty_start()))
+        return self._ownership.is_in_conflict or (may_be_older and bool(self._note_of_empty_start()))
 
     async def _prune(self, own: OwnBackups) -> None:
         def prune() -> list[str] | None:
-            if not self._witness.is_same_place():
+            if not self._ownership.is_same_place():
                 return None
-            if keeps_all or self._witness.is_in_conflict:  # The thread may begin late.
+            if keeps_all or self._ownership.is_in_conflict:  # The thread may begin late.
                 own.write_note(self._backups)
                 return None
             return (
@@ -268,7 +270,7 @@ class BackupSchedule:
             )
 
         self._owes_pruning = True
-        if not await self._witness.has_right(own):
+        if not await self._ownership.has_right(own):
             return
         await self._look(own, may_write=True)
         keeps_all = self._keeps_all()
@@ -288,7 +290,7 @@ class BackupSchedule:
             missed = [each for each in self._unread if all(each.file != other.file for other in backups)]
             return backups, [(each, why) for each in missed if (why := _why_unread(each.file))]
 
-        self._looked_at = self._witness.changes, may_write
+        self._looked_at = self._ownership.changes, may_write
         self._backups, unread = await self._outside.call(look)
         self._unread, self._why_unread = [each for each, _ in unread], unread[-1][1] if unread else ""
         self._looked_s = self._clock()
@@ -336,7 +338,7 @@ class BackupSchedule:
         offer, files = await node.states.take_snapshot()
         try:
             point = await self._host.point_of(files.path, own.history, confirmed_ms)
-            if not await self._witness.permits_backup(own, point.last):
+            if not await self._ownership.permits_backup(own, point.last):
                 return None
             if self._archiver is not None:
                 self._archiver.note_snapshot(point)
@@ -356,7 +358,7 @@ class BackupSchedule:
             missing = self.status().missing  # A new file with that name would look like its return.
 
             def write() -> Place | None:
-                if not self._witness.is_same_place():
+                if not self._ownership.is_same_place():
                     return None
                 with (place := own.new_file(taken, missing)).create(manifest.size) as file:
                     pack(file, manifest, self._reader(files, stopped))

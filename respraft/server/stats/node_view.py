@@ -87,7 +87,7 @@ class BackupStatus:
     empty_start: str = ""
     """The name of the note about an older history (`server/belonging/empty_start.py`)."""
     history: str = ""
-    """Under which it saves. Empty: it does not know yet. `backup/witness.py` explains the next four."""
+    """Under which it saves. Empty: it does not know yet. `backup/ownership.py` explains the next four."""
     branchings: int = 0
     unanswered: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()

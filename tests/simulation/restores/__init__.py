@@ -2,7 +2,7 @@
 
 store.py      a backup directory in memory, and its faults
 machine.py    a node's mount of it, and the other files of its data directory
-host.py       runs production's schedule, witness, archiver and retention on a simulated node
+host.py       runs production's schedule, ownership check, archiver and retention on a simulated node
 cluster.py    a Raft group with such nodes, and a client
 course.py     what the two kinds of seeds share
 

@@ -31,8 +31,8 @@ SIZES: Final[sizes.Table] = {
     "server.backups.archiver.CLOCK_ENTRIES_MAX": (3, 32),
     "server.backups.schedule.TICK_S RETRY_S RETRY_S_MAX SETTLED_S": ((0.15, 0.2, 0.4, 0.3),),
     "server.backups.schedule.LOOK_S": (0.7, 3.0),
-    "server.backups.witness.BUCKET_S": (0.45,),
-    "server.backups.witness.DIRECTORY_S OBJECTION_S AGREE_S TURN_S": ((0.3, 0.5, 0.4, 0.15),),
+    "server.backups.ownership_check.BUCKET_S": (0.45,),
+    "server.backups.ownership_check.DIRECTORY_S OBJECTION_S AGREE_S TURN_S": ((0.3, 0.5, 0.4, 0.15),),
 }
 """The times are short, so that a few seconds have several backups and quiet times."""
 

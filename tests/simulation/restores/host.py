@@ -15,7 +15,7 @@ from respraft.backup.points import Point, point_of
 from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
-from respraft.server.backups import witness as backup_witness
+from respraft.server.backups import ownership_check
 from respraft.server.backups.host import Host
 from respraft.server.backups.schedule import BackupSchedule
 from respraft.server.stats.node_view import BackupStatus
@@ -150,7 +150,7 @@ class SimulatedHost(Host):
 
     async def _report(self) -> None:
         while True:
-            await asyncio.sleep(REPORT_SHARE * backup_witness.AGREE_S)
+            await asyncio.sleep(REPORT_SHARE * ownership_check.AGREE_S)
             self.cluster.check_alarms(status := self.backups.status())
             for host in self._linked():
                 host._heard[self] = status

@@ -1,7 +1,7 @@
 """Which cluster has written each file, and what it may do to those of its relatives.
 
 A clone, and a cluster after a rollback, are other `Cluster`s than the original. Their nodes do not know that.
-The ledger reads no marks, and shares no code with `backup/witness.py`.
+The ledger reads no marks, and shares no code with `backup/ownership.py`.
 """
 
 from typing import NamedTuple

@@ -4,10 +4,10 @@ import pytest
 
 from respraft.backup.archive import BadBackup
 from respraft.backup.log_archive import QUIET_MS, Segment
+from respraft.backup.ownership import Mark
 from respraft.backup.planner import PRESUMED_MS, Planner, Target
 from respraft.backup.points import Share, Stamp, history_of, time_text
 from respraft.backup.reader import Reader
-from respraft.backup.witness import Mark
 from tests.unit.backup.saving import Cold, Node, mark, share
 
 

@@ -5,8 +5,8 @@ from pathlib import PurePath
 import pytest
 
 from respraft.backup.catalog import Saved
+from respraft.backup.ownership import REMEMBERED_MAX, Act, BackupOwnership, Mark, Memory, OwnLog, Sight
 from respraft.backup.points import Point, Stamp, history_of
-from respraft.backup.witness import REMEMBERED_MAX, Act, Mark, Memory, OwnLog, Sight, Witness
 from tests.unit.backup.saving import stamp
 
 TRUNK, BRANCH = history_of(1), history_of(2)
@@ -17,7 +17,7 @@ class Process:
 
     def __init__(self, names, memory=None, home="host", directory="saved"):
         self.names, self.now_s, self.nonce = names, 0, history_of(len(names))
-        self.witness = Witness(memory or Memory(TRUNK, TRUNK), 1, directory, home, patience_s=5)
+        self.ownership = BackupOwnership(memory or Memory(TRUNK, TRUNK), 1, directory, home, patience_s=5)
 
     def step(self, *ends, is_current=True, may_have_expired=False):
         points = [
@@ -26,15 +26,15 @@ class Process:
         backups = [Saved(PurePath(name), point) for name, point in points]
         sight = Sight(self.now_s, set(self.names), backups, ends, may_have_expired)
         log = OwnLog(stamp(10), stamp(20), lambda *e: e in map(stamp, range(10, 21)), is_current, False)
-        if (act := self.witness.decide(sight, log, has_guide=False)) in (Act.ASK, Act.MARK):
-            mark = self.witness.new_mark(sight, stamp(20), self.nonce, asks=act is Act.ASK)
+        if (act := self.ownership.decide(sight, log, has_guide=False)) in (Act.ASK, Act.MARK):
+            mark = self.ownership.new_mark(sight, stamp(20), self.nonce, asks=act is Act.ASK)
             assert Mark.named(mark.name) == mark
             self.names.add(mark.name)
-            self.witness.wrote(mark, sight, self.now_s)
+            self.ownership.wrote(mark, sight, self.now_s)
         return act
 
     def next(self, **options):
-        return Process(self.names, self.witness.memory, **options)
+        return Process(self.names, self.ownership.memory, **options)
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def running():
     ids=["compacted", "applied", "lost", "replaced", "too late for its index", "lost before a start"],
 )
 def test_an_entry_of_another_log_begins_a_branch(running, end, act):
-    running.witness.remember([stamp(1), stamp(4)])
+    running.ownership.remember([stamp(1), stamp(4)])
     assert running.step(end) is act
 
 
@@ -70,7 +70,7 @@ def test_restarts_need_no_wait_even_if_no_mark_can_be_deleted(running):
     for _ in range(2 * REMEMBERED_MAX):
         running = running.next()
         assert (running.step(), running.step()) == (Act.MARK, Act.WRITE)
-    running.witness.stop()
+    running.ownership.stop()
     assert running.next(home="other").step() is Act.MARK
 
 
@@ -85,16 +85,16 @@ def test_a_silent_original_loses_its_history_and_both_sides_report_that(running)
     copy.step()
     copy.now_s = 5
     assert (copy.step(), running.step()) == (Act.MARK, Act.BRANCH)
-    running.witness.follow(1, BRANCH)
+    running.ownership.follow(1, BRANCH)
     assert (running.step(), copy.step()) == (Act.MARK, Act.WRITE)
-    assert running.next().witness.unanswered == copy.next().witness.unanswered == [BRANCH]
-    copy.witness.accept()
-    assert not copy.next().witness.is_in_conflict
+    assert running.next().ownership.unanswered == copy.next().ownership.unanswered == [BRANCH]
+    copy.ownership.accept()
+    assert not copy.next().ownership.is_in_conflict
 
 
 def test_expired_marks_and_older_backups_are_no_conflict(running):
     running.names &= {"12"}
-    assert running.step() is Act.MARK and not running.witness.is_in_conflict
+    assert running.step() is Act.MARK and not running.ownership.is_in_conflict
 
 
 @pytest.mark.parametrize("left", [set(), {"11"}])
@@ -104,11 +104,11 @@ def test_the_newest_backup_is_missed_until_it_returns(running, left):
         running.names.add(name)
         running = running.next()
         running.step()
-        assert running.witness.memory.missing == missing
+        assert running.ownership.memory.missing == missing
 
 
 def test_no_backup_is_missed_in_another_directory_or_after_its_expiry(running):
     running.names.clear()
     moved, late = running.next(directory="other"), running.next()
     late.step(may_have_expired=True), moved.step()
-    assert not moved.witness.is_in_conflict and not late.witness.is_in_conflict
+    assert not moved.ownership.is_in_conflict and not late.ownership.is_in_conflict

@@ -1,4 +1,4 @@
-"""The data directory and the backup directory witness each other. There is no I/O here.
+"""Decides whether a node owns the backups under its name, or runs on a cloned or rolled-back disk.
 
 A cloned or rolled-back cluster has the origin of the original, and so the same history (`points.py`). To tell
 them apart, a node leaves a *mark* in the backup directory at each start and before each backup. Its data
@@ -15,7 +15,7 @@ Invariants, which `python -m tests.simulation --restores` checks:
 4. **Nothing is deleted while the operator owes an answer**: for a branch on both sides, since neither can
    prove that it is the original, or for a newest backup that is out of sight.
 
-No clock decides about a branch. `server/backups/witness.py` does the I/O.
+No clock decides about a branch. `server/backups/ownership_check.py` does the I/O.
 """
 
 import re
@@ -149,7 +149,7 @@ class Act(Enum):
     WRITE = auto()
 
 
-class Witness:
+class BackupOwnership:
     """Decides for one process."""
 
     def __init__(self, memory: Memory, node_id: NodeId, directory: str, home: str, patience_s: float) -> None:

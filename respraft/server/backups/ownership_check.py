@@ -1,4 +1,4 @@
-"""Compares the data directory with `backup.directory`, and does what `backup/witness.py` decides.
+"""Checks that this node may write and delete in `backup.directory`. `backup/ownership.py` has the rules.
 
 The schedule and the archiver get a permit before each write. It is a lease: it counts from the beginning of
 the last comparison, and is shorter than a copy of this node waits for an objection.
@@ -18,11 +18,11 @@ import msgspec
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import Label, Saved
 from respraft.backup.log_archive import BEGINNING, NodeArchive
+from respraft.backup.ownership import Act, BackupOwnership, Mark, Memory, OwnLog, Sight
 from respraft.backup.places import Place
 from respraft.backup.points import Stamp, history_of
 from respraft.backup.reader import manifest_of
 from respraft.backup.retention import OwnBackups
-from respraft.backup.witness import Act, Mark, Memory, OwnLog, Sight, Witness
 from respraft.config.buckets import is_in_bucket
 from respraft.node.node import ConsensusNode
 from respraft.server.backups.archiver import CHECK_S, Confirmed
@@ -55,7 +55,7 @@ REPORTED_MAX: Final = 32
 _log: Final = logging.getLogger("respraft.backup")
 
 
-class BackupWitness:
+class OwnershipCheck:
     """Create it before the node starts. Its coroutines raise OSError."""
 
     def __init__(self, node: ConsensusNode[Any], host: Host, directory: Place, confirmed: Confirmed) -> None:
@@ -74,7 +74,7 @@ class BackupWitness:
         self._outside = host.outside(f"backup.directory ({config.directory})")
         self._disk = host.outside(str(host.memory()))
         self._lease_s = BUCKET_S if is_in_bucket(config.directory) else DIRECTORY_S
-        self._witness: Witness | None = None
+        self._ownership: BackupOwnership | None = None
         self._stored: Memory | None = None
         self._home = ""
         self._sight: Sight | None = None  # None: the next one looks at everything.
@@ -98,8 +98,8 @@ class BackupWitness:
 
     def begin(self) -> None:
         """Begin behind a read barrier, when the origin is certain."""
-        self._witness, self._begun_s = self._new_witness(), self._clock()
-        self._enter(self._witness)
+        self._ownership, self._begun_s = self._new_ownership(), self._clock()
+        self._enter(self._ownership)
 
     async def watch(self, own: OwnBackups) -> None:
         """Compare again and again. Return when the node goes on in another history."""
@@ -146,12 +146,12 @@ class BackupWitness:
 
     @property
     def is_in_conflict(self) -> bool:
-        return self._witness is not None and self._witness.is_in_conflict
+        return self._ownership is not None and self._ownership.is_in_conflict
 
     async def accept(self) -> None:
-        if self._witness is None:
+        if self._ownership is None:
             raise OSError("it has not compared its backups yet, which needs a leader")
-        self._witness.accept()
+        self._ownership.accept()
         await self._store()
 
     async def stop(self) -> None:
@@ -162,49 +162,51 @@ class BackupWitness:
                     "this node stops before it could archive its last entries. Its next start does that"
                 )
             self._has_stopped, self._act = True, Act.WAIT
-            if (witness := self._witness) is not None and (mark := witness.mark) is not None:
-                witness.stop()
+            if (ownership := self._ownership) is not None and (mark := ownership.mark) is not None:
+                ownership.stop()
                 await self._store()
-                if not self._config.archive and not witness.memory.branchings:
+                if not self._config.archive and not ownership.memory.branchings:
                     await self._outside.call((self._directory / mark.name).delete)
 
     def described(self, status: BackupStatus) -> BackupStatus:
         """Add what the operator and the other members must know."""
-        if self._witness is None and self._stored is None:
+        if self._ownership is None and self._stored is None:
             return status
-        witness = self._witness or self._new_witness()
-        memory = witness.memory
-        is_unseen = self._witness and not self.changes and self._clock() - self._begun_s > UNCOMPARED_S_MAX
+        ownership = self._ownership or self._new_ownership()
+        memory = ownership.memory
+        is_unseen = self._ownership and not self.changes and self._clock() - self._begun_s > UNCOMPARED_S_MAX
         return replace(
             status,
             failure=status.failure or ("the directory does not answer" if is_unseen else ""),
             history=memory.history if memory.marks or memory.branchings else "",
             branchings=memory.branchings,
-            unanswered=tuple(witness.unanswered[:REPORTED_MAX]),
+            unanswered=tuple(ownership.unanswered[:REPORTED_MAX]),
             accepted=memory.accepted[-REPORTED_MAX:],
             missing=memory.missing,
-            is_shared=self._witness is not None and self.own.is_shared and self._node.machine.slots is None,
+            is_shared=self._ownership is not None and self.own.is_shared and self._node.machine.slots is None,
         )
 
     @property
-    def _deciding(self) -> Witness:
-        assert self._witness is not None, "`begin` comes first"
-        return self._witness
+    def _deciding(self) -> BackupOwnership:
+        assert self._ownership is not None, "`begin` comes first"
+        return self._ownership
 
-    def _new_witness(self) -> Witness:
+    def _new_ownership(self) -> BackupOwnership:
         node, stored = self._node, self._stored
         trunk, address = (
             history_of(node.origin(), node.cluster_id),
             self._host.address(self._config.directory),
         )
         memory = stored if stored is not None and stored.trunk == trunk else Memory(trunk, trunk)
-        return Witness(memory, node.node_id, address, self._home, self._lease_s + TURN_S + OBJECTION_S)
+        return BackupOwnership(
+            memory, node.node_id, address, self._home, self._lease_s + TURN_S + OBJECTION_S
+        )
 
-    def _enter(self, witness: Witness) -> None:
-        """Begin to use the witness's history."""
-        node, memory = self._node, witness.memory
+    def _enter(self, ownership: BackupOwnership) -> None:
+        """Begin to use the history that this node owns."""
+        node, memory = self._node, ownership.memory
         first = min(self._first_index, self._log.last_index)
-        witness.remember([self._stamp(first), self._stamp(self._log.last_index)])
+        ownership.remember([self._stamp(first), self._stamp(self._log.last_index)])
         self.own = OwnBackups(
             self._directory,
             node.cluster_id,
@@ -217,7 +219,7 @@ class BackupWitness:
 
     def _needed(self) -> list[int]:
         """Hold log compaction back until `begin` has remembered the first entry of this start."""
-        return [] if self._witness else [max(self._log.base_index, self._first_index - 1)]
+        return [] if self._ownership else [max(self._log.base_index, self._first_index - 1)]
 
     def _stamp(self, index: int) -> Stamp:
         return Stamp(*self._log.time_and_index(index))
@@ -228,10 +230,10 @@ class BackupWitness:
 
     async def _has_agreed(self) -> bool:
         """Follow the other members. Tell whether they have had the time to name their history."""
-        witness, fellows = self._deciding, self._host.fellows()
+        ownership, fellows = self._deciding, self._host.fellows()
         for each in fellows or ():
-            witness.learn_answers(each.accepted)
-            if re.fullmatch("[0-9a-f]{16}", each.history) and witness.follow(each.branchings, each.history):
+            ownership.learn_answers(each.accepted)
+            if re.fullmatch("[0-9a-f]{16}", each.history) and ownership.follow(each.branchings, each.history):
                 _log.info("the backups go on in history %s, as those of another member do", each.history)
                 self._enter_branch()
         await self._store()
@@ -244,7 +246,7 @@ class BackupWitness:
             self._agreed_s = self._clock() + AGREE_S
 
     async def _compare(self, backup_end: Stamp | None = None) -> None:
-        witness, sight = self._deciding, await self._decide()
+        ownership, sight = self._deciding, await self._decide()
         if backup_end is not None and self._act is Act.WRITE:
             self._act = Act.MARK
         if self._act is Act.ASK:
@@ -253,32 +255,32 @@ class BackupWitness:
         elif self._act is Act.MARK:
             await self._mark(sight, backup_end or BEGINNING)
             sight = await self._decide()
-            if witness.mark is not None:
-                await self._outside.call(partial(self._tidy, witness.mark, witness.outdated(sight)))
+            if ownership.mark is not None:
+                await self._outside.call(partial(self._tidy, ownership.mark, ownership.outdated(sight)))
         if self._act is not Act.MARK:
             self._due_s = sight.began_s + (self._lease_s if self._act is Act.WRITE else DIRECTORY_S / 2)
 
     async def _decide(self) -> Sight:
-        witness, before = self._deciding, self._sight
+        ownership, before = self._deciding, self._sight
         self._sight, self._act, self._due_s = None, Act.WAIT, -math.inf
-        sight = await self._outside.call(partial(self._look, before, witness.mark, self._clock()))
+        sight = await self._outside.call(partial(self._look, before, ownership.mark, self._clock()))
         self.changes += before is None or sight.backups != before.backups
-        is_ahead = any(each.entry > self._log.last_index for each in witness.stamps_in(sight))
+        is_ahead = any(each.entry > self._log.last_index for each in ownership.stamps_in(sight))
         is_current = is_ahead and await self._confirmed.catch_up()
         ends = self._stamp(self._log.base_index), self._stamp(self._log.last_index)
         log = OwnLog(*ends, self._log.continues, is_current, self._is_replicated())
-        was_missing = witness.memory.missing
-        act = witness.decide(sight, log, has_guide=any(each.history for each in self._host.fellows() or ()))
-        if witness.memory.missing != was_missing and (was_missing or not sight.backups):
+        was_missing = ownership.memory.missing
+        act = ownership.decide(sight, log, has_guide=any(each.history for each in self._host.fellows() or ()))
+        if ownership.memory.missing != was_missing and (was_missing or not sight.backups):
             self.own.latest = None  # This is another disk, which owes no backup of the one before.
         self._sight = sight
         if act is Act.BRANCH:
-            witness.follow(witness.memory.branchings + 1, self._host.nonce())
+            ownership.follow(ownership.memory.branchings + 1, self._host.nonce())
             _log.warning(
                 "backup.directory = %s %s, as after disks were cloned or rolled back. The backups go on in a "
                 "branch",
                 self._directory,
-                witness.evidence,
+                ownership.evidence,
             )
             self._enter_branch()
         await self._store()
@@ -336,8 +338,8 @@ class BackupWitness:
         return age_s > self._config.interval_s + EXPIRY_S
 
     async def _mark(self, sight: Sight, least: Stamp) -> None:
-        witness, stamp = self._deciding, max(least, self._stamp(self._log.last_index))
-        mark = witness.new_mark(sight, stamp, self._host.nonce(), asks=self._act is Act.ASK)
+        ownership, stamp = self._deciding, max(least, self._stamp(self._log.last_index))
+        mark = ownership.new_mark(sight, stamp, self._host.nonce(), asks=self._act is Act.ASK)
         await self._store()
         content = f"{self._node.config.announced[0]}\n".encode()
         is_bare = mark.serial > 1 and not mark.has_kin(sight.names)
@@ -349,9 +351,9 @@ class BackupWitness:
             return True
 
         if await self._outside.call(write):
-            witness.wrote(mark, sight, self._clock())
+            ownership.wrote(mark, sight, self._clock())
         else:
-            witness.doubt()
+            ownership.doubt()
 
     def _tidy(self, present: Mark, outdated: list[Mark]) -> None:
         with suppress(OSError):  # A protected bucket keeps them.
