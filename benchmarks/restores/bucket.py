@@ -92,7 +92,7 @@ def _split(key: str) -> tuple[str, str]:
 
 
 class NewObject(NamedTuple):
-    """As much of a `Place` as is needed to write an archive."""
+    """As much of a `BackupPath` as is needed to write an archive."""
 
     bucket: Bucket
     key: str

@@ -21,7 +21,7 @@ from benchmarks.restores.bucket import Bucket, NewObject
 from respraft import version
 from respraft.backup.archive import FORMAT, Manifest, pack
 from respraft.backup.log_archive import NodeArchive, Segment
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Stamp, history_of, point_of
 from respraft.backup.replay import Replay
 from respraft.backup.restore import MEMORY_BYTES
@@ -66,7 +66,7 @@ def digest_of(data: dict[bytes, bytes]) -> str:
 
 
 def generate(bucket: Bucket, shape: Shape) -> Week:
-    place, day = cast(Place, NewObject(bucket, PREFIX)), shape.day_s * shape.rate
+    place, day = cast(BackupPath, NewObject(bucket, PREFIX)), shape.day_s * shape.rate
     data: dict[bytes, bytes] = {}
     entries = _archived(_entries(shape, data), place, shape.rate)
     with (
@@ -111,7 +111,7 @@ def _entries(shape: Shape, data: dict[bytes, bytes]) -> Iterator[Entry]:
         yield Entry(_SESSION + number, 1, began_ms + number * 1000 // shape.rate, KIND_NORMAL, payload)
 
 
-def _archived(entries: Iterator[Entry], place: Place, rate: int) -> Iterator[Entry]:
+def _archived(entries: Iterator[Entry], place: BackupPath, rate: int) -> Iterator[Entry]:
     """Pass the entries on. Each node cuts its segments at other ones."""
     length = SEGMENT_S * rate
     archives = [(NodeArchive(place, HISTORY, n), length * (n - 1) // len(NODES)) for n in NODES]
@@ -126,7 +126,7 @@ def _archived(entries: Iterator[Entry], place: Place, rate: int) -> Iterator[Ent
         yield entry
 
 
-def _back_up(store: RocksStateStore, place: Place) -> list[str]:
+def _back_up(store: RocksStateStore, place: BackupPath) -> list[str]:
     """Save the state for each node. Return the names."""
     point = point_of(store.get, HISTORY, 0)
     taken = datetime.fromtimestamp(point.last.time_ms // 1000, UTC)

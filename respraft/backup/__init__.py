@@ -2,7 +2,7 @@
 
     archive.py      the format of the file
     group_set.py    the backup of a sharded cluster: a directory with such a file for each group
-    places.py       where such files are: on this host, or in S3 (`object_storage.py`, `object_errors.py`)
+    paths.py        where such files are: on this host, or in S3 (`object_storage.py`, `object_errors.py`)
     retries.py      how long nodes and tools repeat a request to S3
     download.py     gets a snapshot from a node that serves clients
     throttle.py     limits the speed at which a state is read

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from respraft.backup.archive import Manifest
 from respraft.backup.log_archive import QUIET_MS, Segment
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Point, Stamp
 from respraft.keyspace.shard_map import FIRST_GROUP
 
@@ -43,7 +43,7 @@ class Label(NamedTuple):
     """Only if its node has an archive."""
 
     @classmethod
-    def of(cls, file: Place) -> "Label":
+    def of(cls, file: BackupPath) -> "Label":
         with suppress(ValueError):
             if found := _NAME.fullmatch(file.name):
                 taken = datetime.strptime(found[3], TIME_FORMAT).replace(tzinfo=UTC)
@@ -54,14 +54,14 @@ class Label(NamedTuple):
 class Saved(NamedTuple):
     """A scheduled backup."""
 
-    file: Place
+    file: BackupPath
     point: Point
 
 
 class Unusable(NamedTuple):
     """A backup that is damaged, or cannot be read."""
 
-    file: Place
+    file: BackupPath
     reason: str
     may_return: bool
     """It only cannot be read now, as in a cold storage class."""
@@ -154,12 +154,12 @@ def other_groups(point: Point) -> dict[str, int]:
     return {name: group for group, name in share.histories().items() if group != share.group} if share else {}
 
 
-def is_list(file: Place) -> bool:
+def is_list(file: BackupPath) -> bool:
     """Tell whether a file is a node's list of its backups (`retention.py`)."""
     return bool(_NOTE.fullmatch(file.name))
 
 
-def group_of(directory: Place) -> int:
+def group_of(directory: BackupPath) -> int:
     """Return the number in the name of a group's subdirectory, or 0."""
     found = _GROUP.fullmatch(directory.name)
     return int(found[1]) if found else 0
@@ -222,8 +222,8 @@ class Catalog:
 
     def __init__(
         self,
-        backups: Iterable[tuple[Place, Manifest | Unusable]],
-        archives: Iterable[tuple[Place, str]],
+        backups: Iterable[tuple[BackupPath, Manifest | Unusable]],
+        archives: Iterable[tuple[BackupPath, str]],
         names: Iterable[str],
     ) -> None:
         """`archives` has the directory and the history of each. `names` are those of all files beside them.
@@ -231,7 +231,7 @@ class Catalog:
         Spans are unknown until `History.join`.
         """
         self.histories: Final[dict[str, History]] = {}
-        self.single: Final[list[tuple[Place, Manifest]]] = []
+        self.single: Final[list[tuple[BackupPath, Manifest]]] = []
         """Backups without a point: made by hand, or before 0.5.0."""
         self.unusable: Final[list[Unusable]] = []
         for file, manifest in backups:
@@ -263,13 +263,13 @@ class Catalog:
         labelled = sorted([(Label.of(each.file), each) for each in self.unusable], key=lambda e: e[0].unix_ms)
         return [each for label, each in labelled if (label.cluster_id, label.history) in names]
 
-    def _history(self, name: str, directory: Place) -> History:
+    def _history(self, name: str, directory: BackupPath) -> History:
         history = self.histories.setdefault(name, History(name))
         history.group = history.group or group_of(directory)
         history.has_subdirectory |= group_of(directory) > 0
         return history
 
-    def _add(self, file: Place, manifest: Manifest | Unusable) -> None:
+    def _add(self, file: BackupPath, manifest: Manifest | Unusable) -> None:
         if isinstance(manifest, Unusable):
             self.unusable.append(manifest)
             if (label := Label.of(file)).history:

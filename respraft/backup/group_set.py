@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from respraft.backup.archive import BadBackup, opened
-from respraft.backup.places import LocalPlace, Place
+from respraft.backup.paths import BackupPath, LocalPath
 from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, ShardMap
 from respraft.keyspace.slots import META_SLOTS, stored_slots
 from respraft.replica.state_machine import META_PREFIX
@@ -78,9 +78,9 @@ def mistake_of(parts: list[SavedGroup]) -> str:
 
 
 @contextmanager
-def new_set(place: Place, content: GroupSet) -> Iterator[Place]:
+def new_set(place: BackupPath, content: GroupSet) -> Iterator[BackupPath]:
     """Yield a directory for the archives. It gets its manifest at the end. Raises OSError."""
-    with _named_at_end(place.path) if isinstance(place, LocalPlace) else nullcontext(place) as directory:
+    with _named_at_end(place.path) if isinstance(place, LocalPath) else nullcontext(place) as directory:
         try:
             yield directory
             (directory / MANIFEST).write_bytes(msgspec.json.encode(content) + b"\n")
@@ -92,10 +92,10 @@ def new_set(place: Place, content: GroupSet) -> Iterator[Place]:
 
 
 @contextmanager
-def _named_at_end(path: Path) -> Iterator[Place]:
+def _named_at_end(path: Path) -> Iterator[BackupPath]:
     unnamed = Path(tempfile.mkdtemp(prefix=f"{path.name}.", suffix=PARTIAL, dir=path.parent))
     try:
-        yield LocalPlace(unnamed)
+        yield LocalPath(unnamed)
         unnamed.rename(path)
     except BaseException:
         shutil.rmtree(unnamed, ignore_errors=True)
@@ -103,12 +103,12 @@ def _named_at_end(path: Path) -> Iterator[Place]:
     sync_directory(path.absolute().parent)
 
 
-def is_set(path: Place) -> bool:
+def is_set(path: BackupPath) -> bool:
     """Tell whether a directory is meant as such a backup, complete or not."""
     return any(name == MANIFEST or re.fullmatch(r"group-[0-9]+\.backup", name) for name in path.files())
 
 
-def read_set(path: Place) -> GroupSet:
+def read_set(path: BackupPath) -> GroupSet:
     """Return the manifest of a directory, which has the right archives. Raises BadBackup and OSError."""
     try:
         content = msgspec.json.decode((path / MANIFEST).read_bytes(), type=GroupSet)

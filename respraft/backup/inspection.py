@@ -14,7 +14,7 @@ from respraft.backup.catalog import History, Label, Unusable, group_of
 from respraft.backup.coverage import Coverage, alone
 from respraft.backup.log_archive import Segment
 from respraft.backup.log_reader import Deleted, Unreadable
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.planner import Target
 from respraft.backup.point_in_time import PointInTime, Replayed, Reporter
 from respraft.backup.points import Stamp, time_text
@@ -39,7 +39,7 @@ class Problem(NamedTuple):
     kind: Kind
     reason: str
     history: str = ""
-    file: Place | None = None
+    file: BackupPath | None = None
 
 
 class Inspection:
@@ -106,11 +106,11 @@ class Inspection:
         reason = reason if reason.startswith(str(file)) else f"{file}: {reason}"
         self.add(Problem("unreadable" if may_return else "damaged", reason, history, file))
 
-    def _failed(self, file: Place, history: str, error: BadBackup) -> None:
+    def _failed(self, file: BackupPath, history: str, error: BadBackup) -> None:
         if not isinstance(error, Deleted):
             self.add_unusable(unusable(file, error), history)
 
-    def _unlisted(self, history: str, folder: Place, error: Unreadable) -> None:
+    def _unlisted(self, history: str, folder: BackupPath, error: Unreadable) -> None:
         self._unsure.add(history)
         if history.startswith(self._name):
             self._failed(folder, history, error)
@@ -165,7 +165,7 @@ class Inspection:
         ][-1:]:
             self.add_unusable(each, history.name)
 
-    def _check_backup(self, file: Place, history: str) -> None:
+    def _check_backup(self, file: BackupPath, history: str) -> None:
         try:
             with (
                 open_backup(file) as backup,

@@ -24,7 +24,7 @@ import msgspec
 import zstandard
 
 from respraft.backup.archive import COMPRESSION_LEVEL, BadBackup
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Stamp
 from respraft.raft.message import Entry
 
@@ -85,7 +85,7 @@ class _Content(msgspec.Struct):
     entries: list[Entry]
 
 
-def unpack_entries(packed: bytes, file: Place, history: str) -> tuple[list[Entry], int]:
+def unpack_entries(packed: bytes, file: BackupPath, history: str) -> tuple[list[Entry], int]:
     """Return the entries of a file, and the offset of Unix time in front of them. Raises BadBackup."""
     try:
         if not 0 < zstandard.frame_content_size(packed) <= CONTENT_BYTES_MAX:
@@ -103,7 +103,7 @@ def unpack_entries(packed: bytes, file: Place, history: str) -> tuple[list[Entry
 class NodeArchive:
     """What one node has archived of one history."""
 
-    def __init__(self, directory: Place, history: str, node_id: int) -> None:
+    def __init__(self, directory: BackupPath, history: str, node_id: int) -> None:
         """`directory` is `backup.directory`."""
         self.history: Final = history
         self.node_id: Final = node_id
@@ -113,18 +113,18 @@ class NodeArchive:
         self.decisions_folder: Final = self.place / _DECISIONS
         self._folder = self.place
         self._room = 0  # For more files in that folder.
-        self._proof: tuple[Segment, Place] | None = (
+        self._proof: tuple[Segment, BackupPath] | None = (
             None  # The last segment that was written, if it has no entries.
         )
-        self._filled: Place | None = None  # The last one with entries.
+        self._filled: BackupPath | None = None  # The last one with entries.
 
     @classmethod
-    def all_in(cls, directory: Place) -> Iterator["NodeArchive"]:
+    def all_in(cls, directory: BackupPath) -> Iterator["NodeArchive"]:
         for history in (directory / ARCHIVE).folders() if (directory / ARCHIVE).is_dir() else ():
             yield from cls.all_of(directory, history)
 
     @classmethod
-    def all_of(cls, directory: Place, history: str) -> Iterator["NodeArchive"]:
+    def all_of(cls, directory: BackupPath, history: str) -> Iterator["NodeArchive"]:
         for name in (directory / ARCHIVE / history).folders():
             if found := re.fullmatch(r"node-([0-9]{1,20})", name):
                 yield cls(directory, history, int(found[1]))
@@ -136,13 +136,13 @@ class NodeArchive:
                 return max(segment.last for segment, _ in segments)
         return BEGINNING
 
-    def segments(self, since: Stamp = BEGINNING) -> Iterator[tuple[Segment, Place]]:
+    def segments(self, since: Stamp = BEGINNING) -> Iterator[tuple[Segment, BackupPath]]:
         """Yield the segments in order, from the folder on that has the entry `since`."""
         starts = self.starts()
         for start in starts[max(0, sum(start < since for start in starts) - 1) :]:
             yield from self._segments_in(self.folder(start))
 
-    def decisions(self) -> list[tuple[Stamp, Place]]:
+    def decisions(self) -> list[tuple[Stamp, BackupPath]]:
         return [
             (stamp, self.decisions_folder / name)
             for name in self.decisions_folder.files()
@@ -182,7 +182,7 @@ class NodeArchive:
         for entry in entries:
             self._write(self.decisions_folder / f"{_name_of(Stamp.of(entry))}{_SUFFIX}", [entry], 0)
 
-    def outdated(self, oldest: Stamp) -> Iterator[Place]:
+    def outdated(self, oldest: Stamp) -> Iterator[BackupPath]:
         """Yield the segments, and then their folders, that no replay from the entry `oldest` on needs.
 
         Decisions stay. They are tiny, and a replay from an older backup of another node may need them.
@@ -200,14 +200,14 @@ class NodeArchive:
         """Return the entry in front of each folder, in order."""
         return sorted(filter(None, map(_stamp_in, self.place.folders())))
 
-    def folder(self, start: Stamp) -> Place:
+    def folder(self, start: Stamp) -> BackupPath:
         return self.place / _name_of(start)
 
-    def _segments_in(self, folder: Place) -> list[tuple[Segment, Place]]:
+    def _segments_in(self, folder: BackupPath) -> list[tuple[Segment, BackupPath]]:
         found = sorted(filter(None, map(Segment.named, folder.files())))
         return [(segment, folder / segment.name) for segment in found]
 
-    def _write(self, file: Place, entries: list[Entry], offset_ms: int) -> None:
+    def _write(self, file: BackupPath, entries: list[Entry], offset_ms: int) -> None:
         content = msgspec.msgpack.encode(_Content(FORMAT, self.history, file.name, offset_ms, entries))
         file.write_bytes(zstandard.ZstdCompressor(COMPRESSION_LEVEL, write_checksum=True).compress(content))
 

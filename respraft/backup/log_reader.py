@@ -18,7 +18,7 @@ import zstandard
 from respraft.backup.archive import BadBackup
 from respraft.backup.log_archive import BEGINNING, END, NodeArchive, Segment, unpack_entries
 from respraft.backup.parallel import Requests
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Stamp
 from respraft.raft.message import Entry
 
@@ -76,7 +76,7 @@ class Part(NamedTuple):
     """Unix time less the log's time."""
 
 
-def failure_of(error: OSError, place: Place, name: str) -> BadBackup:
+def failure_of(error: OSError, place: BackupPath, name: str) -> BadBackup:
     """Return the failure of one file. Raise OSError if all of `place` fails, so that no other is tried."""
     if isinstance(error, FileNotFoundError):
         return Deleted(f"{name} was deleted meanwhile")
@@ -90,9 +90,9 @@ class LogReader:
         self, history: str, archives: Sequence[NodeArchive], requests: Requests, listings: Requests
     ) -> None:
         self.archives: Final = archives
-        self.on_unlisted: Callable[[Place, Unreadable], object] | None = None
+        self.on_unlisted: Callable[[BackupPath, Unreadable], object] | None = None
         """Is told of each folder that cannot be listed, which then counts as empty. None: raise OSError."""
-        self.unlisted: Final[dict[Place, Unreadable]] = {}
+        self.unlisted: Final[dict[BackupPath, Unreadable]] = {}
         self._history = history
         self._requests = requests
         self._listings = listings
@@ -109,7 +109,7 @@ class LogReader:
             for at, (archive, starts) in enumerate(listed)
         ]
 
-    def _listed(self, folder: Place, listing: Callable[[], _T]) -> _T | None:
+    def _listed(self, folder: BackupPath, listing: Callable[[], _T]) -> _T | None:
         if folder in self.unlisted:
             return None
         try:
@@ -150,10 +150,10 @@ class LogReader:
             folders.update(each[-1:] if with_end else ())
         return self._copies_in(folders)
 
-    def file_of(self, copy: Copy) -> Place:
+    def file_of(self, copy: Copy) -> BackupPath:
         return self._place_of(copy.folder) / copy.segment.name
 
-    def _place_of(self, folder: Folder) -> Place:
+    def _place_of(self, folder: Folder) -> BackupPath:
         return self.archives[folder.archive].folder(folder.start)
 
     def _copies_in(self, folders: Iterable[Folder]) -> Iterator[Copy]:
@@ -286,9 +286,9 @@ class LogReader:
             (c.segment.last for c, found in self.contents(near) if isinstance(found, list)), default=END
         )
 
-    def decision_files(self) -> dict[Stamp, list[Place]]:
+    def decision_files(self) -> dict[Stamp, list[BackupPath]]:
         """Return the copies of each decision (`log_archive.py`), in order."""
-        copies: defaultdict[Stamp, list[Place]] = defaultdict(list)
+        copies: defaultdict[Stamp, list[BackupPath]] = defaultdict(list)
         for archive in self.archives:
             if archive.place not in self.unlisted:
                 for stamp, file in self._listed(archive.decisions_folder, archive.decisions) or ():
@@ -300,7 +300,7 @@ class LogReader:
         errors = [self.unlisted.get(a.place) or self.unlisted.get(a.decisions_folder) for a in self.archives]
         return errors[0] if errors and all(errors) else None
 
-    def decision(self, copies: Sequence[Place]) -> Entry:
+    def decision(self, copies: Sequence[BackupPath]) -> Entry:
         """Read the first copy that is sound. Raises BadBackup."""
         for file in copies[:-1]:
             with suppress(BadBackup):
@@ -320,7 +320,7 @@ class LogReader:
             self._failures[copy.folder.archive] += 1
             raise
 
-    def _content(self, file: Place, packed: Callable[[], bytes]) -> Part:
+    def _content(self, file: BackupPath, packed: Callable[[], bytes]) -> Part:
         try:
             return Part(*unpack_entries(packed(), file, self._history))
         except OSError as error:

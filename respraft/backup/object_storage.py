@@ -1,4 +1,4 @@
-"""A `Place` in a bucket of S3, or of a server with its API. obstore reads most AWS variables itself.
+"""A `BackupPath` in a bucket of S3, or of a server with its API. obstore reads most AWS variables itself.
 
 Requests are repeated here (`retries.py`), because obstore does so in silence, and counts the time of a
 download from its beginning. Only the parts of an upload are left to it: it has no call for a single one.
@@ -125,13 +125,13 @@ class _Client:
         self.store(offset=0)  # Or each thread of a reader would make one.
 
 
-def object_place(bucket: str, key: str) -> "ObjectPlace":
+def object_place(bucket: str, key: str) -> "BucketPath":
     """Return a place, without a request. Raises ConfigError if the variables cannot work."""
-    return ObjectPlace(_Client(bucket), bucket, key)
+    return BucketPath(_Client(bucket), bucket, key)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class ObjectPlace:
+class BucketPath:
     """A directory exists while an object's key begins with it."""
 
     client: _Client = field(compare=False)
@@ -141,16 +141,16 @@ class ObjectPlace:
     def __repr__(self) -> str:
         return f"{SCHEME}{self.bucket}/{self.key}".removesuffix("/")
 
-    def __truediv__(self, name: str) -> "ObjectPlace":
-        return ObjectPlace(self.client, self.bucket, f"{self.key}/{name}".removeprefix("/"))
+    def __truediv__(self, name: str) -> "BucketPath":
+        return BucketPath(self.client, self.bucket, f"{self.key}/{name}".removeprefix("/"))
 
     @property
     def name(self) -> str:
         return self.key.rpartition("/")[2]
 
     @property
-    def parent(self) -> "ObjectPlace":
-        return ObjectPlace(self.client, self.bucket, self.key.rpartition("/")[0])
+    def parent(self) -> "BucketPath":
+        return BucketPath(self.client, self.bucket, self.key.rpartition("/")[0])
 
     def is_file(self) -> bool:
         return bool(self.key) and self.size() is not None
@@ -242,7 +242,7 @@ class ObjectPlace:
 class _Download(io.RawIOBase):
     """Reads an object. After a failure it asks for the rest, and each new byte renews the retries."""
 
-    def __init__(self, place: ObjectPlace) -> None:
+    def __init__(self, place: BucketPath) -> None:
         self._place = place
         answer = place.ask(lambda: place.client.store(offset=0).get(place.key))
         self._meta = answer.meta
@@ -317,7 +317,7 @@ def _without_first(count: int, chunks: Iterator[bytes]) -> Iterator[bytes]:
 class _Upload:
     """Writes an object. It keeps the beginning, so that it can start again until a part is accepted."""
 
-    def __init__(self, place: ObjectPlace, chunks: Iterator[bytes], size: int) -> None:
+    def __init__(self, place: BucketPath, chunks: Iterator[bytes], size: int) -> None:
         self._place = place
         self._chunks = chunks
         self._part_bytes = max(PART_BYTES, size // PARTS_MAX)
@@ -389,7 +389,7 @@ class _Upload:
 class _Pipe(io.FileIO):
     """The way into an upload. That it stays full is the only sign that obstore repeats a part."""
 
-    def __init__(self, descriptor: int, place: ObjectPlace) -> None:
+    def __init__(self, descriptor: int, place: BucketPath) -> None:
         super().__init__(descriptor, "wb")
         os.set_blocking(descriptor, False)
         self._place = place

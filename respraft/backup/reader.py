@@ -15,7 +15,7 @@ from respraft.backup.log_archive import BEGINNING, END, NodeArchive
 from respraft.backup.log_reader import Deleted, LogReader, Unreadable, failure_of
 from respraft.backup.ownership import Mark
 from respraft.backup.parallel import Requests
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.planner import Plan, Planner, Uncovered, part_to_list
 from respraft.backup.points import Stamp, time_text
 
@@ -27,7 +27,7 @@ OPENING_BYTES: Final = 6 * CHUNK_BYTES
 
 
 class Reader:
-    def __init__(self, place: Place, at_once: int = REQUESTS_AT_ONCE) -> None:
+    def __init__(self, place: BackupPath, at_once: int = REQUESTS_AT_ONCE) -> None:
         """Read the manifests in a directory, and in its subdirectories for groups."""
         self.place: Final = place
         self._at_once = at_once
@@ -37,7 +37,7 @@ class Reader:
         self.files: Final = listed
         """All but those of the archive."""
         files = [file for file in listed if file.name.endswith(SUFFIX)]
-        backups: list[tuple[Place, Manifest | Unusable]] = []
+        backups: list[tuple[BackupPath, Manifest | Unusable]] = []
         for file, manifest in requests.ahead(manifest_of, files, lambda _: OPENING_BYTES):
             try:
                 with suppress(Deleted):
@@ -67,7 +67,7 @@ class Reader:
         """Return a reader of what the place has now."""
         return Reader(self.place, self._at_once)
 
-    def skip_unlisted(self, tell: Callable[[str, Place, Unreadable], object]) -> None:
+    def skip_unlisted(self, tell: Callable[[str, BackupPath, Unreadable], object]) -> None:
         """Go on without a node's folder that cannot be listed. The first such listener is told of each."""
         for name, log in self.logs.items():
             log.on_unlisted = log.on_unlisted or partial(tell, name)
@@ -128,18 +128,18 @@ class Reader:
         return planner.plan()
 
 
-def unusable(file: Place, error: BadBackup) -> Unusable:
+def unusable(file: BackupPath, error: BadBackup) -> Unusable:
     return Unusable(file, str(error), isinstance(error, Unreadable))
 
 
-def manifest_of(file: Place) -> Manifest:
+def manifest_of(file: BackupPath) -> Manifest:
     """Read the beginning of a backup."""
     with open_backup(file) as backup:
         return backup.manifest
 
 
 @contextmanager
-def open_backup(file: Place) -> Iterator[Backup]:
+def open_backup(file: BackupPath) -> Iterator[Backup]:
     """Open a backup of which there may be others. Only the failures of this file become BadBackup."""
     with _reading(file):
         stream = file.open()
@@ -148,7 +148,7 @@ def open_backup(file: Place) -> Iterator[Backup]:
 
 
 class _Source(io.RawIOBase):
-    def __init__(self, file: Place, stream: BinaryIO) -> None:
+    def __init__(self, file: BackupPath, stream: BinaryIO) -> None:
         self._file = file
         self._stream = stream
 
@@ -158,7 +158,7 @@ class _Source(io.RawIOBase):
 
 
 @contextmanager
-def _reading(file: Place) -> Iterator[None]:
+def _reading(file: BackupPath) -> Iterator[None]:
     try:
         yield
     except OSError as error:

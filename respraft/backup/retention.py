@@ -26,7 +26,7 @@ from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import SUFFIX, TIME_FORMAT, TIME_PATTERN, Label, Saved, group_of
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.log_reader import Unreadable
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.planner import oldest_needed
 from respraft.backup.points import Point, Share
 from respraft.backup.promises import order_of
@@ -43,7 +43,7 @@ class OwnBackups:
 
     def __init__(
         self,
-        directory: Place,
+        directory: BackupPath,
         cluster_id: str,
         node_id: int,
         history: str,
@@ -69,7 +69,7 @@ class OwnBackups:
         self._unread: dict[str, str] = {}  # By name: why the point of a backup is unknown.
         self._note = directory / f"{self._prefix}{history}.json" if names_history else None
 
-    def new_file(self, now: datetime, *used: str) -> Place:
+    def new_file(self, now: datetime, *used: str) -> BackupPath:
         """Return a free name. That of a deleted backup is not free while its point is remembered."""
         second, known = int(now.timestamp()), {*self._points, *self._noted(), *used}
         while True:
@@ -179,7 +179,7 @@ class OwnBackups:
         return []
 
 
-def noted_in(note: Place) -> dict[str, Point]:
+def noted_in(note: BackupPath) -> dict[str, Point]:
     """Return the backups in a node's list, by name. It also has those that were pruned last."""
     with suppress(OSError, msgspec.DecodeError, UnicodeError):
         content, checksum = msgspec.json.decode(note.read_bytes(), type=tuple[msgspec.Raw, int])
@@ -188,7 +188,7 @@ def noted_in(note: Place) -> dict[str, Point]:
     return {}
 
 
-def _delete(files: Iterable[Place], progress: Callable[[], object]) -> str:
+def _delete(files: Iterable[BackupPath], progress: Callable[[], object]) -> str:
     """Delete files in order, until one is refused, as by a protected bucket. Return that warning, or ""."""
     for file in files:
         progress()

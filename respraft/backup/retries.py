@@ -121,7 +121,7 @@ _OF_TOOL: Final = ContextVar[Retries]("retries")
 
 @contextmanager
 def patience(warn: Callable[[str], object], seconds: float = TOOL_S) -> Iterator[None]:
-    """Give the retries of a tool to the places that `place_of` returns on this thread meanwhile."""
+    """Give the retries of a tool to the places that `backup_path` returns on this thread meanwhile."""
     token = _OF_TOOL.set(retries := Retries(seconds, warn))
     try:
         yield

@@ -2,7 +2,7 @@
 
 Each node runs the scripts of the log itself, when it applies their entries. So a script that stopped or
 blocked one node would do this to all nodes, and again at every start. This package prevents that. It knows no
-Redis command and no keys: `Host` gives it these.
+Redis command and no keys: `ScriptHost` gives it these.
 
 **The same on every node.** Scripts share one environment that they cannot change, so nothing is left of a
 run. What differs between processes is hidden: addresses, the collector of garbage, random numbers. A script

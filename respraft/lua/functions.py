@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from respraft.lua.interpreter import Interpreter, compile_error
 from respraft.lua.shebang import FLAGS
-from respraft.lua.state import LIST_AT, SIMPLE, Host
+from respraft.lua.state import LIST_AT, SIMPLE, ScriptHost
 from respraft.lua.values import to_error, to_reply
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import Reply
@@ -42,7 +42,7 @@ class Library:
     """In the order in which they were registered."""
 
 
-def load(interpreter: Interpreter, code: bytes, host: Host) -> Library:
+def load(interpreter: Interpreter, code: bytes, host: ScriptHost) -> Library:
     """Load a library, and return what it has registered (FUNCTION LOAD).
 
     `host` gets what the library writes to the log.
@@ -77,7 +77,7 @@ def call(
     name: bytes,
     words: list[bytes],
     keys: int,
-    host: Host,
+    host: ScriptHost,
     seed: int,
     *,
     report: Callable[[str], None],

@@ -17,9 +17,9 @@ from respraft.lua.state import (
     SIMPLE,
     STAND_INS,
     STRING_BYTES_MAX,
-    Host,
     OutOfMemory,
     OutOfMemoryLate,
+    ScriptHost,
     State,
 )
 from respraft.lua.strings import LONG_BYTES
@@ -181,7 +181,7 @@ class Interpreter:
             script = self._plain.scripts[text] = Script(text, sha, read_only, flags)
         return script
 
-    def run(self, script: Script, words: list[bytes], keys: int, host: Host, seed: int) -> Reply:
+    def run(self, script: Script, words: list[bytes], keys: int, host: ScriptHost, seed: int) -> Reply:
         """Run a script, and return its reply. An error of the script is returned as a ReplyError.
 
         Args:
@@ -201,7 +201,7 @@ class Interpreter:
         return self.reply_of(result, script.sha)
 
     def run_library(
-        self, code: bytes, called: bytes | None, words: list[bytes], keys: int, host: Host, seed: int
+        self, code: bytes, called: bytes | None, words: list[bytes], keys: int, host: ScriptHost, seed: int
     ) -> tuple[Any, ...] | bytes:
         """Load a library, and call one of its functions. `functions.py` uses this.
 
@@ -232,7 +232,7 @@ class Interpreter:
         return to_error(text)
 
     def take_work(self, units: int) -> None:
-        """Count the work of a command as work of the script. `Host.call` may use this."""
+        """Count the work of a command as work of the script. `ScriptHost.call` may use this."""
         self._running.take_work(units)
 
     @property
@@ -241,7 +241,13 @@ class Interpreter:
         return self._limits.work + (EARNING_CALLS_MAX * CALL_UNITS if self.compat.scripts_share_work else 0)
 
     def _execute(
-        self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
+        self,
+        called: bytes | bool | None,
+        text: bytes,
+        words: list[bytes],
+        keys: int,
+        host: ScriptHost,
+        seed: int,
     ) -> tuple[Any, ...] | bytes:
         """Run something, and count its work. Return a result of `State.run`, or the mistake in the code."""
         try:
@@ -268,7 +274,13 @@ class Interpreter:
         return result
 
     def _execute_with_object_keys(
-        self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
+        self,
+        called: bytes | bool | None,
+        text: bytes,
+        words: list[bytes],
+        keys: int,
+        host: ScriptHost,
+        seed: int,
     ) -> tuple[Any, ...] | bytes:
         """Begin a run again that has used a table or a function as a key.
 
@@ -384,7 +396,7 @@ class _Runner:
         text: bytes,
         words: list[bytes],
         keys: int,
-        host: Host,
+        host: ScriptHost,
         seed: int,
     ) -> tuple[Any, ...] | bytes:
         """Return a result of `State.run`, or the mistake in the code.
@@ -433,7 +445,7 @@ class _Runner:
         called: bytes | bool | None,
         words: list[bytes],
         keys: int,
-        host: Host,
+        host: ScriptHost,
         seed: int,
     ) -> tuple[Any, ...]:
         result = state.run(compiled, called, words, keys, host, min(self._limits.work, owner.work_max), seed)

@@ -111,7 +111,7 @@ LIST_AT: Final = 3
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Host:
+class ScriptHost:
     """What a run may use from outside."""
 
     @abstractmethod
@@ -173,7 +173,7 @@ class State:
         self.used_before = 0
         """Bytes in use behind the last run or collection."""
         self._compat = compat
-        self._host: Host | None = None
+        self._host: ScriptHost | None = None
         self._failure: BaseException | None = None
         """What the host raised."""
         self._parts: list[Any] = []
@@ -309,7 +309,7 @@ class State:
         called: bytes | bool | None,
         words: list[bytes],
         keys: int,
-        host: Host,
+        host: ScriptHost,
         work: int,
         seed: int,
     ) -> tuple[Any, ...]:

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, Metric, ProcessCollector, gener
 from prometheus_client.registry import Collector
 
 from respraft.output_buffer import dropped_lines
-from respraft.proxy.host import Limits
+from respraft.proxy.environment import Limits
 from respraft.proxy.proxy import Proxy
 from respraft.proxy.wire import Cause
 from respraft.version import VERSION

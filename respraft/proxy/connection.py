@@ -10,13 +10,13 @@ import msgspec
 
 from respraft.proxy import wire
 from respraft.proxy.checkpoint import Checkpoint
+from respraft.proxy.client_ordering import ClientOrdering, Leave
+from respraft.proxy.environment import Limits, ProxyEnvironment
 from respraft.proxy.failover import Failover
-from respraft.proxy.host import Host, Limits
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.link import PING_S, Link
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.order import Order
-from respraft.proxy.place import Leave, Place
 from respraft.proxy.probe import SILENCE_S, Health, Node
 from respraft.proxy.stream import Stream
 from respraft.proxy.wire import Cause
@@ -52,7 +52,7 @@ class Owner(Protocol):
     """The proxy."""
 
     id: bytes
-    host: Host
+    environment: ProxyEnvironment
     limits: Limits
     nodes: Nodes
     order: Order
@@ -92,12 +92,12 @@ class Owner(Protocol):
 
 class Connection(asyncio.Protocol):
     def __init__(self, proxy: Owner) -> None:
-        self.id: Final = proxy.host.random_id()
+        self.id: Final = proxy.environment.random_id()
         self.cause: Cause | None = None
         """Why it is closed. The client may still be reading its last replies."""
         self.held_bytes = 0
         self._proxy = proxy
-        self._now_s = proxy.host.now_s
+        self._now_s = proxy.environment.now_s
         self._client: asyncio.Transport | None = None
         self._kept = KeptBytes()
         self._ever_sent = 0  # Some node may have the bytes up to this offset.
@@ -112,10 +112,10 @@ class Connection(asyncio.Protocol):
         self._heard: tuple[float, object, int] | None = None  # When it last read, with socket and `_unread`.
         self._checkpoint = Checkpoint()
         self._order = proxy.order
-        self._place = Place(proxy.order, self._kept, self._checkpoint, self._release)
+        self._ordering = ClientOrdering(proxy.order, self._kept, self._checkpoint, self._release)
         self._link: Link | None = None
         self._epoch = self._worked = 0
-        self._failover = Failover(proxy.nodes, self._kept, self._checkpoint, self._place)
+        self._failover = Failover(proxy.nodes, self._kept, self._checkpoint, self._ordering)
 
     @property
     def node(self) -> Node | None:
@@ -142,7 +142,7 @@ class Connection(asyncio.Protocol):
             self.link()
         else:
             self.cause = Cause.REFUSED
-            self._place.end(self._last_hello)
+            self._ordering.end(self._last_hello)
             client.write(b"-ERR max number of clients reached\r\n")
             client.close()
 
@@ -159,7 +159,7 @@ class Connection(asyncio.Protocol):
         if self._reads < FIRST_READS and self._client is not None:
             self._reads += 1
             self._closed_at_once = self._proxy.has_closed(self._client)
-        self._place.mark = self._order.mark
+        self._ordering.mark = self._order.mark
         if must_link:
             self._unlink()
             self.link()
@@ -182,10 +182,10 @@ class Connection(asyncio.Protocol):
         if self._kept.start < self._kept.end:
             now_s = self._now_s()
             self._await(now_s)  # END ends most dwelling.
-            self._place.left(
+            self._ordering.left(
                 now_s, now_s if self._closed_at_once else self._read_again_s, self._proxy.lag_s()
             )
-            if not self._place.goes_on(now_s, self._proxy.nodes.current):
+            if not self._ordering.goes_on(now_s, self._proxy.nodes.current):
                 self._drop()
         self.finish(wire.END)
 
@@ -219,7 +219,7 @@ class Connection(asyncio.Protocol):
         self.cause = cause
         self._unlink()
         self._proxy.closed(self, cause)
-        self._place.end(self._last_hello)
+        self._ordering.end(self._last_hello)
         self._kept.clear()
         self._checkpoint.names = {}
         if self._client is None:
@@ -245,7 +245,7 @@ class Connection(asyncio.Protocol):
         if self.cause is None:
             has_room = kept.end - kept.sent <= UNSENT_BYTES_MAX
             reads_client = has_room or self._reads_ahead()
-            if reads_client != self._reads_client and client is not None and self._place.leave is None:
+            if reads_client != self._reads_client and client is not None and self._ordering.leave is None:
                 self._reads_client, self._read_again_s = reads_client, self._now_s()
                 _set_reading(client, reads_client)
             if link is not None and link.stream.transport is not None:
@@ -275,7 +275,9 @@ class Connection(asyncio.Protocol):
         is_full = not (self._reads_client or link is None or link.is_read or self._takes_replies())
         if now_s - heard_s >= DEAF_S_MAX and has_input and (is_full or self.cause is not None):
             text = f"a client has read no reply for {DEAF_S_MAX:.0f} s, and is still sending, so it is closed"
-            self._proxy.host.log(logging.WARNING, f"{text}. Split its pipeline, or raise --buffer-bytes-max")
+            self._proxy.environment.log(
+                logging.WARNING, f"{text}. Split its pipeline, or raise --buffer-bytes-max"
+            )
             self.abort(Cause.BUFFER)
 
     def _reads_ahead(self) -> bool:
@@ -283,7 +285,9 @@ class Connection(asyncio.Protocol):
         if link is not None and (link.dwells or now_s - link.granted_s < PING_S):
             return False
         has_room = 2 * proxy.buffered_bytes < proxy.limits.buffer_bytes_max
-        return has_room and kept.end - kept.sent <= STUCK_BYTES_MAX and self._place.stuck_s(now_s) >= PING_S
+        return (
+            has_room and kept.end - kept.sent <= STUCK_BYTES_MAX and self._ordering.stuck_s(now_s) >= PING_S
+        )
 
     # -- The link ------------------------------------------------------------------------------------
 
@@ -362,7 +366,7 @@ class Connection(asyncio.Protocol):
                 if news.node:
                     self._established(link, news.node)
                 if news.has_fenced is not None:
-                    self._place.carried(has_fenced=news.has_fenced)
+                    self._ordering.carried(has_fenced=news.has_fenced)
             link.frames += 1
         if self._has_ended and kept.start == kept.end:
             self.close(Cause.CLIENT)
@@ -371,7 +375,7 @@ class Connection(asyncio.Protocol):
         elif all_flags & wire.WANTS_ACK:
             link.send(wire.DATA)
         if self._order.due:
-            self._place.carry()
+            self._ordering.carry()
         self._send(now_s)
         self._regulate()
 
@@ -380,7 +384,7 @@ class Connection(asyncio.Protocol):
         assert link is not None, "a stream that was closed tells nothing"
         if reason.startswith("-") and not self._worked:  # The node has not taken the link of a new client.
             if not link.resumes:  # Otherwise an earlier link has ended without a word, and is in doubt.
-                self._ever_sent = self._place.exposed = 0
+                self._ever_sent = self._ordering.exposed = 0
             if link.node in self._failover.avoided:
                 self.close(Cause.REFUSED, reason[1:])
                 return
@@ -412,7 +416,7 @@ class Connection(asyncio.Protocol):
     def _ended_by_node(self, link: Link, news: wire.News) -> None:
         cause, is_final = _CAUSES.get(news.cause, Cause.NODE), news.is_final
         if not news.in_doubt and is_final and (link.frames or not link.resumes):
-            self._place.exposed = 0
+            self._ordering.exposed = 0
         if cause is Cause.MESSAGES:
             is_final |= self._failover.lacks_messages(link.node, self._now_s())
         elif cause is Cause.NODE and link.resumes and not link.frames:
@@ -438,20 +442,20 @@ class Connection(asyncio.Protocol):
 
     def _release(self) -> None:
         self._send(now_s := self._now_s())
-        if not self._place.mark:
+        if not self._ordering.mark:
             self._await(now_s)
 
     def _send(self, now_s: float) -> None:
         """Send what the node has granted."""
-        kept, link, place = self._kept, self._link, self._place
-        if self.cause is not None or (place.mark and not place.may_send()) or link is None:
+        kept, link, ordering = self._kept, self._link, self._ordering
+        if self.cause is not None or (ordering.mark and not ordering.may_send()) or link is None:
             return
         while kept.sent < kept.end and kept.sent < link.granted:
             data, arrived_s = kept.take(link.granted)
             if kept.sent > self._ever_sent:
                 self._ever_sent = kept.sent
-            if kept.sent > place.exposed and not place.held_mark:
-                place.exposed = kept.sent
+            if kept.sent > ordering.exposed and not ordering.held_mark:
+                ordering.exposed = kept.sent
             age_ms = int((now_s - max(arrived_s, self._checkpoint.answered_s)) * 1000)
             link.send(wire.LAST_DATA if self._has_ended else wire.DATA, data, age_ms)
         if self._has_ended and kept.sent == kept.end and link.granted >= 0 and not link.has_sent_end:
@@ -465,7 +469,7 @@ class Connection(asyncio.Protocol):
         proxy, nodes, last = self._proxy, self._proxy.nodes, self._checkpoint
         assert self._link is None and self.cause is None, "rule 1: an open connection has one link at a time"
         assert not last.is_fragile, "rule 6: what cannot be continued is closed"
-        assert self._place.leave is not Leave.GIVEN_UP, (
+        assert self._ordering.leave is not Leave.GIVEN_UP, (
             "rule 7: what the driver sends again, the proxy does not"
         )
         assert self not in proxy.caching, "rule 8: the cache is dropped before the next link"
@@ -486,38 +490,38 @@ class Connection(asyncio.Protocol):
                 self._refresh_seen(node)
             self._epoch += 1
             self._link = Link(node, Stream(self), last, self._now_s(), resumes=self._ever_sent > 0)
-            self._place.use(self._link)
+            self._ordering.use(self._link)
             proxy.awaits(self)
-            proxy.host.connect(node.address, self._link.stream)
+            proxy.environment.connect(node.address, self._link.stream)
 
     def watch(self, now_s: float, read_s: float) -> float:
         """Try a silent link, and replace a dead one. Return for how long the node has kept it waiting.
 
         What has arrived until `read_s` has been read.
         """
-        proxy, kept, place, last = self._proxy, self._kept, self._place, self._checkpoint
+        proxy, kept, ordering, last = self._proxy, self._kept, self._ordering, self._checkpoint
         if (
-            place.leave is not None
+            ordering.leave is not None
             and kept.start < kept.end
-            and not place.goes_on(now_s, proxy.nodes.current)
+            and not ordering.goes_on(now_s, proxy.nodes.current)
         ):
             self._drop()
         if not self._reads_client:
             self._regulate()
         link = self._link
         if link is None and kept.start < kept.end:
-            return place.stuck_s(now_s)
+            return ordering.stuck_s(now_s)
         expects = link is not None and (
             kept.start < kept.end and not link.dwells if link.frames else self.waits
         )
         if link is None or not link.is_read or not (expects or link.owed_s < math.inf):
-            if place.departure is None:
+            if ordering.departure is None:
                 proxy.awaiting.pop(self, None)
             return 0.0
         waited_s = now_s - (link.awaited_s if expects else link.owed_s)
         if waited_s < PING_S:
             return waited_s
-        must_stay = last.is_fragile and not last.caches and place.departure is None
+        must_stay = last.is_fragile and not last.caches and ordering.departure is None
         if link.owed_s == math.inf:
             if proxy.pings_left > 0 and link.is_ping_due(now_s):
                 proxy.pings_left -= 1
@@ -541,7 +545,7 @@ class Connection(asyncio.Protocol):
         node = link.node
         has_failed, is_far = node in proxy.nodes.failed, link.frames and node in proxy.nodes.far
         if self._order.due:
-            self._place.carry()
+            self._ordering.carry()
         if last.caches and (has_failed or not node.is_usable):
             self.drop_cache()
         is_owed = (waits or not link.frames) and link.is_read and link.stream.transport is not None
@@ -573,7 +577,7 @@ class Connection(asyncio.Protocol):
         self._proxy.unlinked[self] = None
         if self._has_ended and kept.start == kept.end:
             self.close(Cause.CLIENT)
-        elif self._place.leave is Leave.GIVEN_UP:
+        elif self._ordering.leave is Leave.GIVEN_UP:
             self._drop()
         elif self._checkpoint.is_fragile:
             self.close(Cause.FRAGILE)
@@ -584,7 +588,7 @@ class Connection(asyncio.Protocol):
         link, self._link = self._link, None
         if link is not None:
             link.close()
-            self._place.use(None)
+            self._ordering.use(None)
             self._kept.rewind()
             if self.cause is None:
                 self.drop_cache()

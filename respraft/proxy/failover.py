@@ -7,10 +7,10 @@ import math
 from typing import Final
 
 from respraft.proxy.checkpoint import Checkpoint
+from respraft.proxy.client_ordering import ClientOrdering, Leave
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.link import Link
 from respraft.proxy.nodes import Nodes
-from respraft.proxy.place import Leave, Place
 from respraft.proxy.probe import Health, Node
 from respraft.proxy.wire import Cause
 
@@ -38,7 +38,9 @@ connection pauses for a growing multiple of the last attempt's time, up to these
 
 
 class Failover:
-    def __init__(self, nodes: Nodes, kept: KeptBytes, checkpoint: Checkpoint, place: Place) -> None:
+    def __init__(
+        self, nodes: Nodes, kept: KeptBytes, checkpoint: Checkpoint, ordering: ClientOrdering
+    ) -> None:
         self.dead_links = 0
         self.avoided: set[Node] = set()
         self.carriers: set[tuple[Node, int]] = set()
@@ -46,7 +48,7 @@ class Failover:
         self._nodes = nodes
         self._kept = kept
         self._checkpoint = checkpoint
-        self._place = place
+        self._ordering = ordering
         self._lacking: dict[Node, float] = {}  # They lack messages for this subscriber, since this time.
         self._stalled_s: float | None = None  # Since when the client waits for a working node.
         self._nodeless_s = math.inf  # The same, but replies that need no leader do not end it.
@@ -73,10 +75,10 @@ class Failover:
         """Tell whether to stay with a node that others leave."""
         node, last = link.node, self._checkpoint
         is_recent, status = now_s - node.health_since_s < BUSY_S, node.status
-        if self._place.leave is Leave.GIVEN_UP or (last.caches and last.is_fragile):
+        if self._ordering.leave is Leave.GIVEN_UP or (last.caches and last.is_fragile):
             return False
         is_costly = last.is_fragile or self._kept.sent - self._kept.start >= HEAVY_BYTES
-        if is_costly and self._place.departure is None:
+        if is_costly and self._ordering.departure is None:
             return node.is_usable or is_recent
         has_moved = is_recent and any(each is not node for each, _ in self.carriers)
         if status is not None and not node.is_overdue:
@@ -107,7 +109,7 @@ class Failover:
 
     def _pauses(self, now_s: float) -> bool:
         node = self._overloaded
-        if node is None or self._place.departure is not None:  # Others wait for a departure.
+        if node is None or self._ordering.departure is not None:  # Others wait for a departure.
             return False
         return now_s - self._refused_s < self._pause_s and _is_well_since(node, self._refused_s)
 

@@ -5,8 +5,8 @@ import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
+from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.histories import first_choice, next_choice
-from respraft.proxy.host import Host
 from respraft.proxy.probe import FIRST_ANSWERS, OLDER_NODE, OVERDUE_S, Health, Node
 from respraft.proxy.wire import Status
 
@@ -37,7 +37,11 @@ has left, if that still leads the same term."""
 
 class Nodes:
     def __init__(
-        self, addresses: Sequence[str], host: Host, proxy_id: bytes, changed: Callable[[], None]
+        self,
+        addresses: Sequence[str],
+        environment: ProxyEnvironment,
+        proxy_id: bytes,
+        changed: Callable[[], None],
     ) -> None:
         """`changed` is called when connections may have to move, or can."""
         self.current: Node | None = None
@@ -49,15 +53,17 @@ class Nodes:
         """`Status.history` of the nodes in use."""
         self.refusal = ""
         self.has_served = False
-        self._host = host
+        self._environment = environment
         self._proxy_id = proxy_id
         self._changed = changed
-        self._nodes = {each: Node(each, host, proxy_id, self._heard, is_given=True) for each in addresses}
+        self._nodes = {
+            each: Node(each, environment, proxy_id, self._heard, is_given=True) for each in addresses
+        }
         self._members: list[str] = []
         self._doubt = ""
         self._served: set[int] = set()  # The ids of the nodes that have been ready in the cluster in use.
         self._next, self._next_s = 0, 0.0  # The last choice of a cluster, and since when it stands.
-        self._led_s = host.now_s()  # When the cluster in use last seemed to have a leader.
+        self._led_s = environment.now_s()  # When the cluster in use last seemed to have a leader.
         self._term, self._term_s = 0, 0.0  # The newest one that has a leader, and since when that is known.
         self._left_leader: tuple[Node, int] | None = None  # With its term, until all links have returned.
 
@@ -72,7 +78,7 @@ class Nodes:
             waited_s: The shortest wait among the replies that are overdue.
             listens: Clients are blocked, or wait for messages.
         """
-        current, read_s = self.current, self._host.now_s() - lag_s
+        current, read_s = self.current, self._environment.now_s() - lag_s
         in_trouble = current is None or any(
             node.health != Health.GOOD or node.is_overdue for node in self if node.links or node is current
         )
@@ -99,7 +105,7 @@ class Nodes:
 
     def pick(self, avoided: Collection[Node]) -> Node | None:
         """Return the node for a link. It is an avoided one only if no other is usable."""
-        current, since_s = self.current, self._host.now_s() - UNOPENED_S
+        current, since_s = self.current, self._environment.now_s() - UNOPENED_S
         if current is None or (current not in avoided and current.unopened_s < since_s):
             return current
         others = [node for node in self if node not in avoided]
@@ -116,7 +122,7 @@ class Nodes:
             if node.is_late:  # One command may stall all nodes.
                 return heard_s >= node.owed_s + node.patience_s / 2
             is_due = (
-                self._host.now_s()
+                self._environment.now_s()
                 >= max(node.health_since_s, self._term_s) + QUICK_ELECTION_S + node.distance_s
             )
             return is_due and (heard_s >= node.health_since_s or (bool(well) and self._is_outdated(node)))
@@ -124,7 +130,7 @@ class Nodes:
 
     def _is_nearer(self, node: Node, other: Node) -> bool:
         """Tell whether it pays to go to `node` from a working one."""
-        now_s, since_s = self._host.now_s(), max(node.health_since_s, other.health_since_s)
+        now_s, since_s = self._environment.now_s(), max(node.health_since_s, other.health_since_s)
         if node.health != Health.GOOD or now_s - since_s < RETURN_S or now_s - node.unopened_s <= UNOPENED_S:
             return False
         returns = node is not other and self._left_leader == (node, self._term)
@@ -144,7 +150,7 @@ class Nodes:
 
     def _choose_cluster(self) -> str:
         """Set `history`, and learn the members. Return `Choice.doubt`."""
-        now_s, nodes = self._host.now_s(), list(self)
+        now_s, nodes = self._environment.now_s(), list(self)
         if any(each.is_ready or each.leader for _, each in self._own()):
             self._led_s = now_s
         choice = (
@@ -156,7 +162,7 @@ class Nodes:
         is_confirmed = all(node.heard_s > self._next_s for node in nodes if node.status is not None)
         if choice.history != self.history and (is_confirmed or not self.has_served):
             if self.has_served:
-                self._host.log(
+                self._environment.log(
                     logging.WARNING, "going over to another cluster, which has replaced the one in use"
                 )
             self.history, self._led_s, self._members = choice.history, now_s, []
@@ -188,7 +194,9 @@ class Nodes:
         self._members = members
         for address in members:
             if address not in self._nodes:
-                self._nodes[address] = Node(address, self._host, self._proxy_id, self._heard, is_given=False)
+                self._nodes[address] = Node(
+                    address, self._environment, self._proxy_id, self._heard, is_given=False
+                )
                 self._nodes[address].tick(0.0, 0.0)
 
     def _review(self) -> None:
@@ -196,12 +204,12 @@ class Nodes:
         doubted, self._doubt = self._doubt, self._choose_cluster()
         term = max([each.term for _, each in self._own() if each.leader], default=0)
         if term != self._term:
-            self._term, self._term_s = term, self._host.now_s()
+            self._term, self._term_s = term, self._environment.now_s()
         has_changed = False
         for node in self:
             health = self._health_of(node)
             if health != node.health:
-                node.health, node.health_since_s, has_changed = health, self._host.now_s(), True
+                node.health, node.health_since_s, has_changed = health, self._environment.now_s(), True
         before, refusal = self.current, self._refusal()
         failed = {node for node in self if self._should_leave(node)}
         has_changed |= failed != self.failed
@@ -243,7 +251,7 @@ class Nodes:
         if current is not None:
             return best if current in self.failed or self._is_nearer(best, current) else current
         has_all = all(node.answers >= FIRST_ANSWERS or (node.problem and not node.status) for node in self)
-        is_due = self.has_served or has_all or self._host.now_s() - best.health_since_s >= COMPARE_S
+        is_due = self.has_served or has_all or self._environment.now_s() - best.health_since_s >= COMPARE_S
         return best if is_due else None
 
     def _best(self, nodes: list[Node]) -> Node | None:
@@ -291,7 +299,7 @@ class Nodes:
 
     def _log_choice(self, before: Node | None) -> None:
         if self.current is None:
-            self._host.log(logging.WARNING, self.problems())
+            self._environment.log(logging.WARNING, self.problems())
         else:
             left = "" if before is None else f" in place of {before.address}: {self._problem_of(before)}"
-            self._host.log(logging.INFO, f"using the node at {self.current.address}{left}")
+            self._environment.log(logging.INFO, f"using the node at {self.current.address}{left}")

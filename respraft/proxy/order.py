@@ -14,7 +14,7 @@ no more fences than there were clients when the first one became due.
 The order has two exceptions. If departures queue for over 0.5 s, clients that have left may pass each other,
 but one that stays never does. And a half-closed client that leaves 4 MiB of replies unread holds nobody.
 
-`place.py` has the part of each connection.
+`client_ordering.py` has the part of each connection.
 """
 
 import logging
@@ -26,7 +26,7 @@ from itertools import islice
 from typing import Final, Protocol
 
 from respraft.proxy import wire
-from respraft.proxy.host import Host
+from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.own_fence import OwnFence
 
@@ -68,7 +68,7 @@ class Held(Protocol):
 
 
 class Order:
-    def __init__(self, host: Host, nodes: Nodes, timeout_s: float) -> None:
+    def __init__(self, environment: ProxyEnvironment, nodes: Nodes, timeout_s: float) -> None:
         self.mark = 0
         """For bytes that arrive now: the number of the last departure, or 0 if all are settled."""
         self.held: dict[Held, None] = {}
@@ -78,7 +78,7 @@ class Order:
         """A clock that runs while departed clients are served in turn."""
         self.waking: Departure | None = None
         """See `WAKING_S`."""
-        self._host = host
+        self._environment = environment
         self._nodes = nodes
         self._timeout_s = timeout_s
         self._count = 1  # So there is a mark below each departure.
@@ -94,7 +94,7 @@ class Order:
 
     def depart(self) -> Departure:
         self._count += self.waking is None
-        self.mark, departure = self._count, Departure(self._count, self._host.now_s())
+        self.mark, departure = self._count, Departure(self._count, self._environment.now_s())
         self._unsettled[departure] = None
         return departure
 
@@ -112,7 +112,7 @@ class Order:
             if (own := self.due.pop(departure, None)) is not None:
                 own.close()
             if departure is first:
-                now_s = self._host.now_s()
+                now_s = self._environment.now_s()
                 self.backlog_s += min(now_s - max(self._stepped_s, departure.left_s), STEP_S_MAX)
                 self._stepped_s = now_s
         if not self._unsettled:
@@ -125,13 +125,13 @@ class Order:
     def fence(self, departure: Departure, hello: wire.Hello, seen: int) -> None:
         """Take a connection that has ended with writes in doubt. `hello` would begin its next link."""
         departure.is_firm = True
-        self.due[departure] = OwnFence(self._host, hello, seen, partial(self.settle, [departure]))
+        self.due[departure] = OwnFence(self._environment, hello, seen, partial(self.settle, [departure]))
         if len(self.due) == 1:
             self._offer()
 
     def take_fences(self) -> dict[Departure, bytes]:
         """Return those that a link is to carry now, with the keys of their records."""
-        now_s = self._host.now_s()
+        now_s = self._environment.now_s()
         if now_s - self._carried_s < CARRY_S:
             return {}
         self._carried_s = now_s
@@ -143,7 +143,7 @@ class Order:
         self._offer()
 
     def tick(self) -> None:
-        now_s, nodes = self._host.now_s(), self._nodes
+        now_s, nodes = self._environment.now_s(), self._nodes
         if (waking := self.waking) is not None and now_s - waking.left_s >= WAKING_S:
             self.waking = None
             self.settle([waking])
@@ -153,7 +153,7 @@ class Order:
         is_upgraded = any(node.is_upgraded for node in nodes)
         if not is_upgraded and (old := [each for each in self.due if now_s - each.left_s >= self._timeout_s]):
             text = "could not fence a closed connection within --timeout. Its last write may still run"
-            self._host.log(logging.WARNING, f"{text}. Upgrade the cluster to feature level 7")
+            self._environment.log(logging.WARNING, f"{text}. Upgrade the cluster to feature level 7")
             self.settle(old)
         self._offer()
         if nodes.current is not None and (not is_upgraded or now_s - self._carried_s >= UNCARRIED_S):

@@ -9,21 +9,23 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from respraft.proxy import wire
-from respraft.proxy.host import Host
+from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.probe import RECONNECT_S, Node
 from respraft.proxy.stream import Stream
 from respraft.proxy.wire import Cause
 
 
 class OwnFence:
-    def __init__(self, host: Host, hello: wire.Hello, seen: int, done: Callable[[], None]) -> None:
+    def __init__(
+        self, environment: ProxyEnvironment, hello: wire.Hello, seen: int, done: Callable[[], None]
+    ) -> None:
         self.key: Final = hello.connection + wire.user_in(hello.state)
         """Of its record."""
         self.history: Final = hello.history
         self.may_log_in = True
         body = wire.encode(hello)
         self._frame = wire.TO_NODE.pack(wire.HELLO, len(body), 0, seen, 0) + body
-        self._host = host
+        self._environment = environment
         self._done = done
         self._stream: Stream | None = None
         self._node: Node | None = None
@@ -31,11 +33,11 @@ class OwnFence:
 
     def try_at(self, node: Node) -> None:
         """Begin, unless a recent try is under way there."""
-        now_s = self._host.now_s()
+        now_s = self._environment.now_s()
         if self._stream is None or node is not self._node or now_s - self._began_s >= RECONNECT_S:
             self.close()
             self._stream, self._node, self._began_s = Stream(self), node, now_s
-            self._host.connect(node.address, self._stream)
+            self._environment.connect(node.address, self._stream)
 
     def close(self) -> None:
         if self._stream is not None:

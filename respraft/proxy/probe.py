@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from respraft.compat import at_level
 from respraft.proxy import wire
-from respraft.proxy.host import Host
+from respraft.proxy.environment import ProxyEnvironment
 from respraft.proxy.stream import Stream
 
 OVERDUE_S: Final = 0.05
@@ -49,7 +49,13 @@ class Health(enum.IntEnum):
 
 class Node:
     def __init__(
-        self, address: str, host: Host, proxy_id: bytes, heard: Callable[["Node"], None], *, is_given: bool
+        self,
+        address: str,
+        environment: ProxyEnvironment,
+        proxy_id: bytes,
+        heard: Callable[["Node"], None],
+        *,
+        is_given: bool,
     ) -> None:
         """`heard` is called after each answer and each failure."""
         self.address: Final = address
@@ -80,9 +86,9 @@ class Node:
         self.unopened_s = -math.inf
         """When a link has last failed to get through, although the probe worked."""
         self.health = Health.USELESS
-        self.health_since_s = host.now_s()
+        self.health_since_s = environment.now_s()
         self.links = 0
-        self._host = host
+        self._environment = environment
         self._question = wire.probe_of(proxy_id)
         self._heard = heard
         self._stream: Stream | None = None
@@ -121,16 +127,18 @@ class Node:
         """How long an answer of this node may take."""
         if not self.is_quick:
             return SILENCE_S
-        return (LATE_S_MAX if self._host.now_s() - self._alarm_s < ALARM_S else LATE_S) + self.distance_s
+        return (
+            LATE_S_MAX if self._environment.now_s() - self._alarm_s < ALARM_S else LATE_S
+        ) + self.distance_s
 
     @property
     def is_overdue(self) -> bool:
-        return self._host.now_s() - self.owed_s >= OVERDUE_S + self.distance_s
+        return self._environment.now_s() - self.owed_s >= OVERDUE_S + self.distance_s
 
     def tick(self, pause_s: float, read_s: float) -> None:
         """Ask if the last question is `pause_s` old, and notice silence. All until `read_s` has been read."""
         if not self._is_asking:
-            if self._host.now_s() - self._asked_s >= pause_s:
+            if self._environment.now_s() - self._asked_s >= pause_s:
                 self._ask()
             return
         if self.is_quick and not self.is_late and read_s - self.owed_s >= self.patience_s:
@@ -148,12 +156,12 @@ class Node:
         self._stream, self._is_asking, self.answers = None, False, 0
 
     def _ask(self) -> None:
-        self._asked_s, self._is_asking = self._host.now_s(), True
+        self._asked_s, self._is_asking = self._environment.now_s(), True
         if self.owed_s == math.inf:
             self.owed_s, self._load_s = self._asked_s, OPENING_S * self.opening
         if self._stream is None:
             self._stream, self._failures_before = Stream(self), self.failures
-            self._host.connect(self.address, self._stream)
+            self._environment.connect(self.address, self._stream)
         elif self._stream.transport is not None:
             self._stream.transport.write(self._question)
 
@@ -163,7 +171,7 @@ class Node:
         self._heard(self)
 
     def on_open(self, transport: asyncio.Transport) -> None:
-        self._asked_s = self._host.now_s()
+        self._asked_s = self._environment.now_s()
         if not self.is_late:
             self.owed_s = self._asked_s
         transport.write(wire.GREETING + self._question)
@@ -190,7 +198,7 @@ class Node:
             self._failures_before = self._failures_heard
         self.failures = self._failures_heard = self._failures_before  # It was only busy.
         self.status = self.last_status = status
-        self.heard_s = self._host.now_s()
+        self.heard_s = self._environment.now_s()
 
     def on_lost(self, reason: str) -> None:
         has_worked = self.answers >= FIRST_ANSWERS

@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from respraft.proxy.client_ordering import GIVEN_UP_S
 from respraft.proxy.connection import Connection
-from respraft.proxy.host import Host, Limits
+from respraft.proxy.environment import Limits, ProxyEnvironment
 from respraft.proxy.link import PING_S_MAX
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.order import Order
-from respraft.proxy.place import GIVEN_UP_S
 from respraft.proxy.probe import OVERDUE_S, Health, Node
 from respraft.proxy.wire import Cause
 
@@ -67,7 +67,7 @@ class Proxy:
     def __init__(
         self,
         addresses: Sequence[str],
-        host: Host,
+        environment: ProxyEnvironment,
         limits: Limits,
         has_closed: Callable[[asyncio.Transport], bool] = lambda _client: False,
         socket_state: Callable[[asyncio.Transport], tuple[object, bool]] = lambda _client: (None, False),
@@ -78,11 +78,11 @@ class Proxy:
         """
         self.has_closed = has_closed
         self.socket_state = socket_state
-        self.id = host.random_id()
-        self.host = host
+        self.id = environment.random_id()
+        self.environment = environment
         self.limits = limits
-        self.nodes = Nodes(addresses, host, self.id, self._review)
-        self.order = Order(host, self.nodes, limits.timeout_s)
+        self.nodes = Nodes(addresses, environment, self.id, self._review)
+        self.order = Order(environment, self.nodes, limits.timeout_s)
         self.connections: dict[Connection, None] = {}
         self.unlinked: dict[Connection, None] = {}
         self.awaiting: dict[Connection, None] = {}
@@ -92,7 +92,7 @@ class Proxy:
         self.counters: Final = Counters()
         self._is_draining = self._is_stopped = False
         self._ticked_s = -math.inf
-        self._due_s = self._reviewed_s = host.now_s()
+        self._due_s = self._reviewed_s = environment.now_s()
         self._ticks = 0  # Only the newest timer counts.
         self._is_hurried = False
         self._lag_s = 0.0  # Of the last tick.
@@ -141,13 +141,13 @@ class Proxy:
         self._ticks += 1
         self._is_hurried = bool(self.awaiting)
         pause_s = QUICK_TICK_S + LOOK_S * len(self.awaiting) if self.awaiting else TICK_S
-        self._due_s = self.host.now_s() + pause_s
-        self.host.call_later(pause_s, partial(self._tick, self._ticks))
+        self._due_s = self.environment.now_s() + pause_s
+        self.environment.call_later(pause_s, partial(self._tick, self._ticks))
 
     def _tick(self, number: int) -> None:
         if self._is_stopped or number != self._ticks:
             return
-        now_s, nodes = self.host.now_s(), self.nodes
+        now_s, nodes = self.environment.now_s(), self.nodes
         self._lag_s = lag_s = max(0.0, now_s - self._due_s)
         if lag_s >= GIVEN_UP_S:
             self.order.wake()
@@ -173,7 +173,7 @@ class Proxy:
             self._idle_moves_left = min(0, self._idle_moves_left)  # None is left for a failure between ticks.
 
     def _review(self) -> None:
-        self._reviewed_s = now_s = self.host.now_s()
+        self._reviewed_s = now_s = self.environment.now_s()
         heard_s = max(self._suspected_s, now_s - max(PING_S_MAX, 2 * self._listeners / PINGS_PER_S))
         self._listeners = sum([connection.review(now_s, heard_s) for connection in list(self.connections)])
         self._link_waiting()
@@ -189,7 +189,7 @@ class Proxy:
         if len(self.connections) >= self.limits.clients_max:
             self.counters.refused += 1
             text = f"refused a client: the proxy has {self.limits.clients_max} already. Raise its limit"
-            self.host.log(logging.WARNING, text)
+            self.environment.log(logging.WARNING, text)
             return False
         self.counters.accepted += 1
         self.connections[connection] = None
@@ -197,28 +197,34 @@ class Proxy:
 
     def awaits(self, connection: Connection) -> None:
         self.awaiting[connection] = None
-        if not self._is_hurried and self._due_s > self.host.now_s() + QUICK_TICK_S:
+        if not self._is_hurried and self._due_s > self.environment.now_s() + QUICK_TICK_S:
             self._schedule()
 
     def lag_s(self) -> float:
         """Return about how long ago what is read now may have arrived."""
-        return self._lag_s + max(0.0, self.host.now_s() - self._due_s)
+        return self._lag_s + max(0.0, self.environment.now_s() - self._due_s)
 
     def dropped(self) -> None:
         text = "a client has given up, so its unanswered commands are not delivered. They may have run"
-        self.host.log(logging.WARNING, f"{text}. A longer timeout in its driver would outlast the pause")
+        self.environment.log(
+            logging.WARNING, f"{text}. A longer timeout in its driver would outlast the pause"
+        )
 
     def may_move_idle(self) -> bool:
         self._idle_moves_left -= 1
         return self._idle_moves_left >= 0
 
     def found_dead_link(self, node: Node) -> None:
-        if self.host.now_s() - self._suspected_s >= SUSPICION_S:
-            self._suspected_s, self._reviewed_s, self.pings_left = self.host.now_s(), -math.inf, math.inf
+        if self.environment.now_s() - self._suspected_s >= SUSPICION_S:
+            self._suspected_s, self._reviewed_s, self.pings_left = (
+                self.environment.now_s(),
+                -math.inf,
+                math.inf,
+            )
             for connection in list(self.caching):
                 connection.drop_cache()
             text = f"a link to {node.address} is silent, although that node answers. Look at the network"
-            self.host.log(logging.WARNING, text)
+            self.environment.log(logging.WARNING, text)
 
     def links_to(self, node: Node) -> None:
         """Note a new link before its first reply. It may have left a node before the probe does (rule 8)."""
@@ -242,7 +248,7 @@ class Proxy:
             each.pop(connection, None)
         self.counters.closed[cause] += 1
         if cause in _EXPLANATIONS:
-            self.host.log(logging.WARNING, f"closed a connection ({cause}): {_EXPLANATIONS[cause]}")
+            self.environment.log(logging.WARNING, f"closed a connection ({cause}): {_EXPLANATIONS[cause]}")
 
     def forget(self, connection: Connection) -> None:
         self.connections.pop(connection, None)

@@ -28,7 +28,7 @@ class Stream(asyncio.Protocol):
         self.reader: Final = FrameReader(TO_PROXY)
         self.transport: asyncio.Transport | None = None
         self.end_dial: Callable[[], object] | None = None
-        """The host may set this. It is called if the stream is closed before it is open."""
+        """The environment may set this. It is called if the stream is closed before it is open."""
         self._listener: Listener | None = listener
         self._has_frames = False
         self._error = b""

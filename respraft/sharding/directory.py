@@ -6,7 +6,7 @@ from group 1; and its own messages. The receiver logs all of it (`commands/shard
 costs only a redirection. Each answer is first searched for a proof that one of the two groups must not serve
 (`ownership.py`). After its start, each node asks for that purpose.
 
-This module does no I/O, and its coroutines await only a `Host`. `groups.py` is that of a real node.
+This module does no I/O, and its coroutines await only a `GroupNode`. `groups.py` is that of a real node.
 """
 
 import logging
@@ -68,7 +68,7 @@ _log: Final = logging.getLogger("respraft.shard")
 
 
 class Task(Enum):
-    """The tasks that pause on a `Host`, besides the one for each other group."""
+    """The tasks that pause on a `GroupNode`, besides the one for each other group."""
 
     CARD = auto()
     CONFIRMATION = auto()
@@ -78,7 +78,7 @@ class Task(Enum):
 MOVER: Final = Task.MOVER
 
 
-class Host(Protocol):
+class GroupNode(Protocol):
     """The node on which a directory runs."""
 
     ownership: Ownership
@@ -139,11 +139,11 @@ class _Other:
 
 
 class Directory:
-    def __init__(self, host: Host) -> None:
+    def __init__(self, node: GroupNode) -> None:
         """Begin without other groups. Run `confirm`, `keep_card`, and `inform` for each group that
         `map_changed` returns."""
-        self._host = host
-        self.group: Final = host.shard_map().group
+        self._node = node
+        self.group: Final = node.shard_map().group
         self.others: Final[dict[int, _Other]] = {}
         self.dropped = 0
         """Messages of PUBLISH that a group has not got, once for each such group."""
@@ -152,7 +152,7 @@ class Directory:
 
     def map_changed(self) -> list[int]:
         """Compare with all groups soon if there is news. Return the groups that are new."""
-        present = self._host.shard_map()
+        present = self._node.shard_map()
         new = [group for group in present.groups() if group != self.group and group not in self.others]
         self.others.update({group: _Other() for group in new})
         news = present.cards, present.shared_version
@@ -163,9 +163,9 @@ class Directory:
 
     def relay(self, messages: Sequence[Message]) -> None:
         """Take the messages that were published in this group, in order. Only its leader sends them."""
-        if not self._host.speaks_for_group():
+        if not self._node.speaks_for_group():
             return
-        others = [self.others[group] for group in self._host.shard_map().groups() if group in self.others]
+        others = [self.others[group] for group in self._node.shard_map().groups() if group in self.others]
         for each in messages:
             self._place = each.revision, self._place[1] + 1 if each.revision == self._place[0] else 0
             message = Relayed(self._place, each.channel, each.text)
@@ -176,43 +176,43 @@ class Directory:
                     other.messages.append(message)
                     other.bytes += _size(message)
         for group in self.others:
-            self._host.wake(group)
+            self._node.wake(group)
 
     async def confirm(self) -> None:
         """Find out whether this node may trust the map with which it has started. `inform` asks the other
         groups meanwhile."""
-        host, ownership = self._host, self._host.ownership
+        node, ownership = self._node, self._node.ownership
         while not ownership.is_confirmed and ownership.asked_s is None:
             try:
-                await host.call(self.group, VERSIONS)
-                ownership.asked_s = host.now_s()
+                await node.call(self.group, VERSIONS)
+                ownership.asked_s = node.now_s()
                 self._ask_all()
             except ReplyError:
-                await host.pause(Task.CONFIRMATION, CARD_S)
+                await node.pause(Task.CONFIRMATION, CARD_S)
         for turn in count():
-            peers = host.peers()
+            peers = node.peers()
             # Only a repair lets a stopped group serve again, and that asks all groups.
-            if host.standing() is not Standing.ASKING or (
-                peers and await host.serves(peers[turn % len(peers)])
+            if node.standing() is not Standing.ASKING or (
+                peers and await node.serves(peers[turn % len(peers)])
             ):
                 ownership.confirm()
-                host.wake(MOVER)
+                node.wake(MOVER)
                 return
-            ownership.decide(host.shard_map(), host.now_s())
-            await host.pause(Task.CONFIRMATION, RETRY_S)
+            ownership.decide(node.shard_map(), node.now_s())
+            await node.pause(Task.CONFIRMATION, RETRY_S)
 
     async def keep_card(self) -> None:
         """Log the card of this group whenever it is wrong. This never returns."""
-        host, led = self._host, False
+        node, led = self._node, False
         while True:
-            card = host.own_card() if host.speaks_for_group() else None
+            card = node.own_card() if node.speaks_for_group() else None
             if card is not None:
                 if not led:
                     for other in self.others.values():
                         other.unanswered_s, other.has_answered = None, False
                     self._ask_all()
-                    host.wake(MOVER)
-                present, silent = host.shard_map(), self._silent()
+                    node.wake(MOVER)
+                present, silent = node.shard_map(), self._silent()
                 old = present.cards[self.group]
                 if (
                     replace(card, version=old.version, is_removed=old.is_removed) != old
@@ -220,39 +220,39 @@ class Directory:
                 ):
                     await self._log_card(card, silent, present.silent)
             led = card is not None
-            await host.pause(Task.CARD, CARD_S)
+            await node.pause(Task.CARD, CARD_S)
 
     async def inform(self, group: int) -> None:
         """Give another group what it lacks, while this node leads. This never returns."""
-        host, other = self._host, self.others[group]
+        node, other = self._node, self.others[group]
         while True:
             period_s = ASK_S if group == FIRST_GROUP else max(ASK_S, len(self.others) / ASKS_A_SECOND)
-            if self._asks() and host.now_s() >= other.ask_s:
-                other.ask_s = host.now_s() + period_s
-                if group in host.shard_map().groups():
+            if self._asks() and node.now_s() >= other.ask_s:
+                other.ask_s = node.now_s() + period_s
+                if group in node.shard_map().groups():
                     await self._compare(group, other)
             if other.messages:  # Also those of a former leader: the next one does not have them.
                 await self._deliver(group, other)
             else:
-                left_s = other.ask_s - host.now_s() if self._asks() else math.inf
-                await host.pause(group, min(left_s, 10 * period_s))
+                left_s = other.ask_s - node.now_s() if self._asks() else math.inf
+                await node.pause(group, min(left_s, 10 * period_s))
 
     def _asks(self) -> bool:
-        return self._host.speaks_for_group() or self._doubts()
+        return self._node.speaks_for_group() or self._doubts()
 
     def _doubts(self) -> bool:
-        return self._host.standing() is Standing.ASKING and self._host.ownership.asked_s is not None
+        return self._node.standing() is Standing.ASKING and self._node.ownership.asked_s is not None
 
     def _ask_all(self) -> None:
         for group, other in self.others.items():
             other.ask_s = 0.0
             if self._asks():
-                self._host.wake(group)
+                self._node.wake(group)
 
     def _silent(self) -> tuple[int, ...]:
         """Return the silent groups. A new leader believes its predecessor until a group answers."""
-        present = self._host.shard_map()
-        latest_s, known, groups = self._host.now_s() - SILENT_S, present.silent, present.groups()
+        present = self._node.shard_map()
+        latest_s, known, groups = self._node.now_s() - SILENT_S, present.silent, present.groups()
         return tuple(
             group
             for group, other in self.others.items()
@@ -263,7 +263,7 @@ class Directory:
 
     async def _log_card(self, card: Card, silent: tuple[int, ...], before: tuple[int, ...]) -> None:
         try:
-            await self._host.call(self.group, card_command(card, silent))
+            await self._node.call(self.group, card_command(card, silent))
         except ReplyError:
             return
         for group in silent:
@@ -274,41 +274,41 @@ class Directory:
                 _log.info("group %d answers again", group)
 
     async def _compare(self, group: int, other: _Other) -> None:
-        host = self._host
+        node = self._node
         if other.unanswered_s is None:
-            other.unanswered_s = host.now_s()
+            other.unanswered_s = node.now_s()
         try:
             known = await self._examine(group)
             other.unanswered_s, other.has_answered = None, True
-            present = host.shard_map()
+            present = node.shard_map()
             if self._doubts() and (may_take(present, known) or lacks_repair(Versions.of(present), known)):
-                other.ask_s = host.now_s() + RETRY_S  # The end of that move or repair decides.
+                other.ask_s = node.now_s() + RETRY_S  # The end of that move or repair decides.
             else:
                 self._answered(group, [n for n in known.cards if known.group and n not in known.removed])
             if self.group in known.removed and self.group not in present.groups():
                 other.ask_s = math.inf  # It has nothing more to tell.
                 return
-            if not host.speaks_for_group():
+            if not node.speaks_for_group():
                 return
             cards = [
                 card for card in present.cards.values() if card.version > known.cards.get(card.group, -1)
             ]
             if any(card.group != group for card in cards):
-                await host.call(group, learn_command(cards, present.ranges))
+                await node.call(group, learn_command(cards, present.ranges))
             if self.group == FIRST_GROUP and known.shared < present.shared_version:
-                await host.call(group, [b"SHARD", b"SHARE", await host.call(self.group, SHARED)])
+                await node.call(group, [b"SHARD", b"SHARE", await node.call(self.group, SHARED)])
             elif self.group == FIRST_GROUP and known.shared > present.shared_version:  # It was restored.
-                await host.call(self.group, [b"SHARD", b"SHARE", await host.call(group, SHARED)])
+                await node.call(self.group, [b"SHARD", b"SHARE", await node.call(group, SHARED)])
         except ReplyError as error:
             other.reason = error.text
             if error.code == AWAITS_REPAIR:
                 self._answered(group, [])
             pause_s = ASK_S if group in self._silent() and not self._doubts() else RETRY_S
-            other.ask_s = min(other.ask_s, host.now_s() + pause_s)
+            other.ask_s = min(other.ask_s, node.now_s() + pause_s)
 
     async def _examine(self, group: int) -> Versions:
         """Return what another group knows. If one of the two must not serve, stop it and raise ReplyError."""
-        before = self._host.shard_map()
+        before = self._node.shard_map()
         own, known = Versions.of(before), await self._versions(group)
         if not is_displaced(group, known, own):
             await self._judge_own(before.cards[self.group], known)
@@ -317,17 +317,17 @@ class Directory:
 
     async def _judge_own(self, card: Card, witness: Versions) -> None:
         """Stop this group if the witness has a proof. This node may only be behind, so it looks twice."""
-        if self._host.standing() is Standing.ASKING or verdict(
-            card, Versions.of(self._host.shard_map()), witness
+        if self._node.standing() is Standing.ASKING or verdict(
+            card, Versions.of(self._node.shard_map()), witness
         ):
             await self._stop(verdict(card, await self._own_versions(), witness))
-        if lacks_repair(Versions.of(self._host.shard_map()), witness) and await self._all_work(witness):
+        if lacks_repair(Versions.of(self._node.shard_map()), witness) and await self._all_work(witness):
             own = await self._own_versions()
             await self._stop(set_back_card(card, own) if lacks_repair(own, witness) else None)
 
     async def _own_versions(self) -> Versions:
         """Raise ReplyError if another witness has stopped this group. Its map may describe its successor."""
-        own, standing = await self._versions(self.group), self._host.standing()
+        own, standing = await self._versions(self.group), self._node.standing()
         if standing.awaits_repair or standing is Standing.DISPLACED:
             raise ReplyError("ERR", standing.value)
         return own
@@ -345,19 +345,19 @@ class Directory:
 
     async def _stop(self, card: Card | None) -> None:
         if card is not None:
-            await self._host.call(card.group, learn_command([card], ()))
+            await self._node.call(card.group, learn_command([card], ()))
             raise ReplyError("ERR", f"group {card.group} was rolled back, replaced or removed")
 
     async def _versions(self, group: int) -> Versions:
-        return msgpack.decode(await self._host.call(group, VERSIONS), type=Versions)
+        return msgpack.decode(await self._node.call(group, VERSIONS), type=Versions)
 
     def _answered(self, group: int, named: list[int]) -> None:
-        host = self._host
-        host.ownership.answered(group, named)
-        host.ownership.decide(host.shard_map(), host.now_s())
+        node = self._node
+        node.ownership.answered(group, named)
+        node.ownership.decide(node.shard_map(), node.now_s())
 
     async def _deliver(self, group: int, other: _Other) -> None:
-        host = self._host
+        node = self._node
         sent: list[Relayed] = []
         size = 0
         for message in other.messages:
@@ -365,14 +365,14 @@ class Directory:
             if sent and size > SENT_BYTES_MAX:
                 break
             sent.append(message)
-        began_s = host.now_s() if other.undelivered_s is None else other.undelivered_s
-        if group not in host.shard_map().silent and host.now_s() - began_s < SILENT_S:
+        began_s = node.now_s() if other.undelivered_s is None else other.undelivered_s
+        if group not in node.shard_map().silent and node.now_s() - began_s < SILENT_S:
             try:
-                await host.call(group, [b"SHARD", b"PUBLISH", b"%d" % self.group, msgpack.encode(sent)])
+                await node.call(group, [b"SHARD", b"PUBLISH", b"%d" % self.group, msgpack.encode(sent)])
                 other.drop(len(sent))
             except ReplyError:
                 other.undelivered_s = began_s
-                await host.pause(group, RETRY_S)
+                await node.pause(group, RETRY_S)
         else:
             self.dropped += len(other.messages)
             other.drop(len(other.messages))

@@ -14,7 +14,7 @@ from respraft.commands.moves import NO_MOVE, NO_SLOT, Offer, Piece, checksum_wit
 from respraft.compat import HOW_TO_RAISE
 from respraft.keyspace.shard_map import Move, Phase, ShardMap
 from respraft.resp.errors import ReplyError
-from respraft.sharding.directory import MOVER, Host
+from respraft.sharding.directory import MOVER, GroupNode
 
 IDLE_S: Final = 1.0
 RETRY_S: Final = 0.2
@@ -33,23 +33,23 @@ _log: Final = logging.getLogger("respraft.shard")
 
 
 class Mover:
-    def __init__(self, host: Host) -> None:
-        self._host = host
-        self._group = host.shard_map().group
+    def __init__(self, node: GroupNode) -> None:
+        self._node = node
+        self._group = node.shard_map().group
         self._began_s: float | None = None  # Of the last move, until the rest after it.
         self._failing_s: float | None = None
 
     async def run(self) -> None:
         """Do what the map asks for, while this node leads. This never returns."""
-        host = self._host
+        node = self._node
         while True:
             try:
-                if not await self._advance(host.shard_map()):
+                if not await self._advance(node.shard_map()):
                     self._failing_s = None
-                    await host.pause(MOVER, IDLE_S)
+                    await node.pause(MOVER, IDLE_S)
             except ReplyError as error:
                 await self._report(error.text)
-                await self._rest(RETRY_S * (1 + 3 * ((host.now_s() * 1000 + self._group * 0.37) % 1)))
+                await self._rest(RETRY_S * (1 + 3 * ((node.now_s() * 1000 + self._group * 0.37) % 1)))
 
     async def _advance(self, present: ShardMap) -> bool:
         """Take one step. Tell whether there was one."""
@@ -57,14 +57,14 @@ class Mover:
         if present.unindexed is not None or (
             move is not None and move.phase in (Phase.UNPACKING, Phase.PURGING)
         ):
-            return self._host.is_leader() and bool(await self._own("STEP"))
-        if not self._host.speaks_for_group():
+            return self._node.is_leader() and bool(await self._own("STEP"))
+        if not self._node.speaks_for_group():
             return False
         if move is None and self._began_s is not None:  # Clients get as much time as the move has taken.
-            took_s, self._began_s = self._host.now_s() - self._began_s, None
+            took_s, self._began_s = self._node.now_s() - self._began_s, None
             await self._rest(min(took_s, IDLE_S))
         elif move is None:
-            is_owner = self._host.ownership.is_confirmed  # An old disk may have an old plan.
+            is_owner = self._node.ownership.is_confirmed  # An old disk may have an old plan.
             return is_owner and bool(present.plan.ranges) and await self._begin(present)
         elif move.phase is Phase.STAGED:
             return False
@@ -76,14 +76,14 @@ class Mover:
                     move.target, "TAKE" if move.phase is Phase.GIVEN else "DROP", msgpack.encode(move)
                 )
             await self._own("END", move.number)
-            self._host.count_move(move.phase)
+            self._node.count_move(move.phase)
         return True
 
     async def _begin(self, present: ShardMap) -> bool:
         planned, pause_ms_max = present.plan.ranges[0], present.plan.pause_ms_max
         target, most = planned.group, pause_ms_max * ROWS_A_MS
         libraries = await self._prepare(target)
-        self._began_s = self._host.now_s()
+        self._began_s = self._node.now_s()
         last, rows = await self._measure(planned.first, planned.last, most)
         if pause_ms_max and last == planned.first and rows > most:
             _log.warning("slot %d stays in this group: to move it would take over %d ms", last, pause_ms_max)
@@ -150,12 +150,12 @@ class Mover:
         return own.libraries
 
     async def _report(self, reason: str) -> None:
-        now_s, plan = self._host.now_s(), self._host.shard_map().plan
+        now_s, plan = self._node.now_s(), self._node.shard_map().plan
         self._failing_s = now_s if self._failing_s is None else self._failing_s
         if (
             now_s - self._failing_s >= REPORTED_S
             and reason != plan.obstacle
-            and self._host.speaks_for_group()
+            and self._node.speaks_for_group()
         ):
             _log.warning("the moves of slots wait: %s", reason)
             self._failing_s = now_s
@@ -164,10 +164,10 @@ class Mover:
 
     async def _rest(self, seconds: float) -> None:
         """Wait, unless this group gets slots meanwhile, or has frozen ones."""
-        end_s = self._host.now_s() + seconds
-        while (left_s := end_s - self._host.now_s()) > 0:
-            await self._host.pause(MOVER, left_s)
-            move = self._host.shard_map().move
+        end_s = self._node.now_s() + seconds
+        while (left_s := end_s - self._node.now_s()) > 0:
+            await self._node.pause(MOVER, left_s)
+            move = self._node.shard_map().move
             if move is not None and move.phase in (Phase.UNPACKING, Phase.FROZEN):
                 return
 
@@ -177,7 +177,7 @@ class Mover:
     async def _call(self, group: int, name: str, *args: bytes | str | int) -> Any:
         words = [arg if isinstance(arg, bytes) else str(arg).encode() for arg in ("SHARD", name, *args)]
         try:
-            return await self._host.call(group, words)
+            return await self._node.call(group, words)
         except ReplyError as error:
             if group == self._group or error.code == NO_MOVE:  # Those texts name the group.
                 raise

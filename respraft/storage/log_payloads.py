@@ -3,7 +3,7 @@
     DIR/raft/N.payloads        payloads, one after the other, and nothing else
 
 RocksDB would write a payload two or three times: to its write-ahead log, to a table file, and in a
-compaction. Here it is written once. The entry's record has its `Place`, with the checksum (`log_record.py`).
+compaction. Here it is written once. The entry's record has its location and checksum (`log_record.py`).
 
 The records decide what the log contains, and these rules keep the files in step with them:
 
@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 from respraft.checksum import crc32
 from respraft.raft.message import Entry, Index
 from respraft.storage.directory import sync_directory
-from respraft.storage.log_record import Place
+from respraft.storage.log_record import PayloadLocation
 
 PAYLOAD_BYTES_MIN: Final = 64 << 10
 """Smaller payloads stay in their records. They are not worth a second sync."""
@@ -47,7 +47,7 @@ class PayloadDamaged(Exception):
         self.file = file
 
 
-def read_payload(directory: Path, index: Index, place: Place) -> bytes:
+def read_payload(directory: Path, index: Index, place: PayloadLocation) -> bytes:
     """Return the payload of entry `index`. Any thread may call it. Raises PayloadDamaged or OSError."""
     path = _path_of(directory, place.file)
     try:
@@ -66,17 +66,17 @@ def read_payload(directory: Path, index: Index, place: Place) -> bytes:
 
 
 def earlier_places(
-    directory: Path, index: Index, places: Sequence[tuple[Index, Place]]
-) -> list[tuple[Index, Place]]:
+    directory: Path, index: Index, places: Sequence[tuple[Index, PayloadLocation]]
+) -> list[tuple[Index, PayloadLocation]]:
     """Return a place of entry `index` in each file that it, or an earlier entry, may use. Raises OSError.
 
     `places` are those of all later entries. The numbers of the files never decrease along the log.
     """
     numbers = [number for number in sorted(_sizes_in(directory)) if not places or number <= places[0][1].file]
-    return [(index, Place(number, 0, 0, 0)) for number in numbers]
+    return [(index, PayloadLocation(number, 0, 0, 0)) for number in numbers]
 
 
-def file_with_unused_end(directory: Path, places: Sequence[tuple[Index, Place]]) -> Path | None:
+def file_with_unused_end(directory: Path, places: Sequence[tuple[Index, PayloadLocation]]) -> Path | None:
     """Return the newest file, if it has bytes behind the last of these places. Raises OSError."""
     sizes = _sizes_in(directory)
     number = max(sizes, default=0)
@@ -99,7 +99,7 @@ class PayloadFiles:
     its records are durable, it calls `drop_before` if it has removed entries, and `delete_unused`.
     """
 
-    def __init__(self, directory: Path, places: Iterable[tuple[Index, Place]]) -> None:
+    def __init__(self, directory: Path, places: Iterable[tuple[Index, PayloadLocation]]) -> None:
         """Begin with the places of all entries in the log, in order. Raises OSError."""
         self._directory = directory
         self._used: deque[_Use] = deque()
@@ -114,14 +114,14 @@ class PayloadFiles:
         self._has_dropped = True
         self._deleter = ThreadPoolExecutor(1, thread_name_prefix="respraft-log-deletion")
 
-    def add(self, entry: Entry) -> Place:
+    def add(self, entry: Entry) -> PayloadLocation:
         """Return the place to which the next `sync` writes the payload of an entry."""
         if not self._waiting and (self._descriptor is None or self._sizes[self._number] >= FILE_BYTES):
             self._end_file()
             self._number += 1
             self._sizes[self._number] = 0
         size = len(entry.payload)
-        place = Place(self._number, self._sizes[self._number], size, crc32(entry.payload))
+        place = PayloadLocation(self._number, self._sizes[self._number], size, crc32(entry.payload))
         self._waiting.append(entry.payload)
         self._use(entry.index, self._number)
         self._sizes[self._number] += size

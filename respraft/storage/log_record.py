@@ -6,7 +6,7 @@
     "i"                            MessagePack of FORMAT and the fields of `NodeIdentity` | crc32 u32
     "w"                            write counter u64 | crc32 u32
 
-If the payload of an entry is in a payload file (`log_payloads.py`), its `Place` stands before the
+If the payload of an entry is in a payload file (`log_payloads.py`), its `PayloadLocation` stands before the
 MessagePack, whose payload is empty:
 
     0xC1 | number of the file u64 | offset u64 | size u64 | crc32 of the payload u32
@@ -77,7 +77,7 @@ class UnknownFormat(Exception):
     """A newer respraft wrote the log."""
 
 
-class Place(NamedTuple):
+class PayloadLocation(NamedTuple):
     """Where a payload is in the payload files."""
 
     file: int
@@ -94,7 +94,7 @@ class Found(NamedTuple):
     identity: NodeIdentity = NodeIdentity()
     has_files: bool = False
     """Whether its format is the one with payload files."""
-    places: tuple[tuple[Index, Place], ...] = ()
+    places: tuple[tuple[Index, PayloadLocation], ...] = ()
     """Of the entries whose payloads are there."""
 
 
@@ -108,7 +108,7 @@ def index_of(key: bytes) -> Index | None:
     return int.from_bytes(key[len(_ENTRY_PREFIX) :], "big") if key.startswith(_ENTRY_PREFIX) else None
 
 
-def encode_entry(entry: Entry, previous_crc: int, place: Place | None = None) -> tuple[bytes, int]:
+def encode_entry(entry: Entry, previous_crc: int, place: PayloadLocation | None = None) -> tuple[bytes, int]:
     """Return the record of an entry, and its checksum for the next record. `place`: of its payload."""
     if place is None:
         body = _encode_entry(entry)
@@ -138,12 +138,12 @@ def decode_entry(record: bytes, index: Index) -> Entry:
     return entry
 
 
-def place_of(record: bytes) -> Place | None:
+def place_of(record: bytes) -> PayloadLocation | None:
     """Return the place in a record that `decode_entry` has accepted. None: the record has the payload."""
     if not record.startswith(_PLACED, _LINK.size):
         return None
     _, file, offset, size, crc = _PLACE.unpack_from(record, _LINK.size)
-    return Place(file, offset, size, crc)
+    return PayloadLocation(file, offset, size, crc)
 
 
 def record_crc(record: bytes) -> int:
@@ -193,7 +193,7 @@ def decode_identity(value: bytes) -> tuple[NodeIdentity, bool]:
     raise UnknownFormat(f"it has format {version}, and this respraft reads formats up to {FORMAT}")
 
 
-def check_entries(head: Head, records: Iterable[bytes]) -> tuple[int, list[tuple[Index, Place]]]:
+def check_entries(head: Head, records: Iterable[bytes]) -> tuple[int, list[tuple[Index, PayloadLocation]]]:
     """Compare all records of a log with its head.
 
     Args:
@@ -208,7 +208,7 @@ def check_entries(head: Head, records: Iterable[bytes]) -> tuple[int, list[tuple
     """
     first, index, term, crc = head.first_index, head.first_index, head.base_term, 0
     last = head.last_index
-    places: list[tuple[Index, Place]] = []
+    places: list[tuple[Index, PayloadLocation]] = []
     for record in records:
         if index > last:
             break

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from tests.integration.cluster import Cluster
 from tests.integration.commands import address, done
 from tests.integration.groups import Sharded
@@ -25,7 +25,9 @@ def store(tmp_path_factory):
 @pytest.fixture(params=["directory", "bucket", "mock"])
 def place(request, tmp_path):
     with running_bucket() if request.param == "mock" else nullcontext():
-        yield place_of(tmp_path / "new" if request.param == "directory" else f"{BUCKET}//{tmp_path.name} ü/")
+        yield backup_path(
+            tmp_path / "new" if request.param == "directory" else f"{BUCKET}//{tmp_path.name} ü/"
+        )
 
 
 @pytest.mark.parametrize("size", [0, 1, 20 << 20])

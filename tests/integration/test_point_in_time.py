@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from respraft.backup import download
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from respraft.backup.planner import Target
 from respraft.backup.point_in_time import PointInTime, loader
 from respraft.backup.points import point_of, time_text
@@ -82,7 +82,7 @@ def replayed(place, target, scratch):
     # It may warn: an rclone that is killed leaves half of an object.
     reporter = SimpleNamespace(shown=quiet, counted=quiet, warn=print)
     shutil.rmtree(scratch, ignore_errors=True)
-    return PointInTime(Reader(place_of(place)), target, reporter).replay(loader(scratch, StorageConfig()))
+    return PointInTime(Reader(backup_path(place)), target, reporter).replay(loader(scratch, StorageConfig()))
 
 
 @pytest.fixture(scope="module")
@@ -600,7 +600,7 @@ def test_verify_fails_if_no_newest_backup_has_moved_slots(tmp_path):
         eventually(lambda: document("verify", place)["valid"])
 
     def histories():
-        return Reader(place_of(place)).catalog.histories.values()
+        return Reader(backup_path(place)).catalog.histories.values()
 
     with Sharded(tmp_path, nodes=1) as groups:
         for number, group in groups.groups.items():

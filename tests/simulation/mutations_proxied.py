@@ -9,8 +9,8 @@ from respraft.engine.ledger import Ledger
 from respraft.keyspace.command_clock import CommandClock
 from respraft.keyspace.removals import Removals
 from respraft.proxy.arrivals import Arrivals
+from respraft.proxy.client_ordering import ClientOrdering
 from respraft.proxy.connection import Connection
-from respraft.proxy.place import Place
 from respraft.server.connections import carried_state
 from respraft.server.connections.link import Link
 from respraft.server.connections.proxied import ProxiedConnection
@@ -179,14 +179,14 @@ PROXY_MUTATIONS: Final = (
     ),
     _mutation(
         "later writes are not held behind a client that has left",
-        Place.may_send,
+        ClientOrdering.may_send,
         "link.send(wire.HOLD)",
         "pass",
         REORDERED,
     ),
     _mutation(
         "a connection that ends with writes in doubt is not fenced",
-        Place.end,
+        ClientOrdering.end,
         "self.exposed > self._kept.start",
         "False",
         REORDERED,
@@ -201,7 +201,7 @@ PROXY_MUTATIONS: Final = (
     ),
     _mutation(
         "a client that closes at once is taken to have given up",
-        Place.left,
+        ClientOrdering.left,
         "Leave.ON_PURPOSE if",
         "Leave.GIVEN_UP if",
         "whose clients have closed at once",

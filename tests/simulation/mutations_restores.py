@@ -1,4 +1,4 @@
-"""Deliberate errors in each invariant of `backup/planner.py` and `backup/ownership.py`. See `mutations.py`."""
+"""Deliberate errors in the invariants of `backup/planner.py` and `backup/ownership.py`."""
 
 from collections.abc import Callable
 from typing import Any, Final

@@ -126,7 +126,7 @@ def _verdict_sent_once() -> Sequence[Replacement]:
 
 def _cancel_after_give() -> Sequence[Replacement]:
     async def report(self: Mover, _reason: str) -> None:
-        move = self._host.shard_map().move
+        move = self._node.shard_map().move
         if move is not None and move.phase is Phase.GIVEN:
             with suppress(ReplyError):
                 await self._own("CANCEL", move.number)
@@ -140,7 +140,7 @@ def _target_times_out() -> Sequence[Replacement]:
         if (
             present.move is None
             or present.move.phase is not Phase.STAGED
-            or not self._host.speaks_for_group()
+            or not self._node.speaks_for_group()
         ):
             return await original(self, present)
         await self._rest(0.02)
@@ -155,7 +155,7 @@ def _target_decides() -> Sequence[Replacement]:
     """A target does not know which piece is the last. So the source tells it, ahead of GIVE."""
 
     async def own(self: Mover, name: str, *args: Any) -> Any:
-        move = self._host.shard_map().move
+        move = self._node.shard_map().move
         if name == "GIVE" and move is not None and move.number == args[0]:
             whole = structs.replace(move, pieces=args[1], checksum=args[2])
             await self._call(move.target, "TAKE", msgpack.encode(whole))

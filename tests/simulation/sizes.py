@@ -142,7 +142,7 @@ OF_PROXIES: Final[Table] = {
     "proxy.wire.HEARTBEAT_S": (5, 1),
     "proxy.connection.UNSENT_BYTES_MAX UNREAD_BYTES_MAX": ((1 << 20, 4 << 20), (100, 100)),
     "proxy.probe.SILENCE_S RECONNECT_S": ((1.0, 5.0), (0.25, 1.0)),
-    "proxy.place.BACKLOG_S": (0.5, 1e9, 1e9, 0.05),
+    "proxy.client_ordering.BACKLOG_S": (0.5, 1e9, 1e9, 0.05),
     "proxy.nodes.RETURN_S": (10.0, 0.5),
     "server.connections.carried_watch.PACKED_BYTES_MAX": (48 << 10, 48 << 10, 80),
     "server.connections.pipeline.BUNDLE_COMMANDS_START PIECE_BYTES": ((32, 16 << 10), (2, 200)),

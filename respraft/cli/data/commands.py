@@ -28,7 +28,7 @@ from respraft.exit_codes import EXIT_OK, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
 if TYPE_CHECKING:
-    from respraft.backup.places import Place
+    from respraft.backup.paths import BackupPath
     from respraft.net.client import Server
 
 
@@ -285,12 +285,12 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _run(arguments: argparse.Namespace) -> int:
     from respraft.backup.archive import BadBackup
-    from respraft.backup.places import place_of
+    from respraft.backup.paths import backup_path
     from respraft.storage.interface import StartRefused, StorageFailed
 
     command: Callable[[argparse.Namespace], int | None] = arguments.run
     if "file" in arguments:
-        arguments.file = place_of(arguments.file)
+        arguments.file = backup_path(arguments.file)
     scratch = getattr(arguments, "scratch", None)
     if scratch is not None and not scratch.is_dir():
         raise ConfigError(f"--scratch: {scratch} is no directory. Create it, or name another one")
@@ -547,19 +547,19 @@ def _export_once(arguments: argparse.Namespace) -> None:
     report_gaps(exported, writes)
 
 
-def _backup_file(arguments: argparse.Namespace) -> "Place | None":
+def _backup_file(arguments: argparse.Namespace) -> "BackupPath | None":
     """Return the backup that `export` is to read, whether it exists or not. None: it is to read a node."""
-    from respraft.backup.places import place_of
+    from respraft.backup.paths import backup_path
     from respraft.net.url import is_ip_address
 
     words = address_words(arguments)
     if len(words) == 1 and is_in_bucket(words[0]):
-        return place_of(words[0])
+        return backup_path(words[0])
     if len(words) != 1 or ":/" in words[0]:
         return None
     [word] = words
     is_address = ":" in word or word == "localhost" or is_ip_address(word) or Path(word).is_socket()
-    return place_of(word) if not is_address or Path(word).is_file() or Path(word).is_dir() else None
+    return backup_path(word) if not is_address or Path(word).is_file() or Path(word).is_dir() else None
 
 
 def _import(arguments: argparse.Namespace) -> int:
@@ -573,7 +573,7 @@ def _import(arguments: argparse.Namespace) -> int:
 
 
 @contextlib.contextmanager
-def _new_file(path: "Place", size: int | None = None) -> Iterator[BinaryIO]:
+def _new_file(path: "BackupPath", size: int | None = None) -> Iterator[BinaryIO]:
     """Write a new file, which has its name when it is complete."""
     _check_new(path)
     if str(path) == STANDARD_STREAM:
@@ -584,8 +584,8 @@ def _new_file(path: "Place", size: int | None = None) -> Iterator[BinaryIO]:
         yield file
 
 
-def _check_new(path: "Place") -> None:
-    from respraft.backup.places import LocalPlace
+def _check_new(path: "BackupPath") -> None:
+    from respraft.backup.paths import LocalPath
 
     if str(path) == STANDARD_STREAM:
         if sys.stdout is None:
@@ -593,7 +593,7 @@ def _check_new(path: "Place") -> None:
         if sys.stdout.isatty():
             raise ConfigError("standard output is a terminal. Name a file, or redirect the output")
         return
-    if path.path.exists() if isinstance(path, LocalPlace) else path.is_dir() or path.is_file():
+    if path.path.exists() if isinstance(path, LocalPath) else path.is_dir() or path.is_file():
         raise ConfigError(f"{path} exists already. Choose another name, or delete it. Nothing was changed")
-    if isinstance(path, LocalPlace) and not path.parent.is_dir():
+    if isinstance(path, LocalPath) and not path.parent.is_dir():
         raise ConfigError(f"{path} cannot be written: {path.parent} is no directory. Create it first")

@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 from respraft.backup import download
 from respraft.backup.group_set import read_set
-from respraft.backup.places import LocalPlace, Place
+from respraft.backup.paths import BackupPath, LocalPath
 from respraft.backup.points import time_text
 from respraft.backup.restore import open_state, open_to_scan, unpack
 from respraft.cli.connect import is_sharded
@@ -79,7 +79,7 @@ def live_states(
 
 
 def saved_states(
-    place: Place, arguments: argparse.Namespace, tell: Callable[[str], object], scratch: Path
+    place: BackupPath, arguments: argparse.Namespace, tell: Callable[[str], object], scratch: Path
 ) -> Iterator[Path]:
     """Yield the states that `restore` would give."""
     source = source_of(place, arguments)
@@ -199,5 +199,5 @@ def advise(
             warn(f"warning: a Redis (process {pid}) runs there, and may overwrite {file}, also when it stops")
 
 
-def _local(place: Place) -> Path | None:
-    return place.path if isinstance(place, LocalPlace) and str(place) != STANDARD_STREAM else None
+def _local(place: BackupPath) -> Path | None:
+    return place.path if isinstance(place, LocalPath) and str(place) != STANDARD_STREAM else None

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from respraft.backup import archive, download
 from respraft.backup.group_set import GroupSet, SavedGroup, new_set, read_set
 from respraft.backup.new_cluster import Founder, founder
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.planner import own_group
 from respraft.backup.reader import manifest_of
 from respraft.backup.restore import check_empty, clear, restore
@@ -33,7 +33,7 @@ from respraft.node.preflight import check_data_dir
 from respraft.server.belonging.running_cluster import refuse_if_running
 
 
-def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int) -> None:
+def back_up_groups(servers: Sequence[Server], path: BackupPath, bytes_per_second: int) -> None:
     """Write a new directory with an archive for each group."""
     with paused_moves(servers) as pause:
         content = GroupSet(
@@ -62,7 +62,7 @@ def back_up_groups(servers: Sequence[Server], path: Place, bytes_per_second: int
 
 def verify_groups(arguments: argparse.Namespace) -> None:
     """Check a directory, and each of its archives."""
-    path: Place = arguments.file
+    path: BackupPath = arguments.file
     content, groups, keys, size = read_set(path), [], 0, 0
     for part in content.parts:
         with backup_in(path, f"Checking group {part.group}", part) as (backup, advance):

@@ -16,7 +16,7 @@ from typing import BinaryIO, Final
 from msgspec import structs
 
 from respraft.backup.archive import CHUNK_BYTES
-from respraft.backup.places import Place, place_of
+from respraft.backup.paths import BackupPath, backup_path
 from respraft.cli.connect import is_sharded, reach_for_all_databases, servers_of, sources_of
 from respraft.cli.connection_options import names_server
 from respraft.cli.data.interrupts import interrupt_at_call
@@ -131,7 +131,7 @@ def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], list[Server
     return sources, [server, *servers]
 
 
-def _downloaded(place: Place, directory: Path) -> Path:
+def _downloaded(place: BackupPath, directory: Path) -> Path:
     """Return a copy of an object, or of the directory of an AOF."""
     is_aof = place.is_dir()
     names = list(place.files()) if is_aof else [place.name]
@@ -255,7 +255,7 @@ class _Import:
         name: str = self._arguments.source
         source = Path(name)
         if is_in_bucket(name):  # It is read more than once, like a pipe.
-            source = _downloaded(place_of(name), self._scratch / "input")
+            source = _downloaded(backup_path(name), self._scratch / "input")
         elif name == "-" or source.is_fifo():
             with contextlib.ExitStack() as stack, (self._scratch / "input").open("wb") as copy:
                 shutil.copyfileobj(

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from respraft.backup.catalog import History
 from respraft.backup.new_cluster import Founder, founder
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.planner import Planner, Target
 from respraft.backup.point_in_time import Replayed
 from respraft.backup.points import Point, time_text
@@ -65,7 +65,7 @@ def restore_point(arguments: argparse.Namespace) -> Founder | None:
         return None
 
 
-def later_point(file: Place, point: Point | None) -> str:
+def later_point(file: BackupPath, point: Point | None) -> str:
     """Return a warning if the directory of a scheduled backup can restore later entries, or ""."""
     if point is None or str(file) == STANDARD_STREAM:
         return ""

@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 from respraft.backup.archive import Backup, opened
 from respraft.backup.group_set import SavedGroup, is_set, naming
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.planner import Target
 from respraft.backup.point_in_time import PointInTime, Replayed, loader
 from respraft.backup.reader import Reader
@@ -50,7 +50,7 @@ def names_point(arguments: argparse.Namespace) -> bool:
     )
 
 
-def source_of(place: Place, arguments: argparse.Namespace) -> Source:
+def source_of(place: BackupPath, arguments: argparse.Namespace) -> Source:
     if names_point(arguments):
         return Source.SCHEDULED
     if str(place) == STANDARD_STREAM or not place.is_dir():
@@ -60,7 +60,7 @@ def source_of(place: Place, arguments: argparse.Namespace) -> Source:
 
 @contextmanager
 def backup_in(
-    place: Place, activity: str, part: SavedGroup | None = None
+    place: BackupPath, activity: str, part: SavedGroup | None = None
 ) -> Iterator[tuple[Backup, Callable[[int], object]]]:
     """Open a file, or that of one group in a directory. Also yield what advances its progress bar."""
     with (
@@ -73,7 +73,7 @@ def backup_in(
 
 
 @contextmanager
-def _existing_file(path: Place) -> Iterator[BinaryIO]:
+def _existing_file(path: BackupPath) -> Iterator[BinaryIO]:
     if str(path) == STANDARD_STREAM:
         if sys.stdin is None:
             raise ConfigError("standard input is closed. Name a file")
@@ -87,13 +87,13 @@ def _existing_file(path: Place) -> Iterator[BinaryIO]:
         yield file
 
 
-def reader_of(place: Place) -> Reader:
+def reader_of(place: BackupPath) -> Reader:
     if not place.is_dir():
         raise ConfigError(f"{place} is no directory. Name the backup.directory of a node")
     return Reader(place)
 
 
-def lenient_reader_of(place: Place) -> Reader:
+def lenient_reader_of(place: BackupPath) -> Reader:
     """Return a reader that warns of a node's folder that it cannot list, and goes on with the others."""
     reader = reader_of(place)
     reader.skip_unlisted(lambda _history, _folder, error: warn(f"{error}. What only it has is left out"))
@@ -116,7 +116,7 @@ def target_of(arguments: argparse.Namespace, tell: Callable[[str], object]) -> T
     return target._replace(unix_ms=moment.unix_ms, zone=moment.zone) if moment else target
 
 
-def planned(place: Place, target: Target) -> PointInTime:
+def planned(place: BackupPath, target: Target) -> PointInTime:
     reader = reader_of(place)
     for file, reason, _ in reader.catalog.unusable:
         warn(f"{file} cannot be used: {reason}")

@@ -49,7 +49,7 @@ from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
 from respraft.search import vectors
 from respraft.search.processor import numpy_obstacle
-from respraft.server.backups.host import Host
+from respraft.server.backups.environment import BackupEnvironment
 from respraft.server.backups.schedule import BackupSchedule
 from respraft.server.belonging import arrival
 from respraft.server.belonging.arrival import AutoJoin, regroup
@@ -371,7 +371,11 @@ async def _start(
     def fellows() -> list[BackupStatus] | None:
         return server.reports.backups()
 
-    backups = BackupSchedule(node, Host(config.node.data_dir, fellows)) if config.backup.directory else None
+    backups = (
+        BackupSchedule(node, BackupEnvironment(config.node.data_dir, fellows))
+        if config.backup.directory
+        else None
+    )
     server: Server = Server(
         node,
         table=COMMANDS,

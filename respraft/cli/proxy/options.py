@@ -10,7 +10,7 @@ from respraft.config.conversion import size_with_unit, whole_number
 from respraft.config.schema import socket_mode
 from respraft.config.values import MIB, PORT_MAX, ConfigError, is_loopback, parse_address
 from respraft.net.url import DEFAULT_HOST, DEFAULT_PORT
-from respraft.proxy.host import Limits
+from respraft.proxy.environment import Limits
 
 LOOPBACK: Final = (DEFAULT_HOST, "::1")
 """Drivers differ in which of them they take for localhost."""

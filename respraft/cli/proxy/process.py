@@ -33,7 +33,7 @@ from respraft.net.socket_state import has_input, has_peer_closed, sending_state
 from respraft.net.url import DEFAULT_PORT, parse_urls
 from respraft.node.preflight import naming_address
 from respraft.proxy.arrivals import Arrivals
-from respraft.proxy.host import Limits
+from respraft.proxy.environment import Limits
 from respraft.proxy.proxy import Proxy
 from respraft.server.runtime import systemd
 from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
@@ -55,8 +55,8 @@ _DRAIN_POLL_S: Final = 0.02
 _log: Final = logging.getLogger("respraft.proxy")
 
 
-class _Host:
-    """The `Host` of a real proxy."""
+class _AsyncioEnvironment:
+    """The `ProxyEnvironment` of a real proxy."""
 
     def __init__(self, dialer: Dialer) -> None:
         self._dialer = dialer
@@ -154,7 +154,11 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
         loop.add_signal_handler(number, signals.put_nowait, number)
     loop.add_signal_handler(signal.SIGHUP, partial(tls.poll.begin, forced=True) if tls else lambda: None)
     proxy = Proxy(
-        addresses, _Host(Dialer(tls, _own_addresses(arguments))), limits, _has_closed, _socket_state
+        addresses,
+        _AsyncioEnvironment(Dialer(tls, _own_addresses(arguments))),
+        limits,
+        _has_closed,
+        _socket_state,
     )
     async with contextlib.AsyncExitStack() as undo:
         undo.callback(proxy.abort)

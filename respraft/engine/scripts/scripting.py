@@ -59,7 +59,7 @@ from respraft.lua.interpreter import (
     too_much_work,
 )
 from respraft.lua.shebang import script_flags
-from respraft.lua.state import NO_SEED, Host
+from respraft.lua.state import NO_SEED, ScriptHost
 from respraft.lua.strings import TOO_MANY_UNITS
 from respraft.resp.errors import ReplyError, not_allowed_inside, quoted
 from respraft.resp.replies import Reply
@@ -162,7 +162,7 @@ class CommandRunner:
         raise NotImplementedError
 
 
-class Scripting(Host):
+class Scripting(ScriptHost):
     """One for each keyspace. Scripts use it one after the other."""
 
     def __init__(
@@ -551,7 +551,7 @@ class Scripting(Host):
             return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
         return error if denial.option else ReplyError("ERR", f"ACL failure in script: {error.text}")
 
-    # The interpreter calls the next methods (`Host` in `lua/state.py`).
+    # The interpreter calls the next methods (`ScriptHost` in `lua/state.py`).
 
     def call(self, args: Args) -> Reply:
         """Run a command of the script."""

@@ -19,14 +19,14 @@ from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import Label, Saved
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.ownership import Act, BackupOwnership, Mark, Memory, OwnLog, Sight
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Stamp, history_of
 from respraft.backup.reader import manifest_of
 from respraft.backup.retention import OwnBackups
 from respraft.config.buckets import is_in_bucket
 from respraft.node.node import ConsensusNode
 from respraft.server.backups.archiver import CHECK_S, Confirmed
-from respraft.server.backups.host import Host
+from respraft.server.backups.environment import BackupEnvironment
 from respraft.server.belonging.empty_start import note_name
 from respraft.server.stats.node_view import BackupStatus
 
@@ -58,21 +58,27 @@ _log: Final = logging.getLogger("respraft.backup")
 class OwnershipCheck:
     """Create it before the node starts. Its coroutines raise OSError."""
 
-    def __init__(self, node: ConsensusNode[Any], host: Host, directory: Place, confirmed: Confirmed) -> None:
+    def __init__(
+        self,
+        node: ConsensusNode[Any],
+        environment: BackupEnvironment,
+        directory: BackupPath,
+        confirmed: Confirmed,
+    ) -> None:
         self.own: OwnBackups
         """The backups of the present history, from `begin` on."""
         self.changes = 0
         """Rises when the directory has other backups of this node."""
         self._node = node
-        self._host = host
+        self._environment = environment
         self._directory = directory
         self._confirmed = confirmed
         self._config = config = node.config.backup
         self._log = node.replica.applied_log
         self._first_index = node.log_store.last_index() + 1
         self._clock = asyncio.get_running_loop().time
-        self._outside = host.outside(f"backup.directory ({config.directory})")
-        self._disk = host.outside(str(host.memory()))
+        self._outside = environment.outside(f"backup.directory ({config.directory})")
+        self._disk = environment.outside(str(environment.memory()))
         self._lease_s = BUCKET_S if is_in_bucket(config.directory) else DIRECTORY_S
         self._ownership: BackupOwnership | None = None
         self._stored: Memory | None = None
@@ -90,11 +96,11 @@ class OwnershipCheck:
 
         def read() -> Memory | None:
             with suppress(FileNotFoundError, msgspec.DecodeError, UnicodeError):
-                return msgspec.json.decode(self._host.memory().read_bytes(), type=Memory)
+                return msgspec.json.decode(self._environment.memory().read_bytes(), type=Memory)
             return None
 
         self._stored = await self._disk.call(read)
-        self._home = await self._disk.call(self._host.home)
+        self._home = await self._disk.call(self._environment.home)
 
     def begin(self) -> None:
         """Begin behind a read barrier, when the origin is certain."""
@@ -195,7 +201,7 @@ class OwnershipCheck:
         node, stored = self._node, self._stored
         trunk, address = (
             history_of(node.origin(), node.cluster_id),
-            self._host.address(self._config.directory),
+            self._environment.address(self._config.directory),
         )
         memory = stored if stored is not None and stored.trunk == trunk else Memory(trunk, trunk)
         return BackupOwnership(
@@ -230,7 +236,7 @@ class OwnershipCheck:
 
     async def _has_agreed(self) -> bool:
         """Follow the other members. Tell whether they have had the time to name their history."""
-        ownership, fellows = self._deciding, self._host.fellows()
+        ownership, fellows = self._deciding, self._environment.fellows()
         for each in fellows or ():
             ownership.learn_answers(each.accepted)
             if re.fullmatch("[0-9a-f]{16}", each.history) and ownership.follow(each.branchings, each.history):
@@ -270,12 +276,14 @@ class OwnershipCheck:
         ends = self._stamp(self._log.base_index), self._stamp(self._log.last_index)
         log = OwnLog(*ends, self._log.continues, is_current, self._is_replicated())
         was_missing = ownership.memory.missing
-        act = ownership.decide(sight, log, has_guide=any(each.history for each in self._host.fellows() or ()))
+        act = ownership.decide(
+            sight, log, has_guide=any(each.history for each in self._environment.fellows() or ())
+        )
         if ownership.memory.missing != was_missing and (was_missing or not sight.backups):
             self.own.latest = None  # This is another disk, which owes no backup of the one before.
         self._sight = sight
         if act is Act.BRANCH:
-            ownership.follow(ownership.memory.branchings + 1, self._host.nonce())
+            ownership.follow(ownership.memory.branchings + 1, self._environment.nonce())
             _log.warning(
                 "backup.directory = %s %s, as after disks were cloned or rolled back. The backups go on in a "
                 "branch",
@@ -334,12 +342,12 @@ class OwnershipCheck:
         """Tell whether the node has made no backup for a day too long. A bucket has no mount to miss."""
         if not is_in_bucket(self._config.directory) or not (name := self._deciding.memory.backup):
             return False
-        age_s = self._host.now().timestamp() - Label.of(self._directory / name).unix_ms / 1000
+        age_s = self._environment.now().timestamp() - Label.of(self._directory / name).unix_ms / 1000
         return age_s > self._config.interval_s + EXPIRY_S
 
     async def _mark(self, sight: Sight, least: Stamp) -> None:
         ownership, stamp = self._deciding, max(least, self._stamp(self._log.last_index))
-        mark = ownership.new_mark(sight, stamp, self._host.nonce(), asks=self._act is Act.ASK)
+        mark = ownership.new_mark(sight, stamp, self._environment.nonce(), asks=self._act is Act.ASK)
         await self._store()
         content = f"{self._node.config.announced[0]}\n".encode()
         is_bare = mark.serial > 1 and not mark.has_kin(sight.names)
@@ -364,5 +372,7 @@ class OwnershipCheck:
     async def _store(self) -> None:
         async with self._one_store:
             if (memory := self._deciding.memory) != self._stored:
-                await self._disk.call(partial(self._host.memory().write_bytes, msgspec.json.encode(memory)))
+                await self._disk.call(
+                    partial(self._environment.memory().write_bytes, msgspec.json.encode(memory))
+                )
                 self._stored = memory

@@ -25,7 +25,7 @@ from respraft import version
 from respraft.backup.archive import FORMAT, BadBackup, Manifest, opened, pack
 from respraft.backup.catalog import Saved
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Point, Share, history_of
 from respraft.backup.promises import promise_after
 from respraft.backup.retention import OwnBackups
@@ -34,7 +34,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.server.backups.archiver import Archiver, Confirmed
-from respraft.server.backups.host import Host
+from respraft.server.backups.environment import BackupEnvironment
 from respraft.server.backups.ownership_check import OwnershipCheck
 from respraft.server.belonging.empty_start import EmptyStart
 from respraft.server.belonging.facts import began_empty
@@ -77,19 +77,19 @@ class _Stopped(Exception):
 
 
 class BackupSchedule:
-    def __init__(self, node: ConsensusNode[KeyspaceMachine], host: Host) -> None:
+    def __init__(self, node: ConsensusNode[KeyspaceMachine], environment: BackupEnvironment) -> None:
         """Prepare for `run`, before the node starts. Its configuration has a directory."""
         self._node = node
         self._config = config = node.config.backup
-        self._host = host
+        self._environment = environment
         self._clock = asyncio.get_running_loop().time
-        self._directory = host.place(config.directory)
-        self._outside = host.outside(f"backup.directory ({config.directory})")
+        self._directory = environment.path(config.directory)
+        self._outside = environment.outside(f"backup.directory ({config.directory})")
         self._confirmed = Confirmed(node)
-        self._ownership = OwnershipCheck(node, host, self._directory, self._confirmed)
+        self._ownership = OwnershipCheck(node, environment, self._directory, self._confirmed)
         self._looked_at = 0, False  # The ownership check's changes and permit, at the last look.
         self._owes_pruning = False
-        of_archive = host.outside(f"the archive in {config.directory}")
+        of_archive = environment.outside(f"the archive in {config.directory}")
         self._archiver = Archiver(node, self._confirmed, of_archive) if config.archive else None
         self._backups: list[Saved] = []
         self._unread: list[Saved] = []  # The last regular and extra one, if they are there but unreadable.
@@ -144,7 +144,9 @@ class BackupSchedule:
         """Take the operator's answer to each conflict that `status` has. Raises OSError."""
         await self._ownership.accept()
         if self._empty_start is not None and self._note_of_empty_start():
-            await self._host.outside(f"backup.directory ({self._directory})").call(self._empty_start.accept)
+            await self._environment.outside(f"backup.directory ({self._directory})").call(
+                self._empty_start.accept
+            )
 
     def status(self) -> BackupStatus:
         archiver, now_ms = self._archiver, self._confirmed.now_ms()
@@ -337,12 +339,12 @@ class BackupSchedule:
         confirmed_ms = self._confirmed.time_ms
         offer, files = await node.states.take_snapshot()
         try:
-            point = await self._host.point_of(files.path, own.history, confirmed_ms)
+            point = await self._environment.point_of(files.path, own.history, confirmed_ms)
             if not await self._ownership.permits_backup(own, point.last):
                 return None
             if self._archiver is not None:
                 self._archiver.note_snapshot(point)
-            point, taken = replace(point, is_extra=is_extra, trunk=own.trunk), self._host.now()
+            point, taken = replace(point, is_extra=is_extra, trunk=own.trunk), self._environment.now()
             point = replace(point, promise=promise_after(own.latest, point, self._config))
             manifest = Manifest(
                 format=FORMAT,
@@ -357,12 +359,12 @@ class BackupSchedule:
 
             missing = self.status().missing  # A new file with that name would look like its return.
 
-            def write() -> Place | None:
+            def write() -> BackupPath | None:
                 if not self._ownership.is_same_place():
                     return None
                 with (place := own.new_file(taken, missing)).create(manifest.size) as file:
                     pack(file, manifest, self._reader(files, stopped))
-                self._host.release_memory()
+                self._environment.release_memory()
                 return place
 
             written = await self._unless_aborted(files, write)
@@ -375,7 +377,9 @@ class BackupSchedule:
             stopped.set()
             node.states.remove_snapshot(files)
 
-    async def _unless_aborted(self, files: StateFiles, write: Callable[[], Place | None]) -> Place | None:
+    async def _unless_aborted(
+        self, files: StateFiles, write: Callable[[], BackupPath | None]
+    ) -> BackupPath | None:
         """Write a backup. An abort does not wait for the thread, whose mount may hang."""
         aborted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         writing = asyncio.create_task(self._outside.call(write))
@@ -408,7 +412,7 @@ class BackupSchedule:
         return read
 
 
-def _why_unread(file: Place) -> str:
+def _why_unread(file: BackupPath) -> str:
     """Return why a look has missed a new backup. Empty: it is gone or damaged, so another one is needed."""
     try:
         with file.open() as stream, opened(stream):

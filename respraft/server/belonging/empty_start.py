@@ -19,7 +19,7 @@ import msgspec
 from respraft.backup.archive import BadBackup, Manifest, opened
 from respraft.backup.catalog import SUFFIX
 from respraft.backup.log_archive import END, NodeArchive
-from respraft.backup.places import Place
+from respraft.backup.paths import BackupPath
 from respraft.backup.points import Share, history_of
 from respraft.keyspace.slots import Slots
 
@@ -40,7 +40,7 @@ def note_name(history: str) -> str:
 class EmptyStart:
     def __init__(
         self,
-        directory: Place,
+        directory: BackupPath,
         history: str,
         is_own: Callable[[Manifest], bool],
         *,

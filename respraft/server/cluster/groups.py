@@ -113,7 +113,7 @@ def card_of(status: NodeStatus, group: int) -> Card:
 
 
 class Groups(EffectReceiver):
-    """Implements `Host` of `directory.py`. In a cluster that is not sharded, it waits for a map."""
+    """Implements `GroupNode` of `directory.py`. In a cluster that is not sharded, it waits for a map."""
 
     def __init__(
         self,
@@ -216,7 +216,7 @@ class Groups(EffectReceiver):
             self._when_changed()
         self._report_standing()
 
-    # -- Host ----------------------------------------------------------------------------------------
+    # -- GroupNode -----------------------------------------------------------------------------------
 
     def shard_map(self) -> ShardMap:
         slots = self._slots()

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
@@ -38,7 +38,7 @@ def test_the_finding_outlasts_a_backup_and_a_restart_until_its_note_is_deleted(t
     with ExitStack() as stack:
         if in_bucket:
             stack.enter_context(running_store(tmp_path / "store"))
-        place = place_of(f"{BUCKET}/saved" if in_bucket else tmp_path / "saved")
+        place = backup_path(f"{BUCKET}/saved" if in_bucket else tmp_path / "saved")
         cluster = stack.enter_context(saving(tmp_path, place, nodes=1 if in_bucket else 3, archive=in_bucket))
         assert not is_reported(cluster.start())
         lose_disks(cluster)

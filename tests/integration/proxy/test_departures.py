@@ -7,8 +7,8 @@ import time
 
 import pytest
 
+from respraft.proxy.client_ordering import GIVEN_UP_S
 from respraft.proxy.connection import UNREAD_BYTES_MAX, UNSENT_BYTES_MAX
-from respraft.proxy.place import GIVEN_UP_S
 from tests.integration.eventually import eventually
 from tests.integration.proxy.stage import ask
 from tests.integration.wire import Connection

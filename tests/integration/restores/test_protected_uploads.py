@@ -5,7 +5,7 @@ from hashlib import sha256
 
 import pytest
 
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from tests.integration.object_store import BUCKET
 from tests.integration.restores.bucket import refusal, running_bucket
 from tests.integration.restores.test_transfers import CONTENT, write
@@ -29,7 +29,7 @@ def object_lock(request):
 @pytest.mark.parametrize(("times", "refused"), [(0, ""), (1, ""), (90, ""), (400, ""), (400, "ABORT")])
 def test_a_bucket_with_object_lock_gets_checksums(bucket, times, refused):
     bucket.fault = lambda each: refusal(403, "AccessDenied") if each.kind == refused else object_lock(each)
-    write(file := place_of(f"{BUCKET}/file"), CONTENT * times)
+    write(file := backup_path(f"{BUCKET}/file"), CONTENT * times)
     assert bucket.objects == {"file": CONTENT * times}
     bucket.requests.clear()
     (file.parent / "next").write_bytes(CONTENT)
@@ -38,7 +38,7 @@ def test_a_bucket_with_object_lock_gets_checksums(bucket, times, refused):
 
 def test_other_buckets_get_no_checksums(bucket):
     for times in (1, 90):
-        write(place_of(f"{BUCKET}/file"), CONTENT * times)
+        write(backup_path(f"{BUCKET}/file"), CONTENT * times)
     assert not [name for request in bucket.requests for name in request.headers if "checksum" in name]
 
 
@@ -62,7 +62,7 @@ def test_other_buckets_get_no_checksums(bucket):
 def test_the_variables_for_encryption_become_headers(bucket, monkeypatch, kind, variables, headers):
     for name, value in {"AWS_SERVER_SIDE_ENCRYPTION": kind, **variables}.items():
         monkeypatch.setenv(name, value)
-    file = place_of(f"{BUCKET}/file")
+    file = backup_path(f"{BUCKET}/file")
     for times in (90, 1):
         write(file, CONTENT * times)
     assert file.is_file()

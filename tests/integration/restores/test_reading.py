@@ -8,7 +8,7 @@ from respraft.backup import log_archive
 from respraft.backup.log_archive import BEGINNING, END
 from respraft.backup.log_reader import Part
 from respraft.backup.parallel import AHEAD_BYTES, FIRST_REQUESTS, Requests
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from respraft.backup.planner import Planner, Target
 from respraft.backup.reader import Reader
 from tests.integration.object_store import BUCKET
@@ -32,7 +32,7 @@ def bucket(monkeypatch):
 
 @pytest.fixture
 def log(bucket):
-    [found] = Reader(place_of(BUCKET)).logs.values()
+    [found] = Reader(backup_path(BUCKET)).logs.values()
     bucket.requests.clear()
     return found
 
@@ -63,7 +63,7 @@ def test_a_search_takes_the_other_copy_of_unreadable_files(bucket, log, backward
     ("target", "start", "most"), [(Target(), 76, 6), (Target(entry=44), 40, 9), (Target(44_000), 40, 12)]
 )
 def test_a_plan_lists_only_from_its_backup_to_its_point(bucket, target, start, most):
-    reader = Reader(place_of(BUCKET))
+    reader = Reader(backup_path(BUCKET))
     bucket.requests.clear()
     [step] = reader.plan(Planner(reader.catalog, target)).steps
     assert step.backup.point.last == stamp(start)

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from respraft.backup.retries import patience
 from tests.integration import forked
 from tests.integration.cluster import PATIENT, Cluster
@@ -42,7 +42,7 @@ def notices():
 @pytest.fixture
 def file(bucket, notices):
     with patience(notices.append):
-        yield place_of(f"{BUCKET}/file")
+        yield backup_path(f"{BUCKET}/file")
 
 
 def write(file, content):
@@ -70,7 +70,7 @@ def test_a_download_resumes_from_a_server_that_ignores_ranges(bucket, file):
 
 def test_a_download_resumes_when_it_is_older_than_the_time_for_retries(bucket):
     bucket.fault = lambda request: replace(bucket.answer(request), cut_at=60_000)
-    with patience(print, seconds=1), place_of(f"{BUCKET}/file").open() as stream:
+    with patience(print, seconds=1), backup_path(f"{BUCKET}/file").open() as stream:
         began = time.monotonic()
         eventually(lambda: time.monotonic() > began + 1)
         assert stream.read() == CONTENT
@@ -166,7 +166,7 @@ def test_a_tool_that_has_given_up_does_not_wait_again_for_the_next_file(bucket):
         for name in ("one", "next"):
             bucket.requests.clear()
             with pytest.raises(OSError, match="SlowDown"):
-                place_of(f"{BUCKET}/{name}").read_bytes()
+                backup_path(f"{BUCKET}/{name}").read_bytes()
     assert bucket.count("GET") == 1
 
 
@@ -198,7 +198,7 @@ def test_an_error_has_the_message_of_the_server_without_its_secrets(bucket, monk
 
     bucket.fault = repeat
     with pytest.raises(PermissionError, match="Denied: Wrong") as raised:
-        place_of(f"{BUCKET}/file").is_file()
+        backup_path(f"{BUCKET}/file").is_file()
     assert not [secret for secret in secrets if secret in str(raised.value)]
 
 

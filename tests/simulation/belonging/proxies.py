@@ -67,7 +67,7 @@ class SimulatedProxy:
         self._led_s: dict[int, float] = {}  # When it was last told of a leader.
         self.nodes = Nodes(given, self, bytes(16), lambda: None)
 
-    # -- Host ------------------------------------------------------------------------------------------
+    # -- ProxyEnvironment ------------------------------------------------------------------------------
 
     def now_s(self) -> float:
         return self.world.loop.time()

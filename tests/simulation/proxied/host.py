@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from respraft.proxy.host import Limits
+from respraft.proxy.environment import Limits
 from respraft.proxy.probe import Health, Node
 from respraft.proxy.proxy import Proxy
 from respraft.raft.message import NodeId
@@ -45,7 +45,7 @@ class _LinkWatcher(Watcher):
 
 
 class SimulatedHost:
-    """Implements `proxy.host.Host`."""
+    """Implements `proxy.environment.ProxyEnvironment`."""
 
     def __init__(self, world: "ProxiedSimulation", limits: Limits) -> None:
         self.reading: End | None = None

@@ -15,7 +15,7 @@ AT_ONCE_US: Final = 10_000
 
 GIVEN_UP_US: Final = 402_000
 """The proxy still delivers the writes of a client that has waited less. If such clients form a backlog, they
-may pass each other (`proxy.place.BACKLOG_S`). This includes the lag of its timers."""
+may pass each other (`proxy.client_ordering.BACKLOG_S`). This includes the lag of its timers."""
 
 
 class Order:

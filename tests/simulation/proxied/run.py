@@ -14,8 +14,8 @@ from respraft.engine.effects import ALL_EFFECTS, KEEPING_CHANGED, MESSAGE, SETTI
 from respraft.keyspace import connection_records
 from respraft.node.driver import REST_TICKS_MAX
 from respraft.proxy.arrivals import Arrivals
+from respraft.proxy.environment import Limits
 from respraft.proxy.failover import DEATHS_MAX
-from respraft.proxy.host import Limits
 from respraft.proxy.wire import Cause
 from respraft.raft.message import Index
 from respraft.replica.state_machine import LongWrite, Verdict

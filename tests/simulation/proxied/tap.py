@@ -7,8 +7,8 @@ earlier, and hears a little later.
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from respraft.proxy import client_ordering, order
 from respraft.proxy import connection as product
-from respraft.proxy import order, place
 from tests.simulation.proxied.commands import CACHED_VALUE, ECHO_BYTES
 from tests.simulation.proxied.order import AT_ONCE_US, GIVEN_UP_US
 from tests.simulation.proxied.streams import End, Watcher
@@ -63,7 +63,7 @@ class Tap(Watcher):
         self.has_left_at_once = by_peer and now_us - self._read_us <= AT_ONCE_US
         unrun = [token for token in self.tokens if token not in self._order.ran]
         if by_peer and now_us - max(self._read_us, self.written_us) <= GIVEN_UP_US:
-            self._order.left_early(unrun, now_us + (place.BACKLOG_S - order.STEP_S_MAX) * 1e6)
+            self._order.left_early(unrun, now_us + (client_ordering.BACKLOG_S - order.STEP_S_MAX) * 1e6)
         # A half-closed client whose unread replies stall its commands has not left, and holds nobody.
         stalls = by_peer and self._connection.is_deaf and product.UNREAD_BYTES_MAX < ECHO_BYTES
         if unrun and not (self.has_left_at_once or stalls):

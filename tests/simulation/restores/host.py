@@ -16,12 +16,12 @@ from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
 from respraft.server.backups import ownership_check
-from respraft.server.backups.host import Host
+from respraft.server.backups.environment import BackupEnvironment
 from respraft.server.backups.schedule import BackupSchedule
 from respraft.server.stats.node_view import BackupStatus
 from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.machine import Mount
-from tests.simulation.restores.store import MemoryPlace
+from tests.simulation.restores.store import MemoryPath
 from tests.simulation.room import Timer
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class _Loop(asyncio.AbstractEventLoop):
             callback(*args)
 
 
-class SimulatedHost(Host):
+class SimulatedHost(BackupEnvironment):
     """It is also the `OutsidePath` of the schedule, and the `states` of its node."""
 
     def __init__(self, cluster: "Cluster", node: SimulatedNode) -> None:
@@ -188,11 +188,11 @@ class SimulatedHost(Host):
     async def _delay(self) -> None:
         await asyncio.sleep(self.cluster.latency_s * self.cluster.rng.random() ** 3)
 
-    # -- Host ----------------------------------------------------------------------------------------
+    # -- BackupEnvironment ---------------------------------------------------------------------------
 
-    def place(self, name: str) -> MemoryPlace:
+    def path(self, name: str) -> MemoryPath:
         store = self.cluster.store
-        return MemoryPlace(
+        return MemoryPath(
             Mount(self._machine, store, lambda: setattr(store, "user", self)), name.removeprefix(SCHEME)
         )
 
@@ -202,8 +202,8 @@ class SimulatedHost(Host):
     def address(self, name: str) -> str:
         return f"{name} {self.cluster.store.moves}"
 
-    def memory(self) -> MemoryPlace:
-        return MemoryPlace(self._machine.memory, "memory")
+    def memory(self) -> MemoryPath:
+        return MemoryPath(self._machine.memory, "memory")
 
     def home(self) -> str:
         return f"{self._machine.name} {self._machine.boots}"

@@ -32,8 +32,8 @@ class Store:
         """How often the operator has copied the files to another address."""
 
     @property
-    def root(self) -> "MemoryPlace":
-        return MemoryPlace(self, ROOT)
+    def root(self) -> "MemoryPath":
+        return MemoryPath(self, ROOT)
 
     def copy(self) -> "Store":
         """Return the same files in a store whose requests do not fail."""
@@ -69,8 +69,8 @@ class Store:
 
 
 @dataclass(frozen=True, slots=True)
-class MemoryPlace:
-    """Implements `Place`."""
+class MemoryPath:
+    """Implements `BackupPath`."""
 
     store: Store = field(compare=False, repr=False)
     path: str
@@ -78,16 +78,16 @@ class MemoryPlace:
     def __str__(self) -> str:
         return self.path
 
-    def __truediv__(self, name: str) -> "MemoryPlace":
-        return MemoryPlace(self.store, f"{self.path}/{name}")
+    def __truediv__(self, name: str) -> "MemoryPath":
+        return MemoryPath(self.store, f"{self.path}/{name}")
 
     @property
     def name(self) -> str:
         return self.path.rpartition("/")[2]
 
     @property
-    def parent(self) -> "MemoryPlace":
-        return MemoryPlace(self.store, self.path.rpartition("/")[0])
+    def parent(self) -> "MemoryPath":
+        return MemoryPath(self.store, self.path.rpartition("/")[0])
 
     def is_file(self) -> bool:
         self.store.before("HEAD", self.path)

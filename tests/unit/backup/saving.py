@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from respraft.backup.archive import FORMAT, Manifest, pack
 from respraft.backup.log_archive import NodeArchive, Segment
-from respraft.backup.places import LocalPlace, place_of
+from respraft.backup.paths import LocalPath, backup_path
 from respraft.backup.points import Point, Share, Stamp, history_of
 from respraft.backup.promises import promise_after
 from respraft.backup.retention import OwnBackups
@@ -25,7 +25,7 @@ def share(group, *ranges):
 class Node:
     def __init__(self, directory, origin=1, cluster_id="orders", node_id=1, **options):
         place, self.cluster_id = (
-            place_of(directory) if isinstance(directory, str) else Cold(directory),
+            backup_path(directory) if isinstance(directory, str) else Cold(directory),
             cluster_id,
         )
         self.own = OwnBackups(place, cluster_id, node_id, history_of(origin), **options)
@@ -70,7 +70,7 @@ class Node:
         return [each.point.last.entry for each in self.own.look(int)]
 
 
-class Cold(LocalPlace):
+class Cold(LocalPath):
     """A file cannot be read while there is one with its name and `.cold`, nor deleted with `.locked`."""
 
     def __truediv__(self, name):

@@ -8,7 +8,7 @@ import pytest
 from respraft.backup import log_archive
 from respraft.backup.archive import BadBackup
 from respraft.backup.log_archive import NodeArchive, Segment
-from respraft.backup.places import place_of
+from respraft.backup.paths import backup_path
 from respraft.backup.points import Stamp
 from respraft.backup.reader import Reader
 from respraft.raft.message import Entry
@@ -55,7 +55,7 @@ def test_a_file_with_the_name_of_the_archive_stops_neither_retention_nor_a_resto
     node.save(1)
     (tmp_path / "group-1/archive").touch()
     assert node.left(1) == [1]
-    assert Reader(place_of(tmp_path)).catalog.histories
+    assert Reader(backup_path(tmp_path)).catalog.histories
 
 
 def test_entries_from_before_and_after_disks_were_set_back_are_never_joined(node, tmp_path):
@@ -63,9 +63,9 @@ def test_entries_from_before_and_after_disks_were_set_back_are_never_joined(node
     node.log(3, 5)
     # Node 2 was down from entry 1 on, so it does not notice that entries 4 and 5 were logged twice.
     entries = [Entry(index, 1, 1000 * index + 9000 * (index > 3), 0, b"") for index in range(2, 8)]
-    other = NodeArchive(place_of(tmp_path), node.own.history, 2)
+    other = NodeArchive(backup_path(tmp_path), node.own.history, 2)
     other.append(Segment(stamp(1), Stamp.of(entries[-1]), 16_000, 0), entries, 0)
-    [log] = Reader(place_of(tmp_path)).logs.values()
+    [log] = Reader(backup_path(tmp_path)).logs.values()
     assert list(log.entries_after(stamp(1))) == [entries]
     with pytest.raises(BadBackup, match="does not continue entry 5"):
         list(log.entries_after(stamp(5)))
@@ -79,7 +79,7 @@ def test_another_copy_replaces_one_that_the_disk_cannot_read(node, tmp_path):
     bad = tmp_path / sound.relative_to(tmp_path / "group-1")
     bad.parent.mkdir(parents=True)
     bad.symlink_to("/proc/self/mem")  # Reading its first byte gives EIO.
-    [log] = Reader(place_of(tmp_path)).logs.values()
+    [log] = Reader(backup_path(tmp_path)).logs.values()
     assert len(next(log.entries_after(stamp(1)))) == 2
 
 
@@ -103,7 +103,7 @@ def test_a_backup_that_stays_keeps_its_archive(tmp_path, suffix, is_noted, keep,
     mark(first, suffix)
     restarted = Node(tmp_path, names_history=True).own
     warnings = restarted.prune(restarted.look(int), keep, int)
-    [span] = Reader(place_of(tmp_path)).whole_catalog().histories[restarted.history].spans
+    [span] = Reader(backup_path(tmp_path)).whole_catalog().histories[restarted.history].spans
     assert (span.after, first.is_file()) == (stamp(oldest), oldest == 1)
     assert (first.name in str(warnings)) == (suffix == ".locked" or not is_noted)
 
@@ -138,7 +138,7 @@ def test_archived_entries_go_with_the_backup_in_front_of_them(node, tmp_path, mo
     node.save(1)
     node.save(12)
     assert node.left(1) == [12]
-    reader = Reader(place_of(tmp_path))
+    reader = Reader(backup_path(tmp_path))
     [history], [log] = reader.whole_catalog().histories.values(), reader.logs.values()
     assert [(span.after, span.last) for span in history.logged] == [(stamp(11), stamp(21))]
     assert len(list(tmp_path.glob("*/archive/*/node-1/*"))) == 3
@@ -163,7 +163,7 @@ def test_a_time_is_found_across_steps_of_the_clocks(node, tmp_path, offsets, uni
     node.log(1, 10, offsets[0])
     node.log(10, 20, offsets[1])
     node.log(20, 30, offsets[1])
-    [span] = Reader(place_of(tmp_path)).whole_catalog().histories[node.own.history].spans
+    [span] = Reader(backup_path(tmp_path)).whole_catalog().histories[node.own.history].spans
     assert min(span.log_times(unix_ms), default=None) == log_ms
 
 

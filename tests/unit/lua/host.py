@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter
-from respraft.lua.state import Host
+from respraft.lua.state import ScriptHost
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 
 
-class FakeHost(Host):
+class FakeHost(ScriptHost):
     """Has GET, SET and DEL, and returns what a test wants for other commands."""
 
     def __init__(self, **replies: Any) -> None:

@@ -7,15 +7,15 @@ from unittest.mock import Mock
 import pytest
 
 from respraft.proxy import wire
+from respraft.proxy.environment import Limits
 from respraft.proxy.failover import BUSY_S, HEAVY_BYTES
 from respraft.proxy.histories import LEADERLESS_S
-from respraft.proxy.host import Limits
 from respraft.proxy.nodes import RETURN_S
 from respraft.proxy.proxy import Proxy
 
 
 class Network:
-    """The `Host` of a proxy that is given node 1, which leads. An address is the id of its node."""
+    """The environment of a proxy that is given node 1, which leads. An address is the id of its node."""
 
     def __init__(self, *round_trips_s, given=("1",)):
         self.round_trips_s = dict(enumerate(round_trips_s, 1))

@@ -1,4 +1,4 @@
-"""Where backups are: a file or a directory, on this host or in object storage."""
+"""The path of a backup file or directory, with one interface for local disks and object storage."""
 
 import os
 import re
@@ -13,16 +13,16 @@ from respraft.config.buckets import SCHEME, bucket_and_key, is_in_bucket
 from respraft.storage.directory import PARTIAL, make_directory, new_file
 
 
-class Place(Protocol):
+class BackupPath(Protocol):
     """Like a `Path`. Its calls block, work on any thread, and raise OSError."""
 
-    def __truediv__(self, name: str) -> "Place": ...
+    def __truediv__(self, name: str) -> "BackupPath": ...
 
     @property
     def name(self) -> str: ...
 
     @property
-    def parent(self) -> "Place": ...
+    def parent(self) -> "BackupPath": ...
 
     def is_file(self) -> bool: ...
 
@@ -55,22 +55,22 @@ class Place(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class LocalPlace:
+class LocalPath:
     path: Path
 
     def __str__(self) -> str:
         return str(self.path)
 
-    def __truediv__(self, name: str) -> "LocalPlace":
-        return LocalPlace(self.path / name)
+    def __truediv__(self, name: str) -> "LocalPath":
+        return LocalPath(self.path / name)
 
     @property
     def name(self) -> str:
         return self.path.name
 
     @property
-    def parent(self) -> "LocalPlace":
-        return LocalPlace(self.path.parent)
+    def parent(self) -> "LocalPath":
+        return LocalPath(self.path.parent)
 
     def is_file(self) -> bool:
         return self.path.is_file()
@@ -119,10 +119,10 @@ class LocalPlace:
         return []
 
 
-def place_of(name: str | Path) -> Place:
+def backup_path(name: str | Path) -> BackupPath:
     """Return the place of a path or a URL, without touching it. Raises ConfigError."""
     if isinstance(name, Path) or not is_in_bucket(name):
-        return LocalPlace(Path(name))
+        return LocalPath(Path(name))
     try:
         from respraft.backup.object_storage import object_place
     except ImportError as error:

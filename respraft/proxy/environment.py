@@ -1,4 +1,4 @@
-"""What the core of a proxy gets from the program or the simulator."""
+"""A proxy's limits, and its interface to clocks, sockets and logging, which the simulator replaces."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,7 +15,7 @@ class Limits:
     """For unanswered commands and unread replies of all clients. Above it, the largest user is closed."""
 
 
-class Host(Protocol):
+class ProxyEnvironment(Protocol):
     def now_s(self) -> float:
         """Return the monotonic time."""
         ...

@@ -1,4 +1,4 @@
-"""What scheduled backups use besides the node and the event loop. Tests simulate it."""
+"""The files, clock and random numbers that scheduled backups use. The simulator replaces them."""
 
 import asyncio
 import os
@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from respraft.backup.places import Place, place_of
+from respraft.backup.paths import BackupPath, backup_path
 from respraft.backup.points import Point, point_of
 from respraft.config.buckets import endpoint_in, is_in_bucket
 from respraft.config.outside import OutsidePath
@@ -23,13 +23,13 @@ DEADLINE_S: Final = 60.0
 """A call fails if `backup.directory` does not answer for so long."""
 
 
-class Host:
+class BackupEnvironment:
     def __init__(self, data_dir: Path, fellows: Callable[[], Sequence[BackupStatus] | None]) -> None:
         self._data_dir = data_dir
         self._fellows = fellows
 
-    def place(self, name: str) -> Place:
-        return place_of(name)
+    def path(self, name: str) -> BackupPath:
+        return backup_path(name)
 
     def address(self, name: str) -> str:
         """Return all settings that choose a place."""
@@ -38,8 +38,8 @@ class Host:
     def outside(self, name: str) -> OutsidePath:
         return OutsidePath(name, deadline_s=DEADLINE_S)
 
-    def memory(self) -> Place:
-        return place_of(self._data_dir / BACKUP_OWNERSHIP)
+    def memory(self) -> BackupPath:
+        return backup_path(self._data_dir / BACKUP_OWNERSHIP)
 
     def home(self) -> str:
         """Return what changes with a reboot, and in a copy of the data directory. This blocks."""

@@ -1,4 +1,4 @@
-"""The place of one connection in the order of all (`order.py`): whom it waits for, and whether it holds."""
+"""Keeps one client's writes behind those of clients that have disconnected earlier (`order.py`)."""
 
 import enum
 import math
@@ -34,7 +34,7 @@ class Leave(enum.Enum):
     GIVEN_UP = 2  # They are never sent again, because the driver does that.
 
 
-class Place:
+class ClientOrdering:
     def __init__(
         self, order: Order, kept: KeptBytes, checkpoint: Checkpoint, send: Callable[[], None]
     ) -> None:
