@@ -188,7 +188,7 @@ class Compat:
         self.followers_commit: Final = level >= 5
         """A leader vouches for its entries, so that a follower commits them itself (`raft/vouching.py`)."""
         self.drops_bad_entries: Final = level >= 5
-        """The log has rulings (`replica/suspects.py`), and there is a quarantine. A node that supports this
+        """The log has rulings (`replica/bad_entries/`), and there is a quarantine. A node that supports this
         level takes a `SuspectReport`, whatever the cluster's level."""
         self.marks_displaced_groups: Final = level >= 5
         """A group stores that another one has taken its place (`Card.displaces`)."""

@@ -1,7 +1,7 @@
 """Applies archived entries to the state of a backup, with the applier that nodes use. It does no I/O itself.
 
 A node waits in front of a long entry for its verdict (`replica/gate.py`), and in front of a suspect for its
-ruling (`replica/suspects.py`). A replay looks both up, also if they lie behind its end.
+ruling (`replica/bad_entries/suspects.py`). A replay looks both up, also if they lie behind its end.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -13,6 +13,8 @@ from msgspec.structs import replace
 from respraft.backup.archive import BadBackup
 from respraft.backup.points import Stamp
 from respraft.raft.message import Entry, Index
+from respraft.replica.bad_entries.ruling import Ruling
+from respraft.replica.bad_entries.suspects import lone_applier
 from respraft.replica.gate import verdict_in
 from respraft.replica.payload import (
     KIND_BATCH,
@@ -27,9 +29,7 @@ from respraft.replica.payload import (
     parse_spans,
     read_header,
 )
-from respraft.replica.ruling import Ruling
 from respraft.replica.state_machine import Machine, Verdict
-from respraft.replica.suspects import lone_applier
 from respraft.replica.turn import Samples
 
 RUN_ENTRIES: Final = 256

@@ -31,7 +31,7 @@ from respraft.net.client import (
     text_of,
 )
 from respraft.peer.failure import Cause
-from respraft.replica.bootstrap import WAS_REMOVED
+from respraft.replica.membership.bootstrap import WAS_REMOVED
 from respraft.server.stats.node_view import (
     CONNECTED,
     FRESH_S,

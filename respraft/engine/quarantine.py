@@ -1,4 +1,4 @@
-"""The quarantine: commands that are like one which has stopped nodes (`replica/suspects.py`).
+"""The quarantine: commands that are like one which has stopped nodes (`replica/bad_entries/suspects.py`).
 
 The client of such a command has lost its connection, and will send it again. So for `quarantine-time` after
 the last failure, commands of its *kind* get no first try: they run in a worker, where they can be stopped.
@@ -24,7 +24,7 @@ import msgspec
 from respraft.engine.budget import Budget
 from respraft.engine.catalog.definition import INTERNAL, Args, Definition, keys_of
 from respraft.keyspace.settings import Settings
-from respraft.replica.ruling import KEYS_MAX, NAME_LENGTH_MAX, Blame
+from respraft.replica.bad_entries.ruling import KEYS_MAX, NAME_LENGTH_MAX, Blame
 from respraft.resp.errors import ReplyError
 
 META_QUARANTINE: Final = b"quarantine"

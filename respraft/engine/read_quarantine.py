@@ -1,4 +1,4 @@
-"""The quarantine of reads in which a node has died (`replica/deaths.py`).
+"""The quarantine of reads in which a node has died (`replica/bad_entries/deaths.py`).
 
 Only one node runs a read, and a worker gives the same reply as the event loop. So this quarantine is no part
 of the state. Each node builds its own, from its deaths and those of its peers, by the rules of
@@ -23,7 +23,7 @@ from respraft.engine.budget import Budget
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.quarantine import UNKNOWN, Quarantine, barred, blame_of, name_of
 from respraft.keyspace.settings import Settings
-from respraft.replica.ruling import Blame, Death
+from respraft.replica.bad_entries.ruling import Blame, Death
 from respraft.replica.supervisor import ATTEMPTS_MAX
 from respraft.watchdog.underway import LONG_READS, Underway
 

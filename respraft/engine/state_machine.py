@@ -47,7 +47,7 @@ from respraft.keyspace.revision_clock import RevisionClock
 from respraft.keyspace.rows.ordered_map import ROW_OVERHEAD_BYTES
 from respraft.keyspace.rows.record import META
 from respraft.keyspace.slots import Slots
-from respraft.replica.ruling import Blame, Trace
+from respraft.replica.bad_entries.ruling import Blame, Trace
 from respraft.replica.state_machine import (
     CommittedBatch,
     ContinueLater,

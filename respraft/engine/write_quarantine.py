@@ -24,7 +24,7 @@ from respraft.engine.quarantine import (
     digest_of_key,
 )
 from respraft.keyspace.keyspace import Keyspace
-from respraft.replica.ruling import Blame
+from respraft.replica.bad_entries.ruling import Blame
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.search.arguments import shown
 

@@ -41,8 +41,8 @@ from respraft.node.preflight import exposures
 from respraft.raft import ready as raft
 from respraft.raft.configuration import Member as RaftMember
 from respraft.raft.message import NOBODY, Index, NodeId
-from respraft.replica.conf_change import SetMembers
-from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.membership.conf_change import SetMembers
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.server.commands.table import EVERY_SERVER
 from respraft.server.server import Server
 from respraft.storage.interface import LogStore

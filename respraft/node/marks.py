@@ -1,4 +1,4 @@
-"""The files of a node for its suspect entries (`replica/suspects.py`) and its deaths."""
+"""The files of a node for its suspect entries (`replica/bad_entries/suspects.py`) and its deaths."""
 
 import contextlib
 import os
@@ -10,7 +10,7 @@ from zlib import crc32
 
 import msgspec
 
-from respraft.replica.ruling import Blame, Death, Mark
+from respraft.replica.bad_entries.ruling import Blame, Death, Mark
 from respraft.storage.directory import DEATHS, SUSPECTS, new_file, sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_directory import WORKERS

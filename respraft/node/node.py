@@ -53,10 +53,10 @@ from respraft.raft.message import NOBODY, HeartbeatRequest, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.bundle import Bundle
 from respraft.replica.compaction import margin_bytes
-from respraft.replica.conf_change import Action
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.conf_change import Action
 from respraft.replica.message import BusMessage
 from respraft.replica.retention import SMALL_STATE_BYTES, Disk, room_for_log
 from respraft.replica.state_machine import Effect, Machine

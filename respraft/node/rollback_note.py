@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from respraft.raft.message import Rollback
-from respraft.replica.membership import Membership
+from respraft.replica.membership.membership import Membership
 from respraft.storage.directory import new_file
 from respraft.storage.interface import StartRefused
 from respraft.storage.rejoin import ROLLED_BACK, forget_rollback

@@ -21,9 +21,9 @@ from respraft.replica.applier import (
     load_applied,
 )
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
+from respraft.replica.membership.rollback_check import has_start_counter, lives_in, nonce_of
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
-from respraft.replica.rollback_check import has_start_counter, lives_in, nonce_of
 from respraft.replica.state_machine import META_PREFIX, Machine
 from respraft.replica.status import Identity
 from respraft.storage.interface import LogStore, StartRefused, WrongDirectory

@@ -11,7 +11,7 @@ saves a write through a follower its second round trip.
 * The follower commits only an entry of the leader's term (Raft paper, figure 8). By log matching, that is the
   leader's entry.
 * **A follower's commit index can be ahead of the leader's.** So the index of a read is at least the highest
-  one that the leader has vouched for. The next leader may lack that entry (`replica/read_barrier.py`).
+  one that the leader has vouched for. The next leader may lack that entry (`replica/reads/read_barrier.py`).
 * Each append repeats what the leader has vouched for, until that is committed. A follower whose disk was set
   back learns from it what it may have committed (`rollback.py`).
 * A leader with a lease does not vouch, because its reads would then wait for a round trip.

@@ -11,13 +11,12 @@
 * `proposer`: collects batches on the client's node, and sends them until they are applied
 * `window`, `group_commit`: when the next batch or read barrier leaves
 * `admission`: which batches a leader appends
-* `read_barrier`, `reservations`: when a read can be answered from the local state
-* `gate`, `suspects`: entries that run in a worker, because they are long or have stopped a node
+* `reads/`: answers reads from the local state
+* `gate`, `bad_entries/`: entries that run in a worker, because they are long or have stopped a node
 * `snapshots`, `compaction`, `retention`: flush the state, compact the log, send and install snapshots
-* `bootstrap`, `membership`, `reconfiguration`: form a cluster, accept peers, change the members
-* `addresses`, `relisted`: where to dial each peer
+* `membership/`: form a cluster, accept peers, change the members
 * `feature_level`: which commands and formats all members support
-* `fingerprints`, `rollback_check`: detect a state that has diverged, and a restored data directory
+* `fingerprints`: detect a state that has diverged
 * `replica`: calls all of these in the order of a *turn*, which is one iteration of the event loop
 
 This package has no I/O, clock or random numbers. The driver (`node/driver.py`) and the simulator provide

@@ -15,9 +15,11 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.abandonment import OPEN_END, Abandonment
 from respraft.replica.answer import Answer
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.bundle import Bundle
 from respraft.replica.feature_level import UnsupportedLevel, check_level, decode_level
 from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
+from respraft.replica.membership.rollback_check import has_start_counter
 from respraft.replica.payload import (
     ABANDON_PAYLOAD,
     COMPARE_PAYLOAD,
@@ -41,8 +43,6 @@ from respraft.replica.payload import (
     size_of,
 )
 from respraft.replica.proposer import Proposer
-from respraft.replica.rollback_check import has_start_counter
-from respraft.replica.ruling import Ruling
 from respraft.replica.sample import Sample
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import (

@@ -14,7 +14,7 @@ class Bundle:
     """The commands that a client has in flight.
 
     The server or the library creates the bundle. The same object goes through the node to the replica, and
-    stays there, in a batch (`batch.py`) or behind a read barrier (`read_barrier.py`), until it is answered.
+    stays there, in a batch (`batch.py`) or behind a read barrier (`reads/`), until it is answered.
 
     A client has one bundle in flight at a time.
     """

@@ -12,7 +12,8 @@ Batches between a long entry and its verdict use up their sequences, but their c
 proposers take them back as soon as they are committed. So no write of unknown outcome waits behind the gate.
 
 A worker may take its node along, if the OOM killer ends a whole container. A node that has died so too often
-starts no worker (`deaths.py`), and drops the write if it leads. No result can have been shown by then.
+starts no worker (`bad_entries/deaths.py`), and drops the write if it leads. No result can have been shown by
+then.
 
 Reads go on. If a read's barrier lies before the verdict, then no node had applied the long entry when the
 read arrived. So the state in front of the gate is a linearizable answer (`readable_index`).
@@ -32,8 +33,8 @@ from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
+from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.bundle import Client
-from respraft.replica.deaths import Deaths
 from respraft.replica.message import WorkerReport
 from respraft.replica.payload import (
     KIND_VERDICT,

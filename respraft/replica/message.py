@@ -3,8 +3,8 @@
 import msgspec
 
 from respraft.raft.message import Count, Index, NodeId, Term
-from respraft.replica.conf_change import Action
-from respraft.replica.ruling import Blame, Ruling
+from respraft.replica.bad_entries.ruling import Blame, Ruling
+from respraft.replica.membership.conf_change import Action
 
 
 class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):
@@ -76,7 +76,7 @@ class WorkerReport(msgspec.Struct, tag=38, array_like=True, frozen=True):
 
 
 class SuspectReport(msgspec.Struct, tag=40, array_like=True, frozen=True):
-    """A node with a mark to all others, again and again: how far it is with that entry (`suspects.py`).
+    """A node with a mark to all others, again and again: how far it is with that entry (`bad_entries/`).
 
     A node that has applied the entry answers with `has_finished`.
     """

@@ -8,7 +8,7 @@
     LONG    kind u8 = 5 | as BATCH, with one command (`gate.py`)
     VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
     OFFSET  kind u8 = 7 | Unix time less the log's time in ms, i64 | 0 u64 (`wall_offset.py`)
-    RULING  kind u8 = 8 | index of the suspect entry u64 | ruling u64 | msgpack `Blame` or nil (`suspects.py`)
+    RULING  kind u8 = 8 | index of the suspect u64 | ruling u64 | msgpack `Blame` or nil (`bad_entries/`)
 
 Forms of a body:
 
@@ -35,8 +35,8 @@ import lz4.block
 import msgspec
 
 from respraft.raft.message import KIND_NORMAL, Entry
+from respraft.replica.bad_entries.ruling import Blame, Ruling
 from respraft.replica.columns import Columns, columns_of
-from respraft.replica.ruling import Blame, Ruling
 from respraft.replica.stamp import Span
 from respraft.replica.state_machine import Command
 

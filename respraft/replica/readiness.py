@@ -25,7 +25,7 @@ from respraft.raft.node import RaftNode
 from respraft.replica.gate import Gate
 from respraft.replica.message import ForwardRequest
 from respraft.replica.proposer import Proposer
-from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads.read_barrier import ReadBarrier
 from respraft.replica.status import ReplicaStatus
 
 TRIAL_INTERVAL_MS: Final = 1000

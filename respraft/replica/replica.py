@@ -47,18 +47,19 @@ from respraft.raft.ready import Ready, Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applied_log import AppliedLog
 from respraft.replica.applier import Applier
-from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
+from respraft.replica.bad_entries.deaths import Deaths
+from respraft.replica.bad_entries.suspects import Suspects
 from respraft.replica.bundle import Bundle, Client
-from respraft.replica.deaths import Deaths
 from respraft.replica.feature_level import LevelRaiser, LevelWait
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
 from respraft.replica.health import LOOK_TICKS, Health
 from respraft.replica.leader import Leader
-from respraft.replica.long_reads import LongReads
 from respraft.replica.long_upkeep import LongUpkeep
 from respraft.replica.lookahead import POLL_MS, ColdEntries, Lookahead
-from respraft.replica.membership import Membership
+from respraft.replica.membership.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
+from respraft.replica.membership.membership import Membership
+from respraft.replica.membership.rollback_check import lives_in
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
@@ -71,15 +72,14 @@ from respraft.replica.message import (
 )
 from respraft.replica.payload import KIND_LONG, CountsFor, has_commands
 from respraft.replica.proposer import Proposer
-from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.readiness import Readiness
-from respraft.replica.reads import Reads
+from respraft.replica.reads.long_reads import LongReads
+from respraft.replica.reads.read_barrier import ReadBarrier
+from respraft.replica.reads.reads import Reads
 from respraft.replica.resignation import Resignation
-from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import Command, Effect, Machine
 from respraft.replica.status import Identity, Outgoing, ReplicaMessage, ReplicaStatus
-from respraft.replica.suspects import Suspects
 from respraft.replica.turn import Applied, Output, ReplicaCounters, Samples
 from respraft.replica.wall_offset import WallOffset
 
@@ -525,7 +525,7 @@ class Replica:
         return objection
 
     def newest_life(self, node_id: NodeId) -> int:
-        """Return the newest known nonce of a node; 0: unknown. See `rollback_check.py`."""
+        """Return the newest known nonce of a node; 0: unknown. See `membership/rollback_check.py`."""
         session = self._applier.sessions.of(node_id)
         in_log = self._lives_in_log.get(self._directory(node_id), 0)
         return max(session.nonce if session is not None else 0, in_log)

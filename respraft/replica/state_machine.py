@@ -22,7 +22,7 @@ from dataclasses import dataclass, fields
 from typing import Any, Final, Protocol, TypeAlias
 
 from respraft.native import mypyc_attr
-from respraft.replica.ruling import Blame, Trace
+from respraft.replica.bad_entries.ruling import Blame, Trace
 from respraft.replica.stamp import Span
 from respraft.watchdog.activity import Activity
 from respraft.worker.interface import TaskState
@@ -132,7 +132,7 @@ class LongRun(Run, Protocol):
 
 
 class EntryRun(Run, Protocol):
-    """A suspect entry in a worker (`suspects.py`)."""
+    """A suspect entry in a worker (`bad_entries/suspects.py`)."""
 
     def keep(self) -> Sequence[Effect]:
         """See `LongRun.keep`."""
@@ -148,7 +148,7 @@ class Fetch(Protocol):
 
 
 class ReadRun(Run, Protocol):
-    """Reads in a worker, on a copy of the state (`long_reads.py`)."""
+    """Reads in a worker, on a copy of the state (`reads/long_reads.py`)."""
 
     @property
     def commands(self) -> Sequence[Command]: ...

@@ -10,6 +10,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index, Message, NodeId, SnapshotPoint
 from respraft.raft.status import RaftStatus
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
@@ -21,7 +22,6 @@ from respraft.replica.message import (
     TransferRequest,
     WorkerReport,
 )
-from respraft.replica.ruling import Ruling
 from respraft.replica.state_machine import Command
 
 ReplicaMessage = (
@@ -45,7 +45,7 @@ class Identity(msgspec.Struct, frozen=True):
     node_id: NodeId
     incarnation: int  # Of the data directory.
     start_counter: int  # Of the process in that directory.
-    nonce: int  # Identifies this process's session (`rollback_check.py`).
+    nonce: int  # Identifies this process's session (`membership/rollback_check.py`).
     level: int = FEATURE_LEVEL  # The feature level that this process supports.
 
 
@@ -59,7 +59,7 @@ class LongWriteStatus(msgspec.Struct, frozen=True):
 
 
 class LongReadStatus(msgspec.Struct, frozen=True):
-    """A read that runs in a worker of this node, or waits for one (`long_reads.py`)."""
+    """A read that runs in a worker of this node, or waits for one (`reads/long_reads.py`)."""
 
     command: Command
     database: int
@@ -75,7 +75,7 @@ _OUTCOMES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class SuspectStatus:
-    """An entry in which a node has hung or crashed (`suspects.py`). It is a part of `NodeView`."""
+    """An entry in which a node has hung or crashed (`bad_entries/`). It is a part of `NodeView`."""
 
     index: int
     term: int

@@ -1,13 +1,13 @@
 """Keeps a worker running for the log entry in front of which a node waits.
 
-The gate (`gate.py`) and the suspects (`suspects.py`) both use this. They decide what a failure means.
+The gate (`gate.py`) and the suspects (`bad_entries/`) both use this. They decide what a failure means.
 """
 
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
 from respraft.raft.message import Entry
-from respraft.replica.deaths import Deaths
+from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.state_machine import FAILURES, Run, Verdict
 from respraft.worker.interface import TaskState
 

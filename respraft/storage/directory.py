@@ -13,7 +13,7 @@
         instance.json which instance of Redis it stands for (`migration/redis_files.py`)
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
         underway      its reads, and what its workers run (`watchdog/underway.py`)
-        deaths.json   the work in which its processes have died (`replica/deaths.py`)
+        deaths.json   the work in which its processes have died (`replica/bad_entries/deaths.py`)
         suspects.json the entries that it runs only in a worker (`node/marks.py`)
         witness.json  what it has written to backup.directory (`backup/ownership.py`)
         skipped-N.txt the commands of a log entry that RAFT.SKIP or `respraft skip` has dropped

@@ -1,7 +1,8 @@
 """The work of a node that its log does not name: the read on the event loop, and what its workers run.
 
 Like the activity record, this is in a mapped file. So the next start knows in which work the process has died
-(`replica/deaths.py`). A read is known by its kind and the digest of its first key (`engine/quarantine.py`).
+(`replica/bad_entries/deaths.py`). A read is known by its kind and the digest of its first key
+(`engine/quarantine.py`).
 """
 
 import struct

@@ -1,4 +1,4 @@
-"""An exhaustive model of the rules for a suspect entry (`respraft/replica/suspects.py`).
+"""An exhaustive model of the rules for a suspect entry (`respraft/replica/bad_entries/suspects.py`).
 
 One entry is committed. Two members may finish it or die in it, in each replay anew. They may lose their
 process or power at any step. One of them may be removed, and a third node may join. Raft is a given: the

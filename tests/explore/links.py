@@ -30,8 +30,8 @@ from respraft.raft.message import (
     VoteResponse,
 )
 from respraft.raft.ready import Ready
-from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.membership import Membership
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.membership import Membership
 from respraft.replica.status import Identity
 from tests.explore.quorum_scenes import Members
 from tests.unit.raft.cluster import Disk, Host

@@ -5,7 +5,7 @@ from typing import Final
 from respraft.raft import election, vouching
 from respraft.raft.log import RaftLog
 from respraft.raft.state import RaftState
-from respraft.replica.membership import Membership
+from respraft.replica.membership.membership import Membership
 from tests.simulation.mutations import MUTATIONS, Mutation
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_quorums import QUORUM_MUTATIONS

@@ -22,8 +22,8 @@ from respraft.engine.long.writes import NO_LIMIT
 from respraft.keyspace.settings import DEFAULTS, QUARANTINE_TIME
 from respraft.raft.message import KIND_NORMAL
 from respraft.replica import supervisor
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.payload import KIND_RULING, parse_ruling
-from respraft.replica.ruling import Ruling
 from respraft.watchdog.underway import Underway
 from respraft.worker.interface import TaskState
 from tests.simulation.long_commands import SimulatedTask, SimulatedWorkers

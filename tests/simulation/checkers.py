@@ -40,6 +40,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import LogWrite, Role
 from respraft.replica.compaction import ENTRY_BYTES
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.replica.payload import (
     KIND_LONG,
     KIND_OPEN,
@@ -49,7 +50,6 @@ from respraft.replica.payload import (
     parse_header,
     size_of,
 )
-from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.client import STRINGS_DATABASES, Outcome, SentBundle
 from tests.simulation.linearizability import NEVER, Operation, Verdict, check, shortest_violation

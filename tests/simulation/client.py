@@ -22,7 +22,7 @@ from respraft.engine.multi import Watched, decode_transaction, encode_transactio
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
-from respraft.replica.reservations import Reservations
+from respraft.replica.reads.reservations import Reservations
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types, churn, queues, workers
 from tests.simulation.linearizability import Operation

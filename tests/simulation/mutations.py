@@ -36,14 +36,14 @@ from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import Role
 from respraft.raft.state import RaftState
-from respraft.replica import bootstrap, conf_change
-from respraft.replica import membership as replica_membership
 from respraft.replica.answer import Refusal
 from respraft.replica.batch import Batch
-from respraft.replica.bootstrap import Objection, PeerIdentity
 from respraft.replica.bundle import Bundle
+from respraft.replica.membership import bootstrap, conf_change
+from respraft.replica.membership import membership as replica_membership
+from respraft.replica.membership.bootstrap import Objection, PeerIdentity
 from respraft.replica.proposer import Proposer
-from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import CommittedBatch

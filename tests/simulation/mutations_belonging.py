@@ -7,7 +7,7 @@ from respraft.node.node import ConsensusNode
 from respraft.proxy import histories
 from respraft.proxy.nodes import Nodes
 from respraft.raft.configuration import Configuration
-from respraft.replica import bootstrap
+from respraft.replica.membership import bootstrap
 from respraft.server.belonging import decision, facts, own, running_cluster
 from respraft.server.belonging.inquiry import Inquiry
 from respraft.server.belonging.place import Place

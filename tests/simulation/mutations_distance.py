@@ -3,7 +3,7 @@
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.raft import vouching
-from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads.read_barrier import ReadBarrier
 from tests.simulation.client import ReadsBehind
 from tests.simulation.mutations import Mutation
 

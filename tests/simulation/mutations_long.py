@@ -9,13 +9,13 @@ from respraft.engine import state_machine
 from respraft.engine.catalog.definition import Args
 from respraft.engine.executor import Executor
 from respraft.raft.message import Entry, Index
-from respraft.replica import reads
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_SESSIONS, Applier
 from respraft.replica.batch import Batch
 from respraft.replica.bundle import Bundle
 from respraft.replica.gate import Gate
 from respraft.replica.proposer import Proposer
+from respraft.replica.reads import reads
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply

@@ -3,9 +3,9 @@
 from functools import partial
 from typing import Final
 
-from respraft.replica import bootstrap
-from respraft.replica.addresses import PeerAddresses
-from respraft.replica.membership import Membership
+from respraft.replica.membership import bootstrap
+from respraft.replica.membership.addresses import PeerAddresses
+from respraft.replica.membership.membership import Membership
 from respraft.replica.replica import Replica
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit

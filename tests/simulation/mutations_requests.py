@@ -11,8 +11,8 @@ from respraft.raft.configuration import ChangeId, Configuration
 from respraft.raft.message import Index, NodeId
 from respraft.replica.admission import Admission
 from respraft.replica.leader import Leader
+from respraft.replica.membership.reconfiguration import Reconfigurator
 from respraft.replica.message import AdminRequest
-from respraft.replica.reconfiguration import Reconfigurator
 from tests.simulation.mutations import Mutation, Replacement
 
 # Operators change members all the time, and leadership is transferred. Nodes are cut off for a while.

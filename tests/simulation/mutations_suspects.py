@@ -1,8 +1,8 @@
 """Deliberate errors in the protocol of suspect entries. See `mutations.py`."""
 
 from respraft.compat import FEATURE_LEVEL
-from respraft.replica.judge import Judge
-from respraft.replica.suspects import Suspects
+from respraft.replica.bad_entries.judge import Judge
+from respraft.replica.bad_entries.suspects import Suspects
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.mutations import Mutation
 

@@ -21,8 +21,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.bootstrap import Objection, PeerIdentity
-from respraft.replica.conf_change import RemoveMember
+from respraft.replica.membership.bootstrap import Objection, PeerIdentity
+from respraft.replica.membership.conf_change import RemoveMember
 from respraft.replica.message import AdminRequest, ForwardRequest
 from respraft.replica.payload import FORM_AT, KIND_OPEN, has_commands
 from respraft.replica.status import ReplicaMessage

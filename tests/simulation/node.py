@@ -24,11 +24,11 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import LogWrite, Ready
 from respraft.replica.answer import Answer
 from respraft.replica.applier import META_CONFIGURATION, load_applied
-from respraft.replica.bootstrap import PeerIdentity
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.rollback_check import nonce_of
 from respraft.replica.message import BusMessage
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
-from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import Identity, ReplicaMessage
 from respraft.replica.turn import Applied

@@ -12,7 +12,7 @@ from respraft.raft.configuration import ChangeId, Configuration, Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, Role, TransferRefused
 from respraft.replica.answer import Answer
-from respraft.replica.conf_change import (
+from respraft.replica.membership.conf_change import (
     Action,
     AddMember,
     MoveMember,

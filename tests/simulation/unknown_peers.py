@@ -12,7 +12,7 @@ from respraft.peer.handshake import NONCE_BYTES, REMOVED, Accepting, Dialing, Ha
 from respraft.peer.interface import Introduction
 from respraft.peer.interface import Objection as PeerObjection
 from respraft.raft.message import AppendRequest, Entry
-from respraft.replica.bootstrap import PeerIdentity
+from respraft.replica.membership.bootstrap import PeerIdentity
 from tests.simulation.node import SimulatedNode
 
 SECRET: Final = b"the secret of the simulated cluster"

@@ -19,7 +19,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, is_slow_to_decode
 from respraft.engine.quarantine import digests_of, keys_in, kind_of
 from respraft.logs import repeatable
-from respraft.replica.ruling import KEYS_MAX, Blame
+from respraft.replica.bad_entries.ruling import KEYS_MAX, Blame
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
 from respraft.worker.interface import TaskState

@@ -1,4 +1,4 @@
-"""Runs long reads in a worker, on a copy of this node's state. `replica/long_reads.py` waits for it."""
+"""Runs long reads in a worker, on a copy of this node's state. `replica/reads/long_reads.py` waits for it."""
 
 import random
 import time

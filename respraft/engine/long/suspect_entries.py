@@ -1,4 +1,4 @@
-"""Runs a whole log entry in a worker, and tells the node where it is (`replica/suspects.py`)."""
+"""Runs a whole log entry in a worker, and tells the node where it is (`replica/bad_entries/suspects.py`)."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
@@ -10,7 +10,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import first_arguments
 from respraft.engine.quarantine import UNKNOWN, blame_of, digests_of, name_of
 from respraft.keyspace.revision_clock import RevisionClock
-from respraft.replica.ruling import NAME_LENGTH_MAX, Blame, Trace
+from respraft.replica.bad_entries.ruling import NAME_LENGTH_MAX, Blame, Trace
 from respraft.worker.interface import Task, TaskState
 
 EntryResult: TypeAlias = tuple[Sequence[Any], dict[int, list[bytes]]]

@@ -14,6 +14,6 @@
 Nodes ask each other on the peer port if they have a secret (`peer_port.py`), and otherwise on the client port
 (`client_port.py`). `empty_start.py` asks the backups, when no node is left that could answer.
 
-Within one cluster, each handshake checks that the peer is a member (`replica/bootstrap.py`). A proxy chooses
-its cluster by what the nodes tell it (`proxy/histories.py`).
+Within one cluster, each handshake checks that the peer is a member (`replica/membership/bootstrap.py`). A
+proxy chooses its cluster by what the nodes tell it (`proxy/histories.py`).
 """

@@ -13,7 +13,7 @@ from respraft.config import Config, is_exposed
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY
-from respraft.replica.conf_change import AddMember
+from respraft.replica.membership.conf_change import AddMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.server.belonging.decision import Act

@@ -28,7 +28,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     node_id: NodeId = NOBODY
     cluster_id: str = ""
     life: int = 0
-    """Of the process that has it open (`replica/rollback_check.py`)."""
+    """Of the process that has it open (`replica/membership/rollback_check.py`)."""
     configuration: Configuration | None = None
     """The newest one in the log."""
     is_untouched: bool = True

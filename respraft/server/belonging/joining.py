@@ -23,7 +23,7 @@ members refuse it.
 without the replaced one, and the new node votes only when it has caught up. Without a quorum, the node waits.
 
 **No living member is replaced.** The leader must find the new node at the member's own address, and must not
-have heard from the member for an election timeout (`replica/reconfiguration.py`).
+have heard from the member for an election timeout (`replica/membership/reconfiguration.py`).
 """
 
 import asyncio

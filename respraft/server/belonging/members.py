@@ -18,9 +18,9 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.conf_change import Action, AddMember, MoveMember, RemoveMember
-from respraft.replica.reconfiguration import ChangeDone
-from respraft.replica.relisted import vacant_host
+from respraft.replica.membership.conf_change import Action, AddMember, MoveMember, RemoveMember
+from respraft.replica.membership.reconfiguration import ChangeDone
+from respraft.replica.membership.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.server.belonging.client_port import CannotConnect, NoAnswer, ask, login_of

@@ -22,7 +22,7 @@ from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import Caller
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.bootstrap import OF_OTHER_CLUSTER
+from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
 from respraft.server.belonging.client_port import NoAnswer
 from respraft.server.belonging.decision import YOUNG, Act, Decision, decide

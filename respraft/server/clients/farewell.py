@@ -20,7 +20,7 @@ from respraft.compat import at_level
 from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NodeId
-from respraft.replica.conf_change import RemoveMember
+from respraft.replica.membership.conf_change import RemoveMember
 from respraft.server.runtime.bus import Send
 
 # The id of the node to remove follows each of these.

@@ -23,7 +23,7 @@ from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.conf_change import MoveMember
+from respraft.replica.membership.conf_change import MoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.server.belonging.joining import PASSING

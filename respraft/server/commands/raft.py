@@ -13,8 +13,8 @@ from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE,
 from respraft.engine.catalog.documentation import argument, help_reply, own_command
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
-from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.membership.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
 from respraft.server.belonging.members import reply_of

@@ -9,7 +9,7 @@ in the order of the commands. A bundle ends before a local command, because that
 exactly one reply for each command closes the connection. `pending.py` lists what a connection can wait for.
 
 **Distance.** If the nodes are apart, reads in the queue reserve their barrier when they arrive
-(`replica/reservations.py`). So they do not wait for the round trip of the bundle in front of them.
+(`replica/reads/reservations.py`). So they do not wait for the round trip of the bundle in front of them.
 
 **Speed.** All steps work on bundles and not on single commands: one submission, one encoding, one write.
 

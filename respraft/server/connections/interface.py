@@ -7,7 +7,7 @@ from typing import Protocol
 from respraft.net.limited_log import LimitedLog
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Client
-from respraft.replica.long_reads import LongReads
+from respraft.replica.reads.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.busy import Busy

@@ -38,7 +38,7 @@ from respraft.engine.slot_check import HELD, MOVED
 from respraft.keyspace.slots import Slots
 from respraft.replica.bundle import Bundle
 from respraft.replica.columns import UNIFORM_MIN, columns_of
-from respraft.replica.reservations import Reservations
+from respraft.replica.reads.reservations import Reservations
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import QUEUED, Reply, append_all

@@ -8,8 +8,8 @@ import msgspec
 from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
-from respraft.replica.deaths import DEATHS_KEPT, Deaths
-from respraft.replica.ruling import Death
+from respraft.replica.bad_entries.deaths import DEATHS_KEPT, Deaths
+from respraft.replica.bad_entries.ruling import Death
 from respraft.server.runtime.bus import Send, decoded
 
 _decode: Final = msgspec.msgpack.Decoder(

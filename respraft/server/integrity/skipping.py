@@ -1,4 +1,4 @@
-"""RAFT.SKIP drops a suspect entry without proof that nobody has shown it (`replica/suspects.py`).
+"""RAFT.SKIP drops a suspect entry without proof that nobody has shown it (`replica/bad_entries/suspects.py`).
 
 `respraft skip` does that on stopped nodes, with the same file of commands and the same care for moves.
 """
@@ -14,6 +14,7 @@ from respraft.engine.acl.users import original
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Entry, Index, Term
 from respraft.replica.answer import Answer
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.payload import (
     EMPTY,
     KIND_LONG,
@@ -22,7 +23,6 @@ from respraft.replica.payload import (
     marked_as_skipped,
     read_header,
 )
-from respraft.replica.ruling import Ruling
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import quote
 from respraft.resp.replies import OK

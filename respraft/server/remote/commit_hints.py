@@ -3,7 +3,8 @@
 Usually a follower learns of a commit with the next entries, or after a tick (`raft/leader.py`). Its
 subscribers and blocked clients would then be up to 50 ms late. So a follower tells the leader which kinds of
 effects its clients wait for. When the leader has applied an entry with such an effect, it reports the commit.
-A follower whose clients read after READONLY wants all entries and commits at once (`replica/catch_up.py`).
+A follower whose clients read after READONLY wants all entries and commits at once
+(`replica/reads/catch_up.py`).
 
 The follower repeats this every second, and the leader forgets what is not repeated. So a change of
 leader needs no special care. This module only shortens a delay. No effect is lost without it.

@@ -5,8 +5,8 @@ from typing import Final
 
 from respraft.raft.membership import ChangeInProgress, IdUsed
 from respraft.replica.answer import Refusal
-from respraft.replica.conf_change import Unreachable
-from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.membership.conf_change import Unreachable
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp import errors
 from respraft.resp.errors import ReplyError
 

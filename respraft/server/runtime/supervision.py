@@ -21,8 +21,8 @@ from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.logs import LINES
 from respraft.node.marks import MarkFile
 from respraft.raft.message import NOBODY
-from respraft.replica.deaths import Deaths
-from respraft.replica.suspects import Suspects
+from respraft.replica.bad_entries.deaths import Deaths
+from respraft.replica.bad_entries.suspects import Suspects
 from respraft.storage.directory import ACTIVITY, UNDERWAY
 from respraft.watchdog import process as watchdog
 from respraft.watchdog.activity import MAPPED_BYTES, RECORD_BYTES, SHOWN, Activity, step_in

@@ -24,8 +24,8 @@ from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.ready import Role
 from respraft.raft.status import RaftStatus
-from respraft.replica.conf_change import next_id, outcome_of
 from respraft.replica.health import UNREADY
+from respraft.replica.membership.conf_change import next_id, outcome_of
 from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
 from respraft.server.belonging.own import founded_alone

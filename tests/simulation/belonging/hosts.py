@@ -20,8 +20,8 @@ from respraft.peer.handshake import FOR_INQUIRY, FOR_MESSAGES, NONCE_BYTES, REMO
 from respraft.peer.interface import Introduction, Objection
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_NORMAL, Entry
-from respraft.replica.bootstrap import check_peer
-from respraft.replica.conf_change import AddMember, next_id, wanted_members
+from respraft.replica.membership.bootstrap import check_peer
+from respraft.replica.membership.conf_change import AddMember, next_id, wanted_members
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
 from respraft.resp.errors import ReplyError
 from respraft.server.belonging import arrival

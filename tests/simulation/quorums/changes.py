@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Final
 
 from respraft.raft.configuration import Configuration
-from respraft.replica.conf_change import Action, AddMember, MoveMember, RemoveMember, SetMembers
+from respraft.replica.membership.conf_change import Action, AddMember, MoveMember, RemoveMember, SetMembers
 from tests.simulation.node import SimulatedNode
 
 if TYPE_CHECKING:

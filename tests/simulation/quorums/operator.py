@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from respraft.raft.configuration import Member
-from respraft.replica.conf_change import Action, AddMember, next_id
+from respraft.replica.membership.conf_change import Action, AddMember, next_id
 from tests.simulation.node import SimulatedNode
 from tests.simulation.operator import NODE_PORTS, Operator
 

@@ -13,7 +13,7 @@ from typing import Final
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.raft.ready import Role
-from respraft.replica.bootstrap import Objection, PeerIdentity
+from respraft.replica.membership.bootstrap import Objection, PeerIdentity
 from tests.simulation.faults import Faults
 from tests.simulation.node import SimulatedNode
 from tests.simulation.quorums.changes import CutChanges

@@ -7,8 +7,8 @@ from respraft.backup.replay import Replay
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import KIND_NORMAL, Entry
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.payload import offset_payload, ruling_payload
-from respraft.replica.ruling import Ruling
 from respraft.storage.state_memory import MemoryStateStore
 
 

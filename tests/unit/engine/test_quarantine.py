@@ -9,7 +9,7 @@ from msgspec import msgpack, structs
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.multi import encode_transaction
 from respraft.engine.quarantine import WRITE_MS_MAX
-from respraft.replica.ruling import Blame
+from respraft.replica.bad_entries.ruling import Blame
 from respraft.replica.state_machine import CommittedBatch, InWorker, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK
 from tests.support.marks import MemoryMarks

@@ -5,7 +5,7 @@ import pytest
 from respraft.commands.registry import KEYSPACE, lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.replica.deaths import Deaths
+from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.state_machine import FAILURES, CommittedBatch, InWorker, Verdict
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.watchdog.underway import LONG_READS, Underway

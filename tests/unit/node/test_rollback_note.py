@@ -7,7 +7,7 @@ import pytest
 from respraft.node.rollback_note import RollbackNote
 from respraft.storage.interface import StartRefused
 from respraft.storage.rejoin import ROLLED_BACK, set_aside
-from tests.unit.replica.test_rollback import with_lost_write
+from tests.unit.replica.membership.test_rollback import with_lost_write
 
 
 def test_the_note_outlives_a_restart_and_ends_with_the_loss(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import pytest
 from respraft.config import ClusterConfig
 from respraft.node.status_log import REMIND_S, SECRET_REMIND_S, StatusLog
 from respraft.raft.configuration import Member
-from respraft.replica.conf_change import RemoveMember
+from respraft.replica.membership.conf_change import RemoveMember
 from respraft.replica.status import ReplicaStatus
 from tests.unit.peer.support import introduction
 from tests.unit.replica.cluster import Cluster

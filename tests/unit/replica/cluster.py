@@ -32,13 +32,13 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import LogWrite, Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_CONFIGURATION, load_applied
-from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.bundle import Bundle
-from respraft.replica.conf_change import Action
 from respraft.replica.group_commit import HOLD_MS
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.conf_change import Action
+from respraft.replica.membership.rollback_check import nonce_of
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
-from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import Command, Effect
 from respraft.replica.status import Identity, ReplicaMessage
 from respraft.storage.state_memory import MemoryStateStore

@@ -10,6 +10,8 @@ from respraft.engine.effects import ALL_EFFECTS, HISTORY_ABANDONED
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.revision_clock import LEAD_US_MAX
 from respraft.replica.abandonment import Abandonment
+from respraft.replica.bad_entries.ruling import Ruling
+from respraft.replica.bad_entries.suspects import apply_alone
 from respraft.replica.payload import (
     ABANDON_PAYLOAD,
     EMPTY,
@@ -20,15 +22,13 @@ from respraft.replica.payload import (
     kind_of,
     parse_commands,
 )
-from respraft.replica.ruling import Ruling
-from respraft.replica.suspects import apply_alone
 from respraft.server.integrity.skipping import emptied
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
+from tests.unit.replica.bad_entries.test_suspects import Struck
 from tests.unit.replica.cluster import WALL_MS, Cluster
 from tests.unit.replica.test_gate import become, begin
 from tests.unit.replica.test_revisions import formed, token
-from tests.unit.replica.test_suspects import Struck
 
 
 def lead_us(cluster):

@@ -4,8 +4,8 @@ import pytest
 
 from respraft.engine.multi import encode_transaction
 from respraft.raft.message import AppendResponse
-from respraft.replica.conf_change import RemoveMember
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
+from respraft.replica.membership.conf_change import RemoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node

@@ -8,7 +8,7 @@ from respraft.replica.answer import Refusal
 from respraft.replica.applier import META_SESSIONS
 from respraft.replica.batch import Batch
 from respraft.replica.bundle import Bundle
-from respraft.replica.conf_change import AddMember
+from respraft.replica.membership.conf_change import AddMember
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.payload import (
     KIND_BATCH,

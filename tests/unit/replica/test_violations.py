@@ -21,7 +21,7 @@ from respraft.raft.message import (
     VoteRequest,
 )
 from respraft.raft.violations import TERMS_AHEAD_MAX, Violation
-from respraft.replica.conf_change import MoveMember
+from respraft.replica.membership.conf_change import MoveMember
 from respraft.replica.message import AdminRequest, ForwardRequest
 from respraft.replica.status import ReplicaMessage
 from tests.unit.replica.cluster import WALL_MS, Cluster, Node

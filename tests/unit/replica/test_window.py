@@ -4,7 +4,7 @@ import pytest
 
 from respraft.config import ClientConfig, RaftConfig
 from respraft.replica.bundle import Bundle
-from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads.read_barrier import ReadBarrier
 from respraft.replica.window import IN_FLIGHT_MAX, Window
 
 

@@ -16,8 +16,8 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
 from respraft.net.limited_log import LimitedLog
 from respraft.raft.ready import Role
-from respraft.replica.conf_change import Action
-from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.membership.conf_change import Action
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.backups.source import BackupSource

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from respraft.raft.configuration import Member
-from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
+from respraft.replica.membership.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.server.runtime.deferred import Deferred

@@ -11,13 +11,13 @@ import msgspec
 
 from respraft.config import StorageConfig
 from respraft.replica.answer import Refusal
-from respraft.replica.conf_change import AddMember, RemoveMember
+from respraft.replica.membership.conf_change import AddMember, RemoveMember
 from respraft.resp.replies import OK
 from respraft.server.integrity.consistency_check import ConsistencyCheck, Digest
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong
 from respraft.storage.state_interface import StoreSize
 from tests.unit.replica.cluster import Cluster, Node
-from tests.unit.replica.test_membership import member
+from tests.unit.replica.membership.test_membership import member
 
 
 class Standin:

@@ -4,8 +4,8 @@ import pytest
 
 from respraft.raft.membership import ChangeInProgress, ChangeRefused, IdUsed, QuorumAtRisk
 from respraft.raft.message import NOBODY
-from respraft.replica.conf_change import Unreachable
-from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.membership.conf_change import Unreachable
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.server.runtime.refusals import change_error
 
 

@@ -19,10 +19,10 @@ from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.bundle import Bundle, Client
-from respraft.replica.catch_up import CatchUp
-from respraft.replica.long_reads import LongReads
 from respraft.replica.lookahead import ColdReads
-from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads.catch_up import CatchUp
+from respraft.replica.reads.long_reads import LongReads
+from respraft.replica.reads.read_barrier import ReadBarrier
 from respraft.replica.state_machine import ContinueLater, InWorker, Machine, Reply
 from respraft.replica.status import ReplicaMessage
 from respraft.replica.turn import ReplicaCounters, Samples

@@ -1,4 +1,4 @@
-"""What nodes store and log about a suspect entry. `suspects.py` has the protocol."""
+"""What nodes store and log about an entry that may have crashed a node. `suspects.py` has the protocol."""
 
 import enum
 from collections.abc import Sequence

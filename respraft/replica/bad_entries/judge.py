@@ -1,4 +1,4 @@
-"""What the members report about suspects, and the ruling that the leader makes of it (`suspects.py`).
+"""The leader decides from the members' reports whether to keep or drop a log entry that has crashed a node.
 
 Every node collects the reports, because it may lead next.
 """
@@ -9,10 +9,10 @@ from typing import Final
 from respraft.raft.message import Index, NodeId
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
+from respraft.replica.bad_entries.ruling import Blame, Ruling
+from respraft.replica.bad_entries.ruling_log import RulingLog
 from respraft.replica.message import SuspectReport
 from respraft.replica.payload import parse_ruling, ruling_payload
-from respraft.replica.ruling import Blame, Ruling
-from respraft.replica.ruling_log import RulingLog
 
 SILENT_MS: Final = 2000.0
 """A member is silent if its last report is older."""

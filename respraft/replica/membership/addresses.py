@@ -19,8 +19,8 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NodeId
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
-from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.relisted import TRY_MS
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.relisted import TRY_MS
 
 INTRODUCTIONS_MAX: Final = 1024
 """For so many data directories, the node remembers what they have told in their last handshake."""

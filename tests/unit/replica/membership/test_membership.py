@@ -7,8 +7,8 @@ from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import TimeoutNow
 from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.conf_change import (
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.conf_change import (
     Action,
     AddMember,
     MoveMember,
@@ -17,8 +17,8 @@ from respraft.replica.conf_change import (
     SetMembers,
     next_id,
 )
+from respraft.replica.membership.reconfiguration import INVITATION_MS, ChangeDone, Reconfigurator
 from respraft.replica.message import AdminRequest, AdminResponse
-from respraft.replica.reconfiguration import INVITATION_MS, ChangeDone, Reconfigurator
 from respraft.replica.session import SessionTable
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node, Sent

@@ -1,4 +1,4 @@
-"""Finds the members at their addresses in `cluster.members`, if the log has other ones.
+"""Dials members at their addresses in the setting `cluster.members`, if the Raft log has other ones.
 
 If all nodes have new addresses at once, none reaches another at a stored one. There is then no quorum that
 could store the new ones (`server/cluster/announce.py`). But the list may also be outdated. So a node that

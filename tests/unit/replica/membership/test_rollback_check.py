@@ -2,8 +2,8 @@
 
 import pytest
 
-from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.rollback_check import is_older_copy, nonce_of
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.rollback_check import is_older_copy, nonce_of
 from tests.unit.replica.cluster import Cluster
 
 

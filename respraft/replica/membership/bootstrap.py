@@ -27,7 +27,7 @@ from respraft.config import MemberConfig
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import Index, NodeId
 from respraft.raft.quorum import ConfigurationHistory
-from respraft.replica.rollback_check import is_older_copy
+from respraft.replica.membership.rollback_check import is_older_copy
 
 
 class PeerIdentity(msgspec.Struct, frozen=True):
@@ -41,7 +41,7 @@ class PeerIdentity(msgspec.Struct, frozen=True):
     configured_at: Index = 0  # Index of that configuration.
     founders: tuple[NodeId, ...] = ()  # The members with which it waits to form a cluster.
     life: int = 0  # The nonce of its session: see `rollback_check.py`.
-    level: int = 1  # The feature level that it supports: see `feature_level.py`.
+    level: int = 1  # The feature level that it supports: see `replica/feature_level.py`.
     held_level: int = 0  # Its `cluster.feature_level_max`.
     committed_address: str = ""  # Its peer address in its committed configuration, if that is another one.
 

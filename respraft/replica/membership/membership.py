@@ -41,14 +41,14 @@ from respraft.raft.message import (
 )
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
-from respraft.replica.addresses import PeerAddresses
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bootstrap import WAS_REMOVED, Bootstrap, Objection, PeerIdentity, check_peer
 from respraft.replica.bundle import Client
-from respraft.replica.conf_change import Action, wanted_members
+from respraft.replica.membership.addresses import PeerAddresses
+from respraft.replica.membership.bootstrap import WAS_REMOVED, Bootstrap, Objection, PeerIdentity, check_peer
+from respraft.replica.membership.conf_change import Action, wanted_members
+from respraft.replica.membership.reconfiguration import Asker, Reconfigurator
+from respraft.replica.membership.relisted import Relisted
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
-from respraft.replica.reconfiguration import Asker, Reconfigurator
-from respraft.replica.relisted import Relisted
 from respraft.replica.status import Identity, ReplicaMessage
 
 _log: Final = logging.getLogger("respraft.replica")
@@ -144,7 +144,7 @@ class Membership:
 
     def lets_apply(self) -> bool:
         """Tell whether this node may apply entries: a committed one on its disk has added it, and no applied
-        one has removed it. Any other node is not asked before an entry is dropped (`suspects.py`)."""
+        one has removed it. Any other node is not asked before an entry is dropped (`bad_entries/`)."""
         if not self._has_joined:
             history, node_id = self._core.configurations, self._node_id
             known = history.committed

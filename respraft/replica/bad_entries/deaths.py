@@ -1,7 +1,7 @@
-"""Counts in which work the processes of a node have died, so that no work ends it for ever.
+"""Counts how often a log entry or a read has crashed this node or its workers, to end a crash loop.
 
     work                                 who asks
-    a long or suspect entry in a worker  `supervisor.py`
+    a long or suspect entry in a worker  `replica/supervisor.py`
     a read, in a worker or not           `engine/read_quarantine.py`
 
 A worker is no shield if the OOM killer ends a whole container. But an operator sends the same signal, so one
@@ -12,7 +12,7 @@ runs in a worker after the first death (`suspects.py`).
 from typing import Final
 
 from respraft.raft.message import Entry
-from respraft.replica.ruling import Death, MarkStore
+from respraft.replica.bad_entries.ruling import Death, MarkStore
 from respraft.watchdog.underway import Underway
 
 DEATHS_KEPT: Final = 64

@@ -1,7 +1,7 @@
 """Which members an action leads to. `test_membership.py` tests whole changes."""
 
 from respraft.raft.configuration import Configuration, Member
-from respraft.replica.conf_change import AddMember, wanted_members
+from respraft.replica.membership.conf_change import AddMember, wanted_members
 
 
 def member(node_id: int, address: str, incarnation: int = 0) -> Member:

@@ -7,11 +7,11 @@ import pytest
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.raft.configuration import Member
-from respraft.replica.conf_change import AddMember, RemoveMember
-from respraft.replica.judge import SILENT_MS
+from respraft.replica.bad_entries.judge import SILENT_MS
+from respraft.replica.bad_entries.ruling import Death, Ruling
+from respraft.replica.membership.conf_change import AddMember, RemoveMember
 from respraft.replica.message import SuspectReport
 from respraft.replica.payload import parse_ruling
-from respraft.replica.ruling import Death, Ruling
 from respraft.replica.supervisor import ATTEMPTS_MAX
 from respraft.watchdog.activity import RunningStep
 from respraft.worker.interface import TaskState

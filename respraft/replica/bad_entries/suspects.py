@@ -6,9 +6,9 @@
 The node syncs a *mark* at its start. Its worker runs the whole entry with the ordinary budget, so the result
 is that of any other node. If the worker finishes, the node installs the result, and no peer is concerned.
 
-Unlike a long write (`gate.py`), an ordinary entry is shown by the first node that finishes it, and that node
-may be unreachable now. So neither a timeout nor a majority may drop it. These rules make a drop safe, and
-`tests/conformance/test_suspects.py` shows that each one is needed:
+Unlike a long write (`replica/gate.py`), an ordinary entry is shown by the first node that finishes it, and
+that node may be unreachable now. So neither a timeout nor a majority may drop it. These rules make a drop
+safe, and `tests/conformance/test_suspects.py` shows that each one is needed:
 
 * A node knows up to which index it may have shown results (`Activity.shown`). After a new boot of its host,
   that is the whole log, or all in front of a mark which says that its entry was not shown.
@@ -49,16 +49,16 @@ from respraft.raft.message import NOBODY, Entry, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
-from respraft.replica.bootstrap import PeerIdentity
+from respraft.replica.bad_entries.deaths import Deaths
+from respraft.replica.bad_entries.judge import Judge
+from respraft.replica.bad_entries.ruling import Blame, Mark, MarkStore, Ruling, Trace
+from respraft.replica.bad_entries.ruling_log import RulingLog
 from respraft.replica.bundle import Client
-from respraft.replica.deaths import Deaths
 from respraft.replica.gate import REPORT_MS
-from respraft.replica.judge import Judge
+from respraft.replica.membership.bootstrap import PeerIdentity
 from respraft.replica.message import SuspectReport
 from respraft.replica.payload import parse_ruling
 from respraft.replica.proposer import Proposer
-from respraft.replica.ruling import Blame, Mark, MarkStore, Ruling, Trace
-from respraft.replica.ruling_log import RulingLog
 from respraft.replica.state_machine import Effect, EntryRun, Machine
 from respraft.replica.status import ReplicaMessage, SuspectStatus
 from respraft.replica.supervisor import ATTEMPTS_MAX, Supervisor

@@ -6,7 +6,7 @@ from respraft.engine.long import sliced_reads
 from respraft.raft.message import ReadIndexRequest
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
-from respraft.replica.catch_up import WAIT_MS_MAX
+from respraft.replica.reads.catch_up import WAIT_MS_MAX
 from respraft.resp.replies import EncodedParts
 from tests.unit.replica.cluster import Cluster, Node
 

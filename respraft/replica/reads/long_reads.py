@@ -1,4 +1,4 @@
-"""Holds back the answer to a client until the workers of its long reads have ended.
+"""Holds back a client's replies while its expensive reads run in worker processes.
 
 A long read runs on a copy of this node's state as it was at the read's place: behind its barrier, or between
 the writes of its pipeline. So it is linearizable, needs no log entry, and the node goes on applying. The

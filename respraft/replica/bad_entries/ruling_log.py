@@ -1,4 +1,4 @@
-"""The rulings that the log of a node has, committed or not (`suspects.py`)."""
+"""Tracks the leader's decisions to keep or drop bad entries in this node's log, committed or not."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -6,8 +6,8 @@ from typing import Final
 from respraft.raft.message import KIND_NORMAL, Entry, Index
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
+from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.payload import KIND_RULING, parse_ruling
-from respraft.replica.ruling import Ruling
 
 RULINGS_KEPT: Final = 16
 """Rulings that a node remembers after it has applied them, so that a late report gets no second one."""

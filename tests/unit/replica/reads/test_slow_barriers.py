@@ -2,7 +2,7 @@
 
 from respraft.config import ClientConfig, RaftConfig
 from respraft.replica.bundle import Bundle
-from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads.read_barrier import ReadBarrier
 
 
 def test_a_read_passes_although_each_answer_comes_after_its_request_was_repeated():

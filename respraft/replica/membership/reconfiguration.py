@@ -41,9 +41,9 @@ from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.bundle import Client
-from respraft.replica.conf_change import (
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.conf_change import (
     Action,
     AddMember,
     NotCaughtUp,

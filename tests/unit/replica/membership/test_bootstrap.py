@@ -2,8 +2,8 @@
 
 from respraft.raft.message import PreVoteRequest, VoteRequest
 from respraft.replica.answer import Refusal
-from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.conf_change import RemoveMember
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.conf_change import RemoveMember
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Sent
 

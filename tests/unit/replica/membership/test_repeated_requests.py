@@ -5,9 +5,9 @@ import pytest
 from respraft.raft.configuration import CHANGES_KEPT, Configuration, Member
 from respraft.raft.ready import Role
 from respraft.replica.answer import Refusal
-from respraft.replica.conf_change import Action, AddMember, MoveMember, RemoveMember, SetMembers
+from respraft.replica.membership.conf_change import Action, AddMember, MoveMember, RemoveMember, SetMembers
+from respraft.replica.membership.reconfiguration import ANSWERS_MAX, ChangeDone
 from respraft.replica.message import AdminRequest, AdminResponse
-from respraft.replica.reconfiguration import ANSWERS_MAX, ChangeDone
 from tests.unit.replica.cluster import Cluster, Node, Sent
 
 DONE = ChangeDone(0, "", "")

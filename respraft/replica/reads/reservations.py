@@ -1,4 +1,4 @@
-"""The read barriers that one client has reserved, for reads that wait behind its bundle in flight.
+"""Read barriers that a client requests early, for pipelined reads that wait behind its earlier commands.
 
 A client has one bundle in flight, so its commands run in order. But a read only needs a barrier that was
 requested after it arrived. So it reserves one at once, and its bundle joins that barrier when its turn comes.

@@ -1,7 +1,7 @@
 """Which address of a member a node dials, if `cluster.members` and the log disagree."""
 
 from respraft.raft.configuration import Configuration, Member
-from respraft.replica.relisted import TRY_MS, Relisted
+from respraft.replica.membership.relisted import TRY_MS, Relisted
 
 
 def dialled(address, *, has_moved, linked_at=""):

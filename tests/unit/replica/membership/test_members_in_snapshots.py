@@ -1,10 +1,10 @@
 """Snapshots and changes of the membership at the same time."""
 
-from respraft.replica.conf_change import AddMember, RemoveMember
-from respraft.replica.reconfiguration import ChangeDone
+from respraft.replica.membership.conf_change import AddMember, RemoveMember
+from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
-from tests.unit.replica.test_membership import applied, change, linked, member
+from tests.unit.replica.membership.test_membership import applied, change, linked, member
 
 
 def compact_all(cluster: Cluster, leader: Node) -> None:

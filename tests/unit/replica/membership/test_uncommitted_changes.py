@@ -14,12 +14,12 @@ from respraft.raft.message import (
     VoteResponse,
 )
 from respraft.raft.ready import Role
-from respraft.replica.bootstrap import PeerIdentity
-from respraft.replica.conf_change import AddMember, MoveMember, RemoveMember
-from respraft.replica.relisted import TRY_MS
+from respraft.replica.membership.bootstrap import PeerIdentity
+from respraft.replica.membership.conf_change import AddMember, MoveMember, RemoveMember
+from respraft.replica.membership.relisted import TRY_MS
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster
-from tests.unit.replica.test_membership import change, member
+from tests.unit.replica.membership.test_membership import change, member
 
 ELSEWHERE = "127.0.0.1:9000"
 FIRST_DIRECTORY, SECOND_DIRECTORY = 104, 204

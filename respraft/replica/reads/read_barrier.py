@@ -8,7 +8,7 @@ linearizable.
     gathering ──(a request is sent)──> asked ──(index confirmed)──> waiting until it is applied ──> run
 
 * A read needs a request that is sent after the read has arrived. All reads that wait share the next request,
-  which leaves when `window.py` allows it. The answer to a request also serves all earlier ones.
+  which leaves when `replica/window.py` allows it. The answer to a request also serves all earlier ones.
 * Each request has a number. The token of a request is this number and the start counter of the process. So
   answers to repeated requests, or to requests of an earlier process, are ignored.
 * If there is a new leader, or if no answer comes, the reads wait for a request with a new number.

@@ -4,9 +4,9 @@ This happens when a directory is restored from a backup, or when a virtual machi
 Such a node lacks log entries and votes that it has confirmed. If it took part, the cluster could lose
 acknowledged writes. So its peers refuse it (`bootstrap.check_peer`).
 
-Each process of a node is one *life*. A life is identified by the nonce of its session (`session.py`), which
-contains the start counter of the data directory. The replicated state has the newest nonce of each member. A
-process whose start counter is not higher runs on an older copy.
+Each process of a node is one *life*. A life is identified by the nonce of its session (`replica/session.py`),
+which contains the start counter of the data directory. The replicated state has the newest nonce of each
+member. A process whose start counter is not higher runs on an older copy.
 
 Some older copies are not found:
 
