@@ -133,10 +133,10 @@ def _is_before_conversion(store: StateStore) -> bool:
 
 def _has_old_rows(store: StateStore) -> bool:
     """Tell whether a conversion would change anything. Records are read only if there is a sign of that."""
-    suspect = is_first_release_configuration(store.get(_KEY_OF_CONFIGURATION)) or any(
+    may_be_old = is_first_release_configuration(store.get(_KEY_OF_CONFIGURATION)) or any(
         _has_sign(store, database) for database in range(DATABASES)
     )
-    return suspect and any(_changes(store))
+    return may_be_old and any(_changes(store))
 
 
 def _has_sign(store: StateStore, database: int) -> bool:

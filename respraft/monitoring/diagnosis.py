@@ -612,7 +612,7 @@ def _cuts(cluster: Cluster) -> Iterator[Finding]:
         )
 
 
-def _suspects(cluster: Cluster) -> Iterator[Finding]:
+def _unreached_client_ports(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         if node.suspect:
             yield Finding(
@@ -768,7 +768,7 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _data,
     _failed_snapshots,
     _cuts,
-    _suspects,
+    _unreached_client_ports,
     _lagging_nodes,
     _one_side,
     _snapshots,

@@ -13,7 +13,7 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
 3. The writes carry a *stamp* (`replica/stamp.py`). Each node refuses those of an old epoch, and stores the
    replies of the others in the connection's *record* (`engine/ledger.py`).
 4. To resume with unanswered commands is one write, which raises the epoch. No copy on the old node can run
-   after it, so the record says what has run. A false suspicion costs only a pause.
+   after it, so the record says what has run. A false alarm costs only a pause.
 5. Records expire. A stamp has a revision that the *proxy* has seen, and that precedes each write whose reply
    it lacks. Without a record, the stamp is refused if a record after that revision may have expired.
 6. What cannot be continued exactly is closed.

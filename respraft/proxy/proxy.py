@@ -31,7 +31,7 @@ PINGS_PER_S: Final = 200
 IDLE_MOVES_MAX: Final = 25
 """So many idle connections move in a tick. Any other moves with its next command."""
 
-SUSPICION_S: Final = 1.0
+AFTER_DEAD_LINK_S: Final = 1.0
 """Links seldom die alone. For so long after one has, all others that wait are tried, without that limit."""
 
 REVIEW_S: Final = 0.5
@@ -99,7 +99,7 @@ class Proxy:
         self._listeners = 0  # Connections that expect something, as of the last review.
         self._idle_moves_left = 0
         self._linked: Node | None = None  # The node that has last taken a link.
-        self._suspected_s = -math.inf
+        self._dead_link_s = -math.inf
 
     @property
     def waiting(self) -> int:
@@ -155,7 +155,9 @@ class Proxy:
         is_whole = now_s - self._ticked_s >= TICK_S - QUICK_TICK_S / 2
         if is_whole:
             self._ticked_s = now_s
-            self.pings_left = math.inf if now_s - self._suspected_s < SUSPICION_S else PINGS_PER_S * TICK_S
+            self.pings_left = (
+                math.inf if now_s - self._dead_link_s < AFTER_DEAD_LINK_S else PINGS_PER_S * TICK_S
+            )
         waits_s = [connection.watch(now_s, now_s - lag_s) for connection in list(self.awaiting)]
         waited_s = min([each for each in waits_s if each >= OVERDUE_S], default=math.inf)
         if is_whole or waited_s < math.inf:
@@ -174,7 +176,7 @@ class Proxy:
 
     def _review(self) -> None:
         self._reviewed_s = now_s = self.environment.now_s()
-        heard_s = max(self._suspected_s, now_s - max(PING_S_MAX, 2 * self._listeners / PINGS_PER_S))
+        heard_s = max(self._dead_link_s, now_s - max(PING_S_MAX, 2 * self._listeners / PINGS_PER_S))
         self._listeners = sum([connection.review(now_s, heard_s) for connection in list(self.connections)])
         self._link_waiting()
 
@@ -215,8 +217,8 @@ class Proxy:
         return self._idle_moves_left >= 0
 
     def found_dead_link(self, node: Node) -> None:
-        if self.environment.now_s() - self._suspected_s >= SUSPICION_S:
-            self._suspected_s, self._reviewed_s, self.pings_left = (
+        if self.environment.now_s() - self._dead_link_s >= AFTER_DEAD_LINK_S:
+            self._dead_link_s, self._reviewed_s, self.pings_left = (
                 self.environment.now_s(),
                 -math.inf,
                 math.inf,

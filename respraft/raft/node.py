@@ -92,8 +92,8 @@ class RaftNode(RaftState):
             Violation: No correct peer sends this now. Nothing has changed. End the link.
         """
         violations.check(self, message)
-        if message.sender == self.silence.suspect:
-            self.silence.hear_suspect(self.clock.monotonic_ms)
+        if message.sender == self.silence.lost_leader:
+            self.silence.hear_lost_leader(self.clock.monotonic_ms)
         if type(message) is HeartbeatRequest:
             rollback.look_for_proof(self, message)
         if message.term != self.term and not _is_hypothetical(message):

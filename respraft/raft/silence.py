@@ -58,9 +58,9 @@ class Silence:
         self._least_ms = max(self._election_ms * LEAST_PERCENT // 100, HEARTBEATS * TICK_MS)
         self._most_ms = self._election_ms * MOST_PERCENT // 100
         self.heartbeat_ticks = min(config.heartbeat_ticks, self._least_ms // HEARTBEATS // TICK_MS)
-        self.suspect: NodeId = NOBODY
+        self.lost_leader: NodeId = NOBODY
         """The leader that was given up last, until it is heard again."""
-        self._suspect_heard_ms = 0.0
+        self._lost_leader_heard_ms = 0.0
         self._heard_ms = 0.0
         self._recovered_ms = 0.0
         self._grown_ms = 0.0
@@ -101,12 +101,12 @@ class Silence:
 
     def give_up(self, leader: NodeId) -> None:
         """Note that the timeout for a leader has ended."""
-        self.suspect, self._suspect_heard_ms = leader, self._heard_ms
+        self.lost_leader, self._lost_leader_heard_ms = leader, self._heard_ms
 
-    def hear_suspect(self, now_ms: float) -> None:
-        """Note a message of `suspect`, of any kind and term."""
-        self.suspect = NOBODY
-        gap_ms = now_ms - self._suspect_heard_ms
+    def hear_lost_leader(self, now_ms: float) -> None:
+        """Note a message of `lost_leader`, of any kind and term."""
+        self.lost_leader = NOBODY
+        gap_ms = now_ms - self._lost_leader_heard_ms
         if not self._is_fault(gap_ms):
             self._grow(2 * gap_ms, now_ms)
 

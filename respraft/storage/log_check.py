@@ -28,7 +28,7 @@ CHECKED_BYTES_MAX: Final = 256 << 20
 """A start reads about so much of the committed entries, the newest ones. A log that is kept for an absent
 member may have gigabytes, and the quorum may wait for this start. Each later read checks its entries."""
 
-SUSPECT_FILE: Final = "check-log"
+FULL_CHECK_FILE: Final = "check-log"
 """Exists in the data directory after a read of the log has failed. The next start then reads all entries."""
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
@@ -102,7 +102,7 @@ def check_log(directory: DataDirectory, bytes_max: int = sys.maxsize) -> tuple[F
         StorageFailed, OSError: The log could not be read.
     """
     size = sum(file.stat().st_size for file in directory.raft.glob("*") if file.is_file())
-    share = 1.0 if size <= bytes_max or (directory.path / SUSPECT_FILE).exists() else bytes_max / size
+    share = 1.0 if size <= bytes_max or (directory.path / FULL_CHECK_FILE).exists() else bytes_max / size
     tail = find_tail(directory.raft)
     if tail is None:
         return *_check_database(directory, directory.raft, share), None

@@ -180,9 +180,9 @@ class Search:
         """Return the results that cost so many times the median, the highest first."""
         most = times * median(results)
         for _ in range(ROUNDS):
-            if suspects := [result for result in results if result.cost > most]:
+            if too_costly := [result for result in results if result.cost > most]:
                 time.sleep(self._gauge.pause_s)
-            for result in suspects:
+            for result in too_costly:
                 for _ in range(TRIES):
                     if result.cost > most:
                         again = self.measure(result.name, result.shape, result.args)

@@ -14,7 +14,7 @@ class Event(StrEnum):
     CRASH = "crashes and restarts"
     ELECTION = "campaigns without a pre-vote, even against a live leader"
     PRE_VOTE = "asks for pre-votes"
-    SUSPICION = "gives up its leader, or steps down"
+    LEADER_TIMEOUT = "gives up its leader, or steps down"
     TRANSFER = "begins a leadership transfer"
     CHANGE = "begins the membership change"
     # These only end what another event has begun, so they need no budget.

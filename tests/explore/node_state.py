@@ -101,7 +101,7 @@ def _possible_events(host: Host, bounds: Bounds) -> tuple[Event, ...]:
         Event.CRASH: True,
         Event.ELECTION: campaigns,
         Event.PRE_VOTE: campaigns and not node.is_writing_vote(),
-        Event.SUSPICION: node.leader != NOBODY,
+        Event.LEADER_TIMEOUT: node.leader != NOBODY,
         Event.TRANSFER: node.takes_proposals,
         Event.TRANSFER_TIMEOUT: node.transfer is not None,
         Event.CHANGE: node.takes_proposals,

@@ -12,7 +12,12 @@ from tests.explore.bounds import Bounds, Event
 from tests.unit.raft.cluster import Cluster
 
 WRITE, READ, CRASH, CHANGE = Event.WRITE, Event.READ, Event.CRASH, Event.CHANGE
-ELECTION, PRE_VOTE, SUSPICION, TRANSFER = Event.ELECTION, Event.PRE_VOTE, Event.SUSPICION, Event.TRANSFER
+ELECTION, PRE_VOTE, LEADER_TIMEOUT, TRANSFER = (
+    Event.ELECTION,
+    Event.PRE_VOTE,
+    Event.LEADER_TIMEOUT,
+    Event.TRANSFER,
+)
 
 
 @dataclass(frozen=True)
@@ -84,13 +89,13 @@ ORDER_SCENES: Final = {
     "rivals": OrderScene(_calm, Bounds((ELECTION, ELECTION, CRASH), instant=_THREE), (WRITE, ELECTION)),
     "figure-8": OrderScene(_figure_8, Bounds((CRASH,)), (READ, ELECTION)),
     "snapshot": OrderScene(_snapshot, Bounds((WRITE, CRASH)), (ELECTION,), client_at=3),
-    "pre-vote": OrderScene(_calm, Bounds((PRE_VOTE, SUSPICION, WRITE)), (CRASH, PRE_VOTE)),
+    "pre-vote": OrderScene(_calm, Bounds((PRE_VOTE, LEADER_TIMEOUT, WRITE)), (CRASH, PRE_VOTE)),
     "pre-vote-rivals": OrderScene(
-        _calm, Bounds((PRE_VOTE, PRE_VOTE, SUSPICION), instant=_THREE), (SUSPICION, WRITE)
+        _calm, Bounds((PRE_VOTE, PRE_VOTE, LEADER_TIMEOUT), instant=_THREE), (LEADER_TIMEOUT, WRITE)
     ),
     "transfer": OrderScene(_calm, Bounds((TRANSFER, WRITE)), (CRASH, READ)),
     "transfer-rivals": OrderScene(
-        _calm, Bounds((TRANSFER, PRE_VOTE, SUSPICION), instant=_THREE), (WRITE, TRANSFER)
+        _calm, Bounds((TRANSFER, PRE_VOTE, LEADER_TIMEOUT), instant=_THREE), (WRITE, TRANSFER)
     ),
     "five": OrderScene(_five, Bounds((WRITE, CRASH)), (READ,)),
     "five-election": OrderScene(_five, Bounds((ELECTION,), instant=_FIVE, candidates=(3,)), (WRITE, READ)),

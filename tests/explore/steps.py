@@ -155,9 +155,9 @@ class Steps:
                 node.campaign(transfer=True)
             case Event.PRE_VOTE:
                 node.campaign()
-            case Event.SUSPICION if node.role is Role.LEADER:
+            case Event.LEADER_TIMEOUT if node.role is Role.LEADER:
                 node.step_down()
-            case Event.SUSPICION:
+            case Event.LEADER_TIMEOUT:
                 node.peer_gone(node.leader)
             case Event.TRANSFER:
                 with suppress(TransferRefused):

@@ -301,8 +301,8 @@ def _rivals(disk: Disk, heard: Heard) -> Iterator[NodeId]:
     yield from (member for member in heard.objectors if member not in has_yielded)
     for caller in heard.callers:
         # Whoever is not trusted cannot be asked.
-        is_suspect = caller.cluster_id == disk.cluster_id or (disk.is_alone and not caller.is_trusted)
-        if is_suspect and caller.origin != disk.origin:
+        may_be_rival = caller.cluster_id == disk.cluster_id or (disk.is_alone and not caller.is_trusted)
+        if may_be_rival and caller.origin != disk.origin:
             yield caller.node_id
     for answer in heard.answers:
         if answer.members and answer.state != "refused" and _is_foreign(disk, answer):
