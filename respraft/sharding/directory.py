@@ -315,27 +315,27 @@ class Directory:
         await self._stop(verdict(before.cards[group], known, own))
         return known
 
-    async def _judge_own(self, card: Card, witness: Versions) -> None:
-        """Stop this group if the witness has a proof. This node may only be behind, so it looks twice."""
+    async def _judge_own(self, card: Card, theirs: Versions) -> None:
+        """Stop this group if the other has a proof. This node may only be behind, so it looks twice."""
         if self._node.standing() is Standing.ASKING or verdict(
-            card, Versions.of(self._node.shard_map()), witness
+            card, Versions.of(self._node.shard_map()), theirs
         ):
-            await self._stop(verdict(card, await self._own_versions(), witness))
-        if lacks_repair(Versions.of(self._node.shard_map()), witness) and await self._all_work(witness):
+            await self._stop(verdict(card, await self._own_versions(), theirs))
+        if lacks_repair(Versions.of(self._node.shard_map()), theirs) and await self._all_work(theirs):
             own = await self._own_versions()
-            await self._stop(set_back_card(card, own) if lacks_repair(own, witness) else None)
+            await self._stop(set_back_card(card, own) if lacks_repair(own, theirs) else None)
 
     async def _own_versions(self) -> Versions:
-        """Raise ReplyError if another witness has stopped this group. Its map may describe its successor."""
+        """Raise ReplyError if another group has stopped this one. Its map may describe its successor."""
         own, standing = await self._versions(self.group), self._node.standing()
         if standing.awaits_repair or standing is Standing.DISPLACED:
             raise ReplyError("ERR", standing.value)
         return own
 
-    async def _all_work(self, witness: Versions) -> bool:
-        """Tell whether the witness's last repair has ended. Until then, one of its groups does not work."""
-        for group, origin in witness.origins.items():
-            if group not in (self.group, *witness.removed):
+    async def _all_work(self, theirs: Versions) -> bool:
+        """Tell whether their last repair has ended. Until then, one of its groups does not work."""
+        for group, origin in theirs.origins.items():
+            if group not in (self.group, *theirs.removed):
                 try:
                     if group not in self.others or (await self._versions(group)).origins[group] != origin:
                         return False

@@ -97,23 +97,23 @@ class Ownership:
             self.confirm()
 
 
-def verdict(card: Card, own: Versions, witness: Versions) -> Card | None:
+def verdict(card: Card, own: Versions, theirs: Versions) -> Card | None:
     """Return the card that stops a group, if another one has a proof against it.
 
     Args:
         card: Any card of the group.
-        own: What the group knows. It must be read behind a barrier, and later than `witness`.
-        witness: What the other group knows.
+        own: What the group knows. It must be read behind a barrier, and later than `theirs`.
+        theirs: What the other group knows.
     """
     group = card.group
     card = replace(card, origin=own.origins[group], version=own.cards[group], is_removed=False)
-    if is_displaced(group, own, witness):
-        return replace(card, origin=witness.origins[group], version=witness.cards[group])
+    if is_displaced(group, own, theirs):
+        return replace(card, origin=theirs.origins[group], version=theirs.cards[group])
     if group in own.removed:
         return None
-    if is_removed(group, own, witness):
+    if is_removed(group, own, theirs):
         return replace(card, is_removed=True)
-    if is_set_back(group, own, witness):
+    if is_set_back(group, own, theirs):
         return set_back_card(card, own)
     return None
 
@@ -123,47 +123,47 @@ def set_back_card(card: Card, own: Versions) -> Card:
     return replace(card, origin=NO_ORIGIN, version=own.cards[card.group] + 1)
 
 
-def lacks_repair(own: Versions, witness: Versions) -> bool:
-    """Tell whether the witness knows of a repair that has not reached the group. It may be under way."""
+def lacks_repair(own: Versions, theirs: Versions) -> bool:
+    """Tell whether the other group knows of a repair that has not reached the group. It may be under way."""
     group = own.group
     return (
-        witness.origins.get(group) == own.origins[group]
-        and group not in (*own.removed, *witness.removed)
-        and _life(witness.cards[group]) > _life(own.cards[group])
+        theirs.origins.get(group) == own.origins[group]
+        and group not in (*own.removed, *theirs.removed)
+        and _life(theirs.cards[group]) > _life(own.cards[group])
     )
 
 
-def is_displaced(group: int, own: Versions, witness: Versions) -> bool:
-    """Tell whether the witness knows a newer group of this number."""
-    return witness.cards.get(group, 0) > own.cards[group] and witness.origins[group] != own.origins[group]
+def is_displaced(group: int, own: Versions, theirs: Versions) -> bool:
+    """Tell whether the other group knows a newer group of this number."""
+    return theirs.cards.get(group, 0) > own.cards[group] and theirs.origins[group] != own.origins[group]
 
 
-def is_removed(group: int, own: Versions, witness: Versions) -> bool:
-    """Tell whether the witness knows of the group's removal, and no repair has taken it back since."""
+def is_removed(group: int, own: Versions, theirs: Versions) -> bool:
+    """Tell whether the other group knows of the group's removal, and no repair has taken it back since."""
     return (
-        group in witness.removed
-        and witness.origins[group] == own.origins[group]
-        and _life(witness.cards[group]) >= _life(own.cards[group])
+        group in theirs.removed
+        and theirs.origins[group] == own.origins[group]
+        and _life(theirs.cards[group]) >= _life(own.cards[group])
     )
 
 
-def is_set_back(group: int, own: Versions, witness: Versions) -> bool:
-    """Tell whether the witness knows of a move that the group has made and forgotten."""
+def is_set_back(group: int, own: Versions, theirs: Versions) -> bool:
+    """Tell whether the other group knows of a move that the group has made and forgotten."""
     # A repair raises all epochs and versions, in one group after the other.
-    is_same_life = group in witness.cards and _life(witness.cards[group]) == _life(own.cards[group])
-    if not (own.ranges and witness.ranges):  # 0.4.0 shows no owners. But each move raises the version.
-        return is_same_life and witness.cards[group] > own.cards[group]
-    for old, new in _newer_owners(own.ranges, witness.ranges):
+    is_same_life = group in theirs.cards and _life(theirs.cards[group]) == _life(own.cards[group])
+    if not (own.ranges and theirs.ranges):  # 0.4.0 shows no owners. But each move raises the version.
+        return is_same_life and theirs.cards[group] > own.cards[group]
+    for old, new in _newer_owners(own.ranges, theirs.ranges):
         if old.group == group != new.group:
             return True
-        if new.group == group and is_same_life and not _is_arriving(new, own, witness):
+        if new.group == group and is_same_life and not _is_arriving(new, own, theirs):
             return True
-    return is_same_life and (_forgot_freeze(own, witness) or _forgot_end(own, witness))
+    return is_same_life and (_forgot_freeze(own, theirs) or _forgot_end(own, theirs))
 
 
-def may_take(present: ShardMap, witness: Versions) -> bool:
-    """Tell whether a late TAKE would give the witness slots that this map has kept."""
-    move = witness.move
+def may_take(present: ShardMap, theirs: Versions) -> bool:
+    """Tell whether a late TAKE would give the other group slots that this map has kept."""
+    move = theirs.move
     return (
         move is not None
         and move.phase is Phase.STAGED
@@ -184,35 +184,35 @@ def is_trusted(known: Card | None, origin: int, version: int) -> bool:
     return not known.is_removed or _life(version) > _life(known.version)
 
 
-def _forgot_freeze(own: Versions, witness: Versions) -> bool:
-    """Tell whether the witness waits for the verdict on a move that the group has not begun."""
-    move = witness.move
+def _forgot_freeze(own: Versions, theirs: Versions) -> bool:
+    """Tell whether the other group waits for the verdict on a move that the group has not begun."""
+    move = theirs.move
     if move is None or move.phase is not Phase.STAGED or move.origins[0] != own.origins[own.group]:
         return False
     return move.time_ms > 0 and move.number > own.begun  # Below level 5, FREEZE stores neither.
 
 
-def _forgot_end(own: Versions, witness: Versions) -> bool:
+def _forgot_end(own: Versions, theirs: Versions) -> bool:
     """Tell whether the group waits for a partner that has ended their move, or has left the cluster."""
     move = own.move
     if move is None or move.phase not in (Phase.STAGED, Phase.GIVEN):
         return False
     is_target = move.phase is Phase.STAGED
     partner, origin = (move.source, move.origins[0]) if is_target else (move.target, move.origins[1])
-    if partner not in witness.cards or _life(witness.cards[partner]) < _life(own.cards[partner]):
+    if partner not in theirs.cards or _life(theirs.cards[partner]) < _life(own.cards[partner]):
         return False
-    if partner in witness.removed or witness.origins[partner] != origin:
+    if partner in theirs.removed or theirs.origins[partner] != origin:
         return True
-    has_move = witness.move is not None and witness.move.number == move.number
-    return is_target and witness.group == partner and witness.begun >= move.number and not has_move
+    has_move = theirs.move is not None and theirs.move.number == move.number
+    return is_target and theirs.group == partner and theirs.begun >= move.number and not has_move
 
 
-def _is_arriving(new: SlotRange, own: Versions, witness: Versions) -> bool:
+def _is_arriving(new: SlotRange, own: Versions, theirs: Versions) -> bool:
     """Tell whether a range is between GIVE and TAKE. Its source keeps the move until then."""
     move = own.move
     if move is None or move.phase is not Phase.STAGED or move.epoch != new.epoch:
         return False
-    return witness.group != move.source or (witness.move is not None and witness.move.number == move.number)
+    return theirs.group != move.source or (theirs.move is not None and theirs.move.number == move.number)
 
 
 def _newer_owners(

@@ -18,8 +18,8 @@ def map_of(group):
     return group.machine.slots.map
 
 
-def judged(own, witness):
-    return verdict(own.cards[own.group], Versions.of(own), Versions.of(witness))
+def judged(own, theirs):
+    return verdict(own.cards[own.group], Versions.of(own), Versions.of(theirs))
 
 
 def standing(own, origin):
@@ -56,21 +56,21 @@ def history(request):
     return maps
 
 
-@pytest.mark.parametrize(("own", "witness"), [(1, 2), (2, 1)])
-def test_no_step_of_a_move_is_a_proof_against_a_later_one(history, own, witness):
+@pytest.mark.parametrize(("own", "theirs"), [(1, 2), (2, 1)])
+def test_no_step_of_a_move_is_a_proof_against_a_later_one(history, own, theirs):
     for earlier, later in combinations_with_replacement(history, 2):
-        assert judged(later[own], earlier[witness]) is None
+        assert judged(later[own], earlier[theirs]) is None
 
 
-@pytest.mark.parametrize(("own", "witness"), [(1, 2), (2, 1)])
+@pytest.mark.parametrize(("own", "theirs"), [(1, 2), (2, 1)])
 @pytest.mark.parametrize("moves", [1, 2])
-def test_a_group_that_has_forgotten_a_move_was_set_back(history, own, witness, moves):
+def test_a_group_that_has_forgotten_a_move_was_set_back(history, own, theirs, moves):
     *earlier, last = history[: len(history) * moves // 2]
     for old in [each[own] for each in earlier]:
         has_forgotten = old.ranges != last[own].ranges
-        waits = last[witness].begun and old.move is not None and old.move.phase is Phase.STAGED
+        waits = last[theirs].begun and old.move is not None and old.move.phase is Phase.STAGED
         is_harmless = not (old.owns(10, 99) or last[own].owns(10, 99) or waits)
-        card = judged(old, last[witness])
+        card = judged(old, last[theirs])
         assert (card is not None and card.origin == NO_ORIGIN) == (has_forgotten and not is_harmless)
 
 
@@ -131,7 +131,7 @@ def test_a_group_of_0_4_0_proves_it_by_the_version_of_the_card():
 
 
 @pytest.mark.parametrize(
-    ("witness", "level", "expected"),
+    ("theirs", "level", "expected"),
     [
         (MAP.assigned(SlotRange(9000, 9000, 1, epoch=1)), 4, Standing.SET_BACK),
         (MAP.assigned(SlotRange(9000, 9000, 1, epoch=1)), 5, Standing.SET_BACK),
@@ -140,10 +140,10 @@ def test_a_group_of_0_4_0_proves_it_by_the_version_of_the_card():
         (with_card(MAP, 2, origin=7, version=9), 5, Standing.DISPLACED),
     ],
 )
-def test_a_verdict_is_stored_until_a_repair(witness, level, expected):
+def test_a_verdict_is_stored_until_a_repair(theirs, level, expected):
     group = Group(2)
     group.machine.use_level(level)
-    card = judged(map_of(group), witness)
+    card = judged(map_of(group), theirs)
     group("SHARD LEARN", [card], [])
     group("SHARD CARD", CARDS[2], ())
     assert standing(map_of(group), origin=2) is expected
