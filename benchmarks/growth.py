@@ -36,7 +36,7 @@ from benchmarks.workload import VALUE_BYTES, Workload
 from respraft.cli.inspection.bench import Figures, LoadFailed
 from respraft.config import MIB
 from respraft.keyspace.rows.record import placed
-from respraft.storage.state_directory import STATES
+from respraft.storage.files import File
 from tests.integration.cluster import PATIENT, STEADY, merged
 
 GROWTH_MAX: Final = 1.5
@@ -161,7 +161,7 @@ def _paced(
 
 def _leave_page_cache(peer: RespraftCluster) -> None:
     for node in peer.cluster.nodes.values():
-        for path in node.data.glob(f"{STATES}/*/*"):
+        for path in node.data.glob(f"{File.STATES}/*/*"):
             with suppress(FileNotFoundError), path.open("rb") as file:  # A compaction may remove it.
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 

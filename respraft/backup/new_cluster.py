@@ -35,6 +35,7 @@ from respraft.replica.applier import (
 )
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.directory import new_file
+from respraft.storage.files import File
 from respraft.storage.interface import LogStore
 from respraft.storage.state_interface import StateStore
 
@@ -45,8 +46,6 @@ GAP_MIN: Final = 1_000_000
 """For clocks that differ."""
 
 FIRST_TERM: Final = 1
-
-NOTE: Final = "new-cluster.json"
 
 
 class Founder(msgspec.Struct, frozen=True):
@@ -116,18 +115,18 @@ def note_others(data_dir: Path, members: tuple[MemberConfig, ...], node: Founder
     """Note which nodes the founder has to add. Raises OSError."""
     others = [Founder(member.id, member.peer, member.client) for member in members if member.id != node.id]
     if others:
-        with new_file(data_dir / NOTE) as file:
+        with new_file(data_dir / File.NEW_CLUSTER) as file:
             file.write(msgspec.json.encode(others))
 
 
 def noted(data_dir: Path) -> list[Founder]:
     """Return the nodes that the founder still has to add."""
     try:
-        return msgspec.json.decode((data_dir / NOTE).read_bytes(), type=list[Founder])
+        return msgspec.json.decode((data_dir / File.NEW_CLUSTER).read_bytes(), type=list[Founder])
     except FileNotFoundError:
         return []
 
 
 def forget_note(data_dir: Path) -> None:
     """Remove the note, because all nodes are members."""
-    (data_dir / NOTE).unlink()
+    (data_dir / File.NEW_CLUSTER).unlink()

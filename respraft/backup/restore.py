@@ -20,6 +20,7 @@ from respraft.replica.applier import META_LEVEL
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.directory import DataDirectory, make_directory, sync_file
+from respraft.storage.files import File
 from respraft.storage.interface import DirectoryInUse, StartRefused, StorageFailed
 from respraft.storage.log import open_log
 from respraft.storage.state import RocksStateStore
@@ -36,9 +37,7 @@ SCAN_CACHE_BYTES: Final = 8 << 20
 Check: TypeAlias = Callable[[RocksStateStore], object]
 """Raises BadBackup if a state is not the expected one, and ConfigError if it must found no cluster."""
 
-_SCRATCH: Final = "restoring"
-
-_HARMLESS: Final = ("lock", "lost+found", _SCRATCH)
+_HARMLESS: Final = (File.LOCK, "lost+found", File.RESTORING)
 """What an empty data directory may contain."""
 
 
@@ -84,7 +83,7 @@ def restore_state(path: Path, cluster_id: str, config: Config, check: Check = la
 def scratch_in(data_dir: Path) -> Iterator[Path]:
     """Yield a place for states on the disk of a data directory. What a killed restore has left is removed."""
     existed = data_dir.exists()
-    with contextlib.closing(DataDirectory(data_dir / _SCRATCH)) as locked:
+    with contextlib.closing(DataDirectory(data_dir / File.RESTORING)) as locked:
         try:
             shutil.rmtree(locked.path / "states", ignore_errors=True)
             yield locked.path / "states"

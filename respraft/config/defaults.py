@@ -21,6 +21,7 @@ from respraft.config.values import (
     is_loopback,
     parse_address,
 )
+from respraft.storage.files import File
 
 DATA_DIR: Final = Path("respraft-data")
 CLUSTER_ID: Final = "respraft"
@@ -64,8 +65,8 @@ def _runs_here(given: Mapping[str, Any]) -> bool:
     """Tell whether the working directory has data, and `DATA_DIR` no node. Raises ConfigError."""
     if given.get("node.group"):
         return False
-    found, is_taken = _data_here(given), os.path.lexists(DATA_DIR / "raft")
-    if is_taken and found == "log.mark":
+    found, is_taken = _data_here(given), os.path.lexists(DATA_DIR / File.LOG)
+    if is_taken and found == File.LOG_MARK:
         raise ConfigError(
             f"both the working directory and {DATA_DIR} hold a node. Choose one with `--dir .` or "
             f"`--dir {DATA_DIR}`. Nothing was changed"
@@ -86,7 +87,7 @@ def overlooked_data(given: Mapping[str, Any]) -> list[str]:
 def _data_here(given: Mapping[str, Any]) -> str:
     """Return a file of a Redis or of a node in the working directory."""
     names = (
-        "log.mark",
+        File.LOG_MARK,
         given.get("storage.dbfilename") or "dump.rdb",
         given.get("storage.appenddirname", "appendonlydir"),
         given.get("storage.appendfilename", "appendonly.aof"),

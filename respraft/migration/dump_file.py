@@ -20,9 +20,10 @@ from respraft.migration.export import export, export_libraries
 from respraft.migration.exported import Exported
 from respraft.migration.known_files import KnownFiles, read_note
 from respraft.migration.redis_directory import RedisDirectory, hand_over, keep, locked, redis_in
-from respraft.migration.redis_files import INSTANCE, Instance, RedisFiles, foreign_files
+from respraft.migration.redis_files import Instance, RedisFiles, foreign_files
 from respraft.rdb.versions import REDIS_8_8
 from respraft.storage.directory import new_file, sync_directory
+from respraft.storage.files import File
 from respraft.storage.state_interface import StateStore
 
 SPARE_BYTES: Final = 32 * MIB
@@ -84,8 +85,8 @@ class DumpFile:
             self.known.renews.set()
         files, instance = RedisFiles.of(self._config), Instance.of(self._config)
         foreign = foreign_files(self._directory, files, self.known)  # With one, it may be a neighbour.
-        if not foreign and read_note(self._directory / INSTANCE, Instance) != instance:
-            with new_file(self._directory / INSTANCE) as note:
+        if not foreign and read_note(self._directory / File.INSTANCE, Instance) != instance:
+            with new_file(self._directory / File.INSTANCE) as note:
                 note.write(msgspec.json.encode(instance))
         if not self.known.has_found:
             self.known.note_found({*files.with_data()} - {*foreign})
@@ -115,7 +116,7 @@ class DumpFile:
         with suppress(OSError):
             return self.path.stat().st_mtime_ns // 10**9
         with suppress(OSError):
-            return self.known.written_s or int(self.path.with_name("lock").stat().st_mtime)
+            return self.known.written_s or int(self.path.with_name(File.LOCK).stat().st_mtime)
         return 0
 
     def is_own(self) -> bool:

@@ -22,17 +22,21 @@ from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
 from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.import_files import Checked, check, hold_files, size_of
-from respraft.migration.known_files import EXPORTED, SAVING, KnownFiles
-from respraft.migration.redis_directory import NOTE
-from respraft.migration.redis_files import LOADED, NODE_DATA, RedisFiles, decide, refuse_running_redis
+from respraft.migration.known_files import KnownFiles
+from respraft.migration.redis_files import RedisFiles, decide, refuse_running_redis
 from respraft.migration.replay import build_state
 from respraft.rdb.file_reader import MEMBER_TTL
 from respraft.rdb.primitives import BadValue
-from respraft.storage.directory import DataDirectory, dated, make_directory, new_file, sync_directory
+from respraft.storage.directory import (
+    DataDirectory,
+    make_directory,
+    new_file,
+    sync_directory,
+    time_in_name,
+)
+from respraft.storage.files import CLUSTER, NODE_DATA, File, files_with, filled
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.rejoin import OF_CLUSTER, set_aside
-
-LOADING: Final = "respraft-loading"
+from respraft.storage.rejoin import set_aside
 
 REPORT_S: Final = 10.0
 """Time between two log lines about the progress."""
@@ -48,7 +52,7 @@ def load_if_due(config: Config) -> None:
         StorageFailed, OSError: The disk is full or fails.
     """
     data_dir = config.node.data_dir
-    if not (decide(config).source or (data_dir / LOADING).exists() or (data_dir / LOADED).exists()):
+    if not (decide(config).source or (data_dir / File.LOADING).exists() or (data_dir / File.LOADED).exists()):
         return
     with closing(DataDirectory(data_dir)):
         end_interrupted(data_dir)
@@ -61,8 +65,8 @@ def load_if_due(config: Config) -> None:
 
 def end_interrupted(data_dir: Path) -> None:
     """Discard or complete a load. The caller has locked the directory. Raises OSError."""
-    if (data_dir / LOADING).exists():
-        shutil.rmtree(data_dir / LOADING)
+    if (data_dir / File.LOADING).exists():
+        shutil.rmtree(data_dir / File.LOADING)
     _move_in(data_dir)
 
 
@@ -77,13 +81,13 @@ def load(config: Config, source: Path) -> Path | None:
             "Nothing was changed"
         ) from error
     finally:
-        shutil.rmtree(data_dir / LOADING, ignore_errors=True)
+        shutil.rmtree(data_dir / File.LOADING, ignore_errors=True)
     return _move_in(data_dir)
 
 
 def _load(config: Config, source: Path) -> None:
     data_dir, began_s = config.node.data_dir, time.monotonic()
-    state, result = data_dir / LOADING / "state", data_dir / LOADING / "node"
+    state, result = data_dir / File.LOADING / File.STATES, data_dir / File.LOADING / "node"
     refuse_running_redis(data_dir)
     founder(config)  # A wrong address is refused before the work.
     stamps = RedisFiles.of(config).stamps()
@@ -92,13 +96,13 @@ def _load(config: Config, source: Path) -> None:
     if RedisFiles.of(config).stamps() != stamps:
         raise StartRefused(f"{source} has changed during the load. Stop Redis first. Nothing was changed")
     restore_state(state, secrets.token_hex(16), replace(config, node=replace(config.node, data_dir=result)))
-    with new_file(result / NOTE) as note:
+    with new_file(result / File.LOADED_FILES) as note:
         note.write(msgspec.json.encode(stamps))
     known = KnownFiles(data_dir, result)
     known.renews.set()
     known.complete.set()
     known.note_found(RedisFiles.of(config).with_data())
-    result.rename(data_dir / LOADED)
+    result.rename(data_dir / File.LOADED)
     sync_directory(data_dir)
     _log.info("loaded %s in %.1f s. Keys: %d", source, time.monotonic() - began_s, keys)
 
@@ -158,18 +162,18 @@ def _damaged(path: Path, error: Exception) -> StartRefused:
 
 
 def _move_in(data_dir: Path) -> Path | None:
-    loaded, former, aside = data_dir / LOADED, data_dir / "set-aside-partial", None
+    loaded, former, aside = data_dir / File.LOADED, data_dir / File.SETTING_ASIDE, None
     if not loaded.exists():
         return None
-    if (loaded / NOTE).exists():  # It moves first, so nothing here is from this load yet.
+    if (loaded / File.LOADED_FILES).exists():  # It moves first, so nothing here is from this load yet.
         if any((data_dir / name).exists() for name in NODE_DATA):
             make_directory(former)  # So a kill does not spread the data over two directories.
-            set_aside(data_dir, OF_CLUSTER, former)
+            set_aside(data_dir, files_with(CLUSTER), former)
         if former.exists():
-            aside = former.rename(data_dir / dated("set-aside"))
-        shutil.rmtree(data_dir / SAVING, ignore_errors=True)
-        (data_dir / EXPORTED).unlink(missing_ok=True)
-    for name in (NOTE, SAVING, *NODE_DATA):
+            aside = former.rename(data_dir / filled(File.SET_ASIDE, time_in_name()))
+        shutil.rmtree(data_dir / File.SAVING, ignore_errors=True)
+        (data_dir / File.EXPORTED).unlink(missing_ok=True)
+    for name in (File.LOADED_FILES, File.SAVING, *NODE_DATA):
         if (loaded / name).exists():
             (loaded / name).rename(data_dir / name)
     sync_directory(data_dir)

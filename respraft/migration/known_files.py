@@ -19,11 +19,9 @@ from typing import Final, TypeVar
 import msgspec
 
 from respraft.config import Config
-from respraft.migration.redis_directory import MARK, NOTE, hand_over
-from respraft.storage.directory import ACTIVITY, make_directory, new_file
-
-SAVING: Final = "saving"
-EXPORTED: Final = "exported.json"
+from respraft.migration.redis_directory import hand_over
+from respraft.storage.directory import make_directory, new_file
+from respraft.storage.files import File
 
 _TAIL_BYTES: Final = 32
 """The end of an RDB file has its checksum."""
@@ -79,7 +77,7 @@ class KnownFiles:
     def __init__(self, data_dir: Path, future: Path | None = None) -> None:
         """A load writes the notes into its result, the `future` content of the directory."""
         self._data_dir = data_dir
-        self._notes = notes = (future or data_dir) / SAVING
+        self._notes = notes = (future or data_dir) / File.SAVING
         self._written = read_note(notes / "written.json", list[_Stamp]) or []
         self._found = read_note(notes / "found.json", list[_Stamp])
         self.renews: Final = Marker(notes / "renews")
@@ -96,7 +94,7 @@ class KnownFiles:
         return self._written[-1].modified_ns // 10**9 if self._written else 0
 
     def may_renew(self, config: Config) -> bool:
-        has_run = any(os.path.lexists(self._data_dir / name) for name in (ACTIVITY, NOTE))
+        has_run = any(os.path.lexists(self._data_dir / name) for name in (File.ACTIVITY, File.LOADED_FILES))
         return bool(self.renews) or config.storage.renew_files or not has_run
 
     def is_own(self, path: Path) -> bool:
@@ -129,7 +127,7 @@ class KnownFiles:
         if others or self._found:
             self.note_found(others)
         self.note_written(present, [])
-        (self._data_dir / EXPORTED).unlink(missing_ok=True)
+        (self._data_dir / File.EXPORTED).unlink(missing_ok=True)
 
     def disown(self, present: list[Path], *, are_foreign: bool) -> None:
         """The node has lost its data, so its former saves may be the last copy."""
@@ -139,14 +137,14 @@ class KnownFiles:
 
     def note_export(self, path: Path, newest: int) -> None:
         """Tell a node in this directory that a file has its current data."""
-        if (self._data_dir / MARK).exists():
+        if (self._data_dir / File.LOG_MARK).exists():
             for stamp in self._stamps([path]):
-                with new_file(self._data_dir / EXPORTED) as file:
-                    hand_over(file.fileno(), (self._data_dir / MARK).stat(), 0o600)
+                with new_file(self._data_dir / File.EXPORTED) as file:
+                    hand_over(file.fileno(), (self._data_dir / File.LOG_MARK).stat(), 0o600)
                     file.write(msgspec.json.encode(_Export(stamp, newest)))
 
     def _export(self) -> _Export | None:
-        return read_note(self._data_dir / EXPORTED, _Export)
+        return read_note(self._data_dir / File.EXPORTED, _Export)
 
     def _write(self, name: str, stamps: list[_Stamp]) -> None:
         make_directory(self._notes)
@@ -163,7 +161,7 @@ class KnownFiles:
                 with path.open("rb") as file:
                     file.seek(max(0, stamp.size - _TAIL_BYTES))
                     stamp.tail = file.read(_TAIL_BYTES)
-                stamp.home_ns = (self._data_dir / "lock").stat().st_mtime_ns
+                stamp.home_ns = (self._data_dir / File.LOCK).stat().st_mtime_ns
         return stamps
 
 

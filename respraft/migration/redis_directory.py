@@ -18,14 +18,10 @@ from typing import BinaryIO, Final
 
 from respraft.config import ConfigError
 from respraft.config.schema import StorageConfig
-from respraft.storage.directory import PARTIAL, dated, make_directory, new_file, sync_directory
+from respraft.storage.directory import PARTIAL, make_directory, new_file, sync_directory, time_in_name
+from respraft.storage.files import File
 
 MANIFEST: Final = ".manifest"
-MARK: Final = "log.mark"
-"""Shows that a directory has a node."""
-
-NOTE: Final = "loaded.json"
-"""Shows that a node has shared its directory with a Redis. It has `RedisFiles.stamps` of what was loaded."""
 
 LOCK_S: Final = 2.0
 """How long an export waits for a node that replaces its files, and the reverse."""
@@ -53,8 +49,11 @@ class RedisDirectory:
         with locked(self.dump.parent), self._new(self.dump) as file:
             yield file
             file.flush()
-            if self.dump.with_name(MARK).exists() and not self.dump.with_name(NOTE).exists():
-                with self._new(self.dump.with_name(NOTE)) as note:
+            if (
+                self.dump.with_name(File.LOG_MARK).exists()
+                and not self.dump.with_name(File.LOADED_FILES).exists()
+            ):
+                with self._new(self.dump.with_name(File.LOADED_FILES)) as note:
                     note.write(b"{}")
             if self._with_aof:
                 self.replace_aof(partial(self._copy, self.dump.with_name(self.dump.name + PARTIAL)))
@@ -204,7 +203,7 @@ def _has_parts(manifest: Path) -> bool:
 
 
 def _aside(path: Path) -> Path:
-    while os.path.lexists(aside := path.with_name(dated(path.name + _ASIDE))):
+    while os.path.lexists(aside := path.with_name(f"{path.name}{_ASIDE}-{time_in_name()}")):
         pass
     return aside
 

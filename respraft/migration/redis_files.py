@@ -20,19 +20,11 @@ from respraft.config import Config, ConfigError
 from respraft.config.defaults import DATA_DIR, SAVE_POINTS
 from respraft.config.file import content_of
 from respraft.migration.known_files import KnownFiles, read_note
-from respraft.migration.redis_directory import MANIFEST, MARK, NOTE, redis_in
+from respraft.migration.redis_directory import MANIFEST, redis_in
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
+from respraft.storage.files import NODE_DATA, File
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import NOTE as REJOIN
-from respraft.storage.state_directory import STATES
-
-NODE_DATA: Final = ("raft", STATES, MARK)
-
-LOADED: Final = "respraft-loaded"
-"""A directory with the complete result of a load, until that is moved into the data directory."""
-
-INSTANCE: Final = "instance.json"
 
 Stamps: TypeAlias = dict[str, tuple[int, int]]
 
@@ -43,7 +35,7 @@ AOF_LAGS: Final = (
 
 
 class Instance(msgspec.Struct):
-    """What tells two instances of Redis in one `dir` apart. `INSTANCE` has that of the node's last start."""
+    """What tells two instances of Redis in one `dir` apart."""
 
     dump: str
     aof: str
@@ -105,8 +97,10 @@ class Decision(NamedTuple):
 
 def is_first_start(config: Config) -> bool:
     data_dir = config.node.data_dir
-    was_member = bool(config.cluster.join) and any(data_dir.glob("set-aside-*"))
-    return not was_member and not any((data_dir / name).exists() for name in (*NODE_DATA, LOADED, REJOIN))
+    was_member = bool(config.cluster.join) and any(data_dir.glob(File.SET_ASIDE))
+    return not was_member and not any(
+        (data_dir / name).exists() for name in (*NODE_DATA, File.LOADED, File.REJOIN)
+    )
 
 
 def decide(config: Config) -> Decision:
@@ -137,7 +131,7 @@ def decide(config: Config) -> Decision:
 
 def save_points_of(config: Config, known: KnownFiles) -> str:
     """Return the `storage.save` that counts. Flags alone that replace a Redis get its default."""
-    replaces_redis = config.storage.dbfilename or (config.node.data_dir / NOTE).exists()
+    replaces_redis = config.storage.dbfilename or (config.node.data_dir / File.LOADED_FILES).exists()
     has_default = replaces_redis and config.file is None and "storage.save" not in config.origins
     return "" if not known.may_renew(config) else SAVE_POINTS if has_default else config.storage.save
 
@@ -241,7 +235,7 @@ def lists_other_nodes(path: Path) -> bool:
 
 def _noted(data_dir: Path) -> Stamps | None:
     try:
-        return msgspec.json.decode((data_dir / NOTE).read_bytes(), type=Stamps)
+        return msgspec.json.decode((data_dir / File.LOADED_FILES).read_bytes(), type=Stamps)
     except (FileNotFoundError, msgspec.DecodeError):
         return None
 
@@ -271,12 +265,12 @@ def _refuse_neighbour(config: Config, files: RedisFiles) -> None:
     """Other file names mean another instance, if it also has another address, or data under these names."""
     data_dir, own = config.node.data_dir, Instance.of(config)
     noted = _noted(data_dir) or {}
-    if (last := read_note(data_dir / INSTANCE, Instance)) is not None:
+    if (last := read_note(data_dir / File.INSTANCE, Instance)) is not None:
         names = [each for each in (last.dump, last.aof) if each not in (own.dump, own.aof)]
         is_other = names and (
             last.address != own.address or foreign_files(data_dir, files, KnownFiles(data_dir))
         )
-        remedy = f"delete {data_dir / INSTANCE}"
+        remedy = f"delete {data_dir / File.INSTANCE}"
     else:  # 0.6.0 has noted only what it has loaded or saved.
         names = [
             each for each in noted if each != own.dump and not each.startswith(config.storage.appendfilename)
@@ -299,9 +293,13 @@ def _refuse_neighbour(config: Config, files: RedisFiles) -> None:
 def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
     data_dir, known = config.node.data_dir, KnownFiles(config.node.data_dir)
     noted, takes_turns = _noted(data_dir), known.renews and (known.written_s or config.redis.has_file)
-    if (noted is None and not takes_turns) or not (data_dir / MARK).exists() or (data_dir / LOADED).exists():
+    if (
+        (noted is None and not takes_turns)
+        or not (data_dir / File.LOG_MARK).exists()
+        or (data_dir / File.LOADED).exists()
+    ):
         return
-    last_write_s = int((data_dir / MARK).stat().st_mtime)
+    last_write_s = int((data_dir / File.LOG_MARK).stat().st_mtime)
     if known.complete and known.written_s:  # A copy of the directory may have changed the time of the mark.
         last_write_s = min(last_write_s, known.written_s)
     for path in _written_by_redis(files, noted or {}):
@@ -319,7 +317,7 @@ def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
 def _overlooked_node(config: Config) -> list[str]:
     """For Redis, `--dir .` or a redis.conf without `dir` changes nothing. For a node it is another place."""
     inner = config.node.data_dir / DATA_DIR
-    if not os.path.lexists(inner / MARK):
+    if not os.path.lexists(inner / File.LOG_MARK):
         return []
     return [f"{inner} has the data of a node, which this start does not use. To use it, give `--dir {inner}`"]
 

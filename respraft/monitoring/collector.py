@@ -31,6 +31,7 @@ from respraft.server.stats.histograms import Buckets
 from respraft.server.stats.node_view import HOST_PROBLEMS, NodeView
 from respraft.server.stats.pins import all_pinned_bytes
 from respraft.server.stats.status import Counters, long_commands_of, size_of
+from respraft.storage.files import File
 
 _OTHER: Final = "other"
 """Commands that no client can send, such as the notes of nodes about their disks."""
@@ -251,8 +252,8 @@ class Collector:
         metrics.LARGE_COLLECTIONS.set(self._large.count)
         metrics.LARGEST_COLLECTION_ELEMENTS.set(self._large.elements)
         data_dir = server.config.node.data_dir
-        metrics.DISK_BYTES_RAFT.set(size_of(data_dir / "raft"))
-        metrics.DISK_BYTES_STATE.set(size_of(data_dir / "state"))
+        metrics.DISK_BYTES_RAFT.set(size_of(data_dir / File.LOG))
+        metrics.DISK_BYTES_STATE.set(size_of(data_dir / File.STATES))
         metrics.DISK_DEAD_BYTES.set(self._server.node.dead_bytes)
         metrics.DISK_PINNED_BYTES.set(all_pinned_bytes(server.node))
         metrics.DISK_FREE_BYTES.set(free_bytes_of(data_dir))

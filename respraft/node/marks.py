@@ -11,9 +11,9 @@ from zlib import crc32
 import msgspec
 
 from respraft.replica.bad_entries.ruling import Blame, Death, Mark
-from respraft.storage.directory import DEATHS, SUSPECTS, new_file, sync_directory
+from respraft.storage.directory import new_file, sync_directory
+from respraft.storage.files import File
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.state_directory import WORKERS
 
 _HEAD: Final = struct.Struct(
     "<II"
@@ -60,9 +60,9 @@ class MarkFile:
     """See `MarkStore`. There is no file without a mark."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._path = data_dir / SUSPECTS
-        self._deaths = data_dir / DEATHS
-        self.trace: Final = TraceFile(data_dir.absolute() / WORKERS / "trace")
+        self._path = data_dir / File.SUSPECTS
+        self._deaths = data_dir / File.DEATHS
+        self.trace: Final = TraceFile(data_dir.absolute() / File.WORKERS / "trace")
 
     def load(self) -> list[Mark]:
         """Raises StartRefused and OSError."""

@@ -63,6 +63,7 @@ from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory, lacks_hard_links
 from respraft.storage.disk_waits import DiskWaits
+from respraft.storage.files import File
 from respraft.storage.interface import LogStore
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.log_check import CHECKED_BYTES_MAX
@@ -70,7 +71,7 @@ from respraft.storage.log_head import adopt_log, start_log
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.rejoin import check_copy, give_up_copy
 from respraft.storage.state import RocksStateStore
-from respraft.storage.state_directory import STATES, StateDirectories
+from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_interface import StateStore, StoreSize
 from respraft.storage.state_thread import ThreadedStateStore
 
@@ -207,7 +208,10 @@ class ConsensusNode(Generic[M]):
         )
         data_dir = self.config.node.data_dir
         self._probes = DiskProbes(
-            self.replica.health, log=data_dir / "raft", state=data_dir / STATES, flush=self._flush_under_way
+            self.replica.health,
+            log=data_dir / File.LOG,
+            state=data_dir / File.STATES,
+            flush=self._flush_under_way,
         )
         self._has_driver = True
         if self.config.peer.listen:

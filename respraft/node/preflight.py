@@ -13,6 +13,7 @@ from respraft.config.values import address_of
 from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.unix_socket import PATH_BYTES_MAX, is_stale
+from respraft.storage.files import OVERWRITTEN, SHOWS_NODE, files_with
 
 UNIX_SOCKET: Final = "client.unixsocket"
 
@@ -22,9 +23,6 @@ SECRET_OPTIONAL: Final = (
 )
 
 _NOT_YET: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
-
-_NAMES_IN_DATA_DIR: Final = {"activity", "checkpoint", "state", "underway", "worker"}
-"""What a node overwrites or deletes in its directory."""
 
 
 class AddressMissing(ConfigError):
@@ -58,7 +56,8 @@ def check_data_dir(config: Config) -> None:
             f"node.data_dir is {path}, which cannot be used: {error.strerror}. Choose another path. Nothing "
             "was changed"
         ) from error
-    if names.isdisjoint(("lock", "log.mark", "raft")) and (taken := sorted(names & _NAMES_IN_DATA_DIR)):
+    taken = sorted(names.intersection(files_with(OVERWRITTEN)))
+    if taken and names.isdisjoint(files_with(SHOWS_NODE)):
         raise ConfigError(
             f"node.data_dir is {path}, which holds no node, but has {' and '.join(taken)}. A node would "
             "overwrite that. Give it a directory of its own. Nothing was changed"

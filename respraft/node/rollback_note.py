@@ -9,8 +9,9 @@ import msgspec
 from respraft.raft.message import Rollback
 from respraft.replica.membership.membership import Membership
 from respraft.storage.directory import new_file
+from respraft.storage.files import File
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import ROLLED_BACK, forget_rollback
+from respraft.storage.rejoin import forget_rollback
 
 _log: Final = logging.getLogger("respraft.node")
 
@@ -20,7 +21,7 @@ class RollbackNote:
 
     def __init__(self, data_dir: Path, membership: Membership) -> None:
         """Tell the core of a rollback that an earlier process has noted. Raises StartRefused and OSError."""
-        self._path = data_dir / ROLLED_BACK
+        self._path = data_dir / File.ROLLED_BACK
         self._membership = membership
         self._written: Rollback | None = None
         if not self._path.exists():

@@ -16,7 +16,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId, Term
 from respraft.raft.ready import Role
 from respraft.replica.status import ReplicaStatus
-from respraft.storage.rejoin import NOTE as REJOIN
+from respraft.storage.files import File
 
 REMIND_S: Final = 60.0
 """Time between two log lines about the same lasting problem."""
@@ -134,7 +134,7 @@ class StatusLog:
             missing = [str(each) for each in listed if each != node_id and each not in connected]
             if self._config.cluster.join and node_id not in listed:
                 return "this node serves no clients until it has joined the cluster at cluster.join"
-            if (self._config.node.data_dir / REJOIN).exists():
+            if (self._config.node.data_dir / File.REJOIN).exists():
                 return "this node serves no clients until it has joined its cluster again"
             if not listed:
                 return (

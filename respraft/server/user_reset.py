@@ -27,10 +27,7 @@ from respraft.server.clients.auth import Accounts
 from respraft.server.cluster.groups import Groups
 from respraft.sharding.directory import AWAITS_REPAIR, SHARED, VERSIONS
 from respraft.storage.directory import sync_directory
-
-REQUEST: Final = "reset-user.json"
-PROVISIONAL: Final = "reset-user.provisional"
-"""This file tells the tool that the user is provisional."""
+from respraft.storage.files import File
 
 LOOK_S: Final = 0.5
 
@@ -67,7 +64,7 @@ class UserReset:
         self._groups = groups
         self._accounts = accounts
         self._provisional: Reset | None = None
-        self._path: Path = node.config.node.data_dir / REQUEST
+        self._path: Path = node.config.node.data_dir / File.USER_RESET
         self.unready = "resets a user (`respraft reset-user`)" if self._path.exists() else ""
         """A node that starts with a request is ready after its first try."""
 
@@ -131,12 +128,12 @@ class UserReset:
         self._provisional = reset
         self._accounts.use_provisional({reset.user: reset.as_user()})
         self._audit(reset, "PROVISIONAL")
-        self._path.with_name(PROVISIONAL).touch()
+        self._path.with_name(File.PROVISIONAL_USER).touch()
 
     def _end_provisional(self) -> None:
         self._provisional = None
         self._accounts.use_provisional({})
-        self._path.with_name(PROVISIONAL).unlink(missing_ok=True)
+        self._path.with_name(File.PROVISIONAL_USER).unlink(missing_ok=True)
 
     def _audit(self, reset: Reset, result: str) -> None:
         _log.warning(

@@ -1,32 +1,4 @@
-"""The data directory of a node. One process at a time uses it.
-
-    DIR/              created with mode 0700
-        lock          locked with flock while the node runs; its content has no meaning
-        log.mark      number of the last acknowledged write to the log (`log_mark.py`)
-        raft/         the Raft log (`log.py`), with its payload files (`log_payloads.py`)
-        check-log     a read of the log has failed, so the next start checks all of it (`log_check.py`)
-        state/N/      the state (`state_directory.py`)
-        checkpoint/N/ copies of the state that are being sent to other nodes
-        worker/N/     copies of the state on which long commands run (`worker/processes.py`)
-        saving/       what the node knows of its dump and its AOF (`migration/known_files.py`)
-        exported.json what `respraft export` has put here (the same)
-        instance.json which instance of Redis it stands for (`migration/redis_files.py`)
-        activity      the log entry and the command that the node executes (`watchdog/activity.py`)
-        underway      its reads, and what its workers run (`watchdog/underway.py`)
-        deaths.json   the work in which its processes have died (`replica/bad_entries/deaths.py`)
-        suspects.json the entries that it runs only in a worker (`node/marks.py`)
-        witness.json  what it has written to backup.directory (`backup/ownership.py`)
-        skipped-N.txt the commands of a log entry that RAFT.SKIP or `respraft skip` has dropped
-        rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
-        yielded.json  another cluster lists this node, which therefore serves nobody (`rejoin.py`)
-        torn-write-T/ the incomplete last write that was cut off the log at that time (`log_tail.py`)
-        log-check/    copies of the write-ahead logs, while a start checks such a cut
-        reset-user.*  a request of `respraft reset-user` (`server/user_reset.py`)
-        users.json    the users of its redis.conf at the last start (`users_note.py`)
-        restoring/    the states that `respraft restore` is replaying (`backup/point_in_time.py`)
-        respraft-load*/ the data of Redis, while a first start loads it (`migration/first_start.py`)
-        loaded.json   the files of Redis as they were then (`migration/redis_files.py`)
-        set-aside-T/  data that `respraft repair` moved aside at that time
+"""Locks the data directory of a node, and changes files durably. `files.py` says what the directory has.
 
 Code that creates a directory also syncs its parent: RocksDB syncs the content of its directory, but not the
 entry that names the directory.
@@ -42,13 +14,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+from respraft.storage.files import File, filled
 from respraft.storage.interface import DirectoryInUse, StorageFailed
-
-ACTIVITY: Final = "activity"
-UNDERWAY: Final = "underway"
-DEATHS: Final = "deaths.json"
-SUSPECTS: Final = "suspects.json"
-BACKUP_OWNERSHIP: Final = "witness.json"
 
 PARTIAL: Final = ".partial"
 """End of a file's name while it is being written."""
@@ -68,11 +35,11 @@ class DataDirectory:
             StorageFailed: The directory cannot be created or opened.
         """
         self.path = path.absolute()
-        self.raft = self.path / "raft"
-        self.mark = self.path / "log.mark"
+        self.raft = self.path / File.LOG
+        self.mark = self.path / File.LOG_MARK
         try:
             make_directory(self.path)
-            self._lock = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT, 0o600)
+            self._lock = os.open(self.path / File.LOCK, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
             raise StorageFailed(f"data directory {self.path}: {error.strerror}") from error
         try:
@@ -80,7 +47,7 @@ class DataDirectory:
         except OSError as error:
             os.close(self._lock)
             raise DirectoryInUse(
-                f"data directory {self.path} is in use by another process. `fuser {self.path / 'lock'}` "
+                f"data directory {self.path} is in use by another process. `fuser {self.path / File.LOCK}` "
                 "shows which one. Each node needs its own directory: stop that process, or correct "
                 "node.data_dir (--dir)"
             ) from error
@@ -137,15 +104,14 @@ def make_directory(path: Path) -> None:
         sync_directory(step.parent)
 
 
-def dated(prefix: str) -> str:
-    """Return a name that ends with the present time."""
-    moment = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
-    return f"{prefix}-{moment}Z"
+def time_in_name() -> str:
+    """Return the present time, as a part of a file's name."""
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3] + "Z"
 
 
-def dated_directory(parent: Path, prefix: str) -> Path:
+def dated_directory(parent: Path, name: str) -> Path:
     """Make a durable directory whose name ends with the present time. Raises OSError."""
-    path = parent / dated(prefix)
+    path = parent / filled(name, time_in_name())
     path.mkdir(mode=0o700)
     sync_directory(parent)
     return path
@@ -153,10 +119,10 @@ def dated_directory(parent: Path, prefix: str) -> Path:
 
 def lacks_hard_links(path: Path) -> bool:
     """Return whether the file system of a locked data directory refuses hard links."""
-    link = path / "lock.link"
+    link = path / File.LOCK_LINK
     try:
         link.unlink(missing_ok=True)
-        link.hardlink_to(path / "lock")
+        link.hardlink_to(path / File.LOCK)
     except OSError as error:
         return error.errno not in (errno.ENOSPC, errno.EDQUOT)
     with suppress(OSError):

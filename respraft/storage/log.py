@@ -38,8 +38,9 @@ from rocksdict import Rdict, WriteBatch
 from respraft.raft.message import Entry, HardState, Index, SnapshotPoint, Term
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, make_directory, sync_directory
+from respraft.storage.files import File
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StorageFailed
-from respraft.storage.log_check import FULL_CHECK_FILE, check_log, check_no_state, is_new, refusal_of
+from respraft.storage.log_check import check_log, check_no_state, is_new, refusal_of
 from respraft.storage.log_head import after_append, after_cut, after_install, identity_at_start
 from respraft.storage.log_mark import Mark
 from respraft.storage.log_options import in_sequence, log_options
@@ -291,7 +292,7 @@ class RocksLog(LogStore):
             return self._read(low, high, bytes_max, whole=whole)
         except Exception as error:
             with contextlib.suppress(OSError):
-                (self._directory.path / FULL_CHECK_FILE).touch(0o600)
+                (self._directory.path / File.LOG_READ_FAILED).touch(0o600)
             self._fail(f"cannot read the entries from {low} on in {self._directory.raft}: {error}", error)
 
     def _read(self, low: Index, high: Index, bytes_max: int, *, whole: bool) -> list[Entry]:
@@ -396,7 +397,7 @@ def open_log(
             check_no_state(directory)
         place = f"data directory {directory.path}"
         identity = identity_at_start(found.identity, node_id, cluster_id, place=place)
-        (directory.path / FULL_CHECK_FILE).unlink(missing_ok=True)
+        (directory.path / File.LOG_READ_FAILED).unlink(missing_ok=True)
         if tail is not None:
             cut_tail(tail, directory, found)
         log = _open_for_writing(directory, found, last_crc, memory_bytes)

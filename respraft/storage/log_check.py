@@ -14,6 +14,7 @@ from rocksdict import AccessType, Rdict
 
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory
+from respraft.storage.files import File
 from respraft.storage.interface import LogDamaged, StorageFailed, WrongDirectory
 from respraft.storage.log_head import Head
 from respraft.storage.log_mark import MarkUnreadable, read_mark
@@ -27,9 +28,6 @@ from respraft.storage.state_directory import StateDirectories
 CHECKED_BYTES_MAX: Final = 256 << 20
 """A start reads about so much of the committed entries, the newest ones. A log that is kept for an absent
 member may have gigabytes, and the quorum may wait for this start. Each later read checks its entries."""
-
-FULL_CHECK_FILE: Final = "check-log"
-"""Exists in the data directory after a read of the log has failed. The next start then reads all entries."""
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
 
@@ -102,7 +100,7 @@ def check_log(directory: DataDirectory, bytes_max: int = sys.maxsize) -> tuple[F
         StorageFailed, OSError: The log could not be read.
     """
     size = sum(file.stat().st_size for file in directory.raft.glob("*") if file.is_file())
-    share = 1.0 if size <= bytes_max or (directory.path / FULL_CHECK_FILE).exists() else bytes_max / size
+    share = 1.0 if size <= bytes_max or (directory.path / File.LOG_READ_FAILED).exists() else bytes_max / size
     tail = find_tail(directory.raft)
     if tail is None:
         return *_check_database(directory, directory.raft, share), None

@@ -19,6 +19,8 @@ import zlib
 from pathlib import Path
 from typing import Final
 
+from respraft.storage.files import File
+
 _MAGIC: Final = b"rspM"
 _FIELDS: Final = struct.Struct(">4sQ")
 _CRC: Final = struct.Struct(">I")
@@ -63,7 +65,7 @@ class Mark:
         if path.exists():
             self._descriptor = os.open(path, os.O_RDWR)
             return
-        unnamed = path.with_name(path.name + ".new")
+        unnamed = path.with_name(File.NEW_LOG_MARK)
         self._descriptor = os.open(unnamed, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600)
         self.write(0)
         self.sync()

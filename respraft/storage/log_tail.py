@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, dated_directory, new_file
+from respraft.storage.files import File
 from respraft.storage.log_payloads import file_with_unused_end
 from respraft.storage.log_record import Found, RecordDamaged
 from respraft.storage.rocksdb import end_of_intact_writes, without_block_headers
@@ -67,7 +68,7 @@ def find_tail(raft: Path) -> Tail | None:
 @contextmanager
 def logs_without(tail: Tail, directory: DataDirectory) -> Iterator[Path]:
     """Yield a directory with copies of the write-ahead logs, as the cut would leave them. Raises OSError."""
-    copies = directory.path / "log-check"
+    copies = directory.path / File.LOG_COPIES
     shutil.rmtree(copies, ignore_errors=True)  # A crash may have left it.
     copies.mkdir(mode=0o700)
     try:
@@ -81,7 +82,7 @@ def logs_without(tail: Tail, directory: DataDirectory) -> Iterator[Path]:
 
 def cut_tail(tail: Tail, directory: DataDirectory, found: Found) -> None:
     """Move a tail that `check_log` has accepted to a dated directory, with its payloads. Raises OSError."""
-    kept = dated_directory(directory.path, "torn-write")
+    kept = dated_directory(directory.path, File.TORN_WRITE)
     with new_file(kept / f"{tail.file.name}.from-{tail.offset}") as file:
         file.write(tail.data)
     if payloads := file_with_unused_end(directory.raft, found.places):

@@ -1,16 +1,7 @@
 """Gives up a node's data, so that the node can come back as a new member.
 
 `set_aside` moves the data of a node into a dated directory beside it. `write_rejoin` leaves instructions for
-the next start:
-
-    DIR/rejoin.json            how to come back; removed when the node is a member again
-    DIR/set-aside-TIME/        the moved log, mark and states; respraft never reads them again
-
-    DIR/older-copy             exists if peers have refused this directory as an older copy of the node's data
-    DIR/rolled-back            exists while the node regains lost entries (`node/rollback_note.py`)
-    DIR/yielded.json           exists if the node serves nobody, because another cluster lists its address
-    DIR/removed                exists if the next start has to set the data aside, and join as an empty node
-    DIR/founding               exists until a node that founds a cluster alone has waited for former peers
+the next start.
 
 A crash may interrupt these steps. Then `respraft repair --rejoin` must run again; a start before that is
 refused (`check_rejoin`).
@@ -20,63 +11,12 @@ import os
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import (
-    ACTIVITY,
-    BACKUP_OWNERSHIP,
-    DEATHS,
-    SUSPECTS,
-    UNDERWAY,
-    DataDirectory,
-    dated_directory,
-    new_file,
-    sync_directory,
-)
+from respraft.storage.directory import DataDirectory, dated_directory, new_file, sync_directory
+from respraft.storage.files import DATA, File, files_with
 from respraft.storage.interface import NodeIdentity, StartRefused
-from respraft.storage.state_directory import CHECKPOINTS, STATES, WORKERS, WRONG_STATE
-
-NOTE: Final = "rejoin.json"
-
-_OLDER_COPY: Final = "older-copy"
-
-ROLLED_BACK: Final = "rolled-back"
-
-_REMOVED: Final = "removed"
-
-_YIELDED: Final = "yielded.json"
-
-FOUNDING: Final = "founding"
-
-_DATA: Final = (
-    ACTIVITY,
-    UNDERWAY,
-    DEATHS,
-    WRONG_STATE,
-    STATES,
-    CHECKPOINTS,
-    WORKERS,
-    _OLDER_COPY,
-    ROLLED_BACK,
-    "raft",
-    SUSPECTS,
-    "log.mark",
-    "log.mark.new",
-)
-"""What is moved, in this order. While the mark is there, no start takes the directory for a new one."""
-
-OF_CLUSTER: Final = (
-    NOTE,
-    _YIELDED,
-    _REMOVED,
-    BACKUP_OWNERSHIP,
-    "announced.json",
-    "new-cluster.json",
-    "cluster-seen",
-)
-"""What must go too if the node founds another cluster."""
 
 
 class Rejoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -116,13 +56,13 @@ class Yielded(msgspec.Struct, frozen=True):
 
 def write_yielded(data_dir: Path, note: Yielded) -> None:
     """Write `yielded.json`, durably. Raises OSError."""
-    with new_file(data_dir / _YIELDED) as file:
+    with new_file(data_dir / File.YIELDED) as file:
         file.write(msgspec.json.format(msgspec.json.encode(note)) + b"\n")
 
 
 def read_yielded(data_dir: Path) -> Yielded | None:
     """Return the content of `yielded.json`, if there is such a file. Raises StartRefused and OSError."""
-    path = data_dir / _YIELDED
+    path = data_dir / File.YIELDED
     try:
         return msgspec.json.decode(path.read_bytes(), type=Yielded)
     except FileNotFoundError:
@@ -135,7 +75,7 @@ def read_yielded(data_dir: Path) -> Yielded | None:
 
 def remove_yielded(data_dir: Path) -> None:
     """Remove `yielded.json`, because the operator or the node has chosen. Raises OSError."""
-    (data_dir / _YIELDED).unlink(missing_ok=True)
+    (data_dir / File.YIELDED).unlink(missing_ok=True)
     sync_directory(data_dir)
 
 
@@ -146,13 +86,13 @@ def give_up_copy(data_dir: Path, text: str) -> None:
     counter until they accept the node.
     """
     if not is_given_up(data_dir):
-        (data_dir / _OLDER_COPY).write_text(f"{text}\n", encoding="utf-8")
+        (data_dir / File.OLDER_COPY).write_text(f"{text}\n", encoding="utf-8")
         sync_directory(data_dir)
 
 
 def is_given_up(data_dir: Path) -> bool:
     """Return whether peers have refused this directory as an older copy."""
-    return (data_dir / _OLDER_COPY).exists()
+    return (data_dir / File.OLDER_COPY).exists()
 
 
 def check_copy(data_dir: Path) -> None:
@@ -167,7 +107,7 @@ def check_copy(data_dir: Path) -> None:
 
 def forget_rollback(data_dir: Path) -> None:
     """Let the next start of the node vote. Raises OSError."""
-    (data_dir / ROLLED_BACK).unlink(missing_ok=True)
+    (data_dir / File.ROLLED_BACK).unlink(missing_ok=True)
     sync_directory(data_dir)
 
 
@@ -177,10 +117,10 @@ def set_aside(data_dir: Path, also: Sequence[str] = (), into: Path | None = None
     Raises:
         OSError: Something cannot be moved. Another call continues.
     """
-    found = [path for name in (*also, *_DATA) if (path := data_dir / name).exists()]
+    found = [path for name in (*also, *files_with(DATA)) if (path := data_dir / name).exists()]
     if not found:
         return None
-    target = into or dated_directory(data_dir, "set-aside")
+    target = into or dated_directory(data_dir, File.SET_ASIDE)
     for path in found:
         path.rename(target / path.name)
     sync_directory(target)
@@ -190,7 +130,7 @@ def set_aside(data_dir: Path, also: Sequence[str] = (), into: Path | None = None
 
 def mark_removed(data_dir: Path) -> None:
     """Note that the next start has to call `set_aside_removed`. Raises OSError."""
-    (data_dir / _REMOVED).touch()
+    (data_dir / File.REMOVED).touch()
     sync_directory(data_dir)
 
 
@@ -201,24 +141,24 @@ def set_aside_removed(data_dir: Path) -> Path | None:
         StartRefused: Another process uses the directory.
         StorageFailed, OSError: The disk failed.
     """
-    if not (data_dir / _REMOVED).exists():
+    if not (data_dir / File.REMOVED).exists():
         return None
     with closing(DataDirectory(data_dir)):
         target = set_aside(data_dir)
         remove_rejoin(data_dir)
-        (data_dir / _REMOVED).unlink(missing_ok=True)
+        (data_dir / File.REMOVED).unlink(missing_ok=True)
         sync_directory(data_dir)
     return target
 
 
 def write_rejoin(data_dir: Path, note: Rejoin) -> None:
     """Write `rejoin.json`, durably. Raises OSError."""
-    unnamed = data_dir / (NOTE + ".new")
+    unnamed = data_dir / (File.REJOIN + ".new")
     with unnamed.open("wb") as file:
         file.write(msgspec.json.format(msgspec.json.encode(note)) + b"\n")
         file.flush()
         os.fsync(file.fileno())
-    unnamed.rename(data_dir / NOTE)
+    unnamed.rename(data_dir / File.REJOIN)
     sync_directory(data_dir)
 
 
@@ -229,7 +169,7 @@ def read_rejoin(data_dir: Path) -> Rejoin | None:
         StartRefused: The file is damaged.
         OSError: The file cannot be read.
     """
-    path = data_dir / NOTE
+    path = data_dir / File.REJOIN
     try:
         return msgspec.json.decode(path.read_bytes(), type=Rejoin)
     except FileNotFoundError:
@@ -251,5 +191,5 @@ def check_rejoin(data_dir: Path, note: Rejoin, identity: NodeIdentity) -> None:
 
 def remove_rejoin(data_dir: Path) -> None:
     """Remove `rejoin.json`, because the node is a member again. Raises OSError."""
-    (data_dir / NOTE).unlink(missing_ok=True)
+    (data_dir / File.REJOIN).unlink(missing_ok=True)
     sync_directory(data_dir)

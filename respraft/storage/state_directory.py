@@ -1,10 +1,5 @@
 """The directories of states in a data directory.
 
-    DIR/state/N/          states; `LogStore.state_number` names the current one
-    DIR/checkpoint/N/     copies of the state, while they are being sent to other nodes
-    DIR/worker/N/         copies of the state for workers, and the changes of a worker
-    DIR/wrong-state       exists if the current state differs from that of other nodes and must be replaced
-
 A state that arrives from another node gets the next number. It becomes the current state when the log names
 it, and it is durable by then. A crash may leave other directories behind. The next start removes them,
 but only if the current state is there: otherwise one of them may be the only copy of the data.
@@ -12,24 +7,18 @@ but only if the current state is there: otherwise one of them may be the only co
 
 import shutil
 from pathlib import Path
-from typing import Final
 
 from respraft.storage.directory import make_directory, sync_directory, sync_file
-
-WRONG_STATE: Final = "wrong-state"
-
-STATES: Final = "state"
-CHECKPOINTS: Final = "checkpoint"
-WORKERS: Final = "worker"
+from respraft.storage.files import File
 
 
 class StateDirectories:
     """The states of one data directory. All methods may raise OSError."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._states = data_dir / STATES
-        self._checkpoints = data_dir / CHECKPOINTS
-        self._workers = data_dir / WORKERS
+        self._states = data_dir / File.STATES
+        self._checkpoints = data_dir / File.CHECKPOINTS
+        self._workers = data_dir / File.WORKERS
 
     def path(self, number: int) -> Path:
         """Return the directory of state `number`. It may not exist yet."""
@@ -43,7 +32,7 @@ class StateDirectories:
 
     def checkpoints(self) -> list[Path]:
         """Return the copies of the state for other nodes, backups and workers."""
-        return _numbered(self._checkpoints) + [path / STATES for path in _numbered(self._workers)]
+        return _numbered(self._checkpoints) + [path / File.STATES for path in _numbered(self._workers)]
 
     def clean(self, current: int) -> list[Path]:
         """Remove and return all directories except that of state `current`."""
@@ -83,18 +72,18 @@ class StateDirectories:
 
 def mark_wrong(data_dir: Path) -> None:
     """Note that the current state is wrong, so that a restart does not forget it. Raises OSError."""
-    (data_dir / WRONG_STATE).touch(0o600)
+    (data_dir / File.WRONG_STATE).touch(0o600)
     sync_directory(data_dir)
 
 
 def is_marked_wrong(data_dir: Path) -> bool:
     """Return whether the current state is wrong."""
-    return (data_dir / WRONG_STATE).exists()
+    return (data_dir / File.WRONG_STATE).exists()
 
 
 def unmark_wrong(data_dir: Path) -> None:
     """Note that another state has replaced the wrong one. Raises OSError."""
-    (data_dir / WRONG_STATE).unlink(missing_ok=True)
+    (data_dir / File.WRONG_STATE).unlink(missing_ok=True)
     sync_directory(data_dir)
 
 

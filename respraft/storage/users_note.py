@@ -1,15 +1,13 @@
 """What a node remembers of the users and the password in its redis.conf (`server/configured_state.py`)."""
 
 import hashlib
-from typing import Final
 
 import msgspec
 
 from respraft.config import Config
 from respraft.storage.directory import new_file
+from respraft.storage.files import File
 from respraft.storage.interface import LogStore
-
-NOTE: Final = "users.json"
 
 
 class UsersNote(msgspec.Struct, frozen=True):
@@ -46,7 +44,7 @@ def read_note(config: Config, log: LogStore) -> UsersNote:
     """Return the note of a node; an empty one if it has none. Raises OSError."""
     empty = UsersNote(log.identity().incarnation)
     try:
-        note = msgspec.json.decode((config.node.data_dir / NOTE).read_bytes(), type=UsersNote)
+        note = msgspec.json.decode((config.node.data_dir / File.USERS).read_bytes(), type=UsersNote)
     except (FileNotFoundError, msgspec.DecodeError):
         return empty
     return note if note.incarnation == empty.incarnation else empty
@@ -54,7 +52,7 @@ def read_note(config: Config, log: LogStore) -> UsersNote:
 
 def write_note(config: Config, note: UsersNote) -> None:
     """Raises OSError."""
-    with new_file(config.node.data_dir / NOTE) as file:
+    with new_file(config.node.data_dir / File.USERS) as file:
         file.write(msgspec.json.encode(note))
 
 

@@ -24,10 +24,10 @@ from pathlib import Path
 from typing import Any, Final, Generic
 
 from respraft.config.memory import resident_bytes
+from respraft.storage.files import File
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import hurry_until
 from respraft.storage.state_batches import Step
-from respraft.storage.state_directory import STATES, WORKERS
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from respraft.watchdog.process import SAMPLE_S, Sample, busy_s, sample_of_process
@@ -59,7 +59,7 @@ class _Checkpoint:
         self.store: Final = store
         self.changes: Final = store.changes
         self.directory: Final = directory
-        self.path: Final = directory / STATES
+        self.path: Final = directory / File.STATES
         self.table_file: Final = directory / "changes.sst"
         self.users = 0
         self.made: Future[None]
@@ -95,7 +95,7 @@ class ProcessWorkers(Workers):
         Raises:
             OSError: No process can be started.
         """
-        self._directory = data_dir.absolute() / WORKERS
+        self._directory = data_dir.absolute() / File.WORKERS
         self._block_cache_bytes = min(memory_bytes // BLOCK_CACHE_SHARE, BLOCK_CACHE_BYTES_MAX)
         self._launcher = Launcher(Settings(os.getpid(), memory_bytes, prepare))
         self._writes = ThreadPoolExecutor(1, thread_name_prefix="respraft-long-write")

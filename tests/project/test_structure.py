@@ -27,6 +27,7 @@ LAYERS: Final = (
     "output_buffer",
     "logs",
     "watchdog",
+    "storage.files",
     "config",
     "resp",
     "json",

@@ -62,7 +62,7 @@ BELONGING_MUTATIONS: Final = (
     _mutation(
         "a restart ends the wait of a founder",
         Place.before_start,
-        "(node.config.node.data_dir / FOUNDING).exists()",
+        "(node.config.node.data_dir / File.FOUNDING).exists()",
         "False",
         "before former peers",
     ),

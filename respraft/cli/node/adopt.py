@@ -17,6 +17,7 @@ from respraft.migration.redis_files import refuse_running_redis, to_adopt
 from respraft.server.belonging.facts import is_at_home
 from respraft.server.belonging.running_cluster import refuse_if_running
 from respraft.storage.directory import DataDirectory
+from respraft.storage.files import File
 
 _NEXT = "Next: start it with `respraft server` and the same file or flags."
 
@@ -61,7 +62,7 @@ def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
 
 def _become_owner(data_dir: Path) -> None:
     """The node could not open the files that root has written."""
-    owner = next(filter(Path.exists, (data_dir / "raft", data_dir))).stat()
+    owner = next(filter(Path.exists, (data_dir / File.LOG, data_dir))).stat()
     if os.geteuid() == 0 != owner.st_uid:
         os.setgid(owner.st_gid)
         os.setuid(owner.st_uid)

@@ -49,6 +49,7 @@ from respraft.config.memory import default_bytes, host_bytes
 from respraft.config.schema import GROUPS_MAX
 from respraft.logs import buffer_output
 from respraft.net.client import Server, ServerFailed, ServerRefused
+from respraft.storage.files import File
 
 NODES_MAX: Final = 7
 PROXY: Final = 10
@@ -392,12 +393,12 @@ def _runs_with(pid: int, words: Sequence[str]) -> bool:
 
 
 def _refuse_other_groups(plan: LaunchPlan) -> None:
-    if any(plan.directory.glob("group-*/raft")):
+    if any(plan.directory.glob(f"{File.GROUP}/{File.LOG}")):
         raise ConfigError(
             f"{plan.directory} has the data of `respraft server --group N`. Choose another --dir. To restore "
             "a backup for `respraft cluster`, give `respraft restore` the option --nodes"
         )
-    found = len(list(plan.directory.glob("group-*/node-1")))
+    found = len(list(plan.directory.glob(f"{File.GROUP}/node-1")))
     if found != plan.groups and (found or plan.home(1).exists()):
         option = f"--groups {found}" if found else "no --groups"
         raise ConfigError(

@@ -23,7 +23,6 @@ from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
-from respraft.migration.redis_files import NODE_DATA
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
@@ -31,6 +30,7 @@ from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
 from respraft.server.belonging.decision import Act, decide
 from respraft.server.belonging.facts import Disk, Heard, Program, Settings, is_at_home
+from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
 from respraft.storage.rejoin import forget_rollback, read_yielded, remove_yielded

@@ -29,6 +29,7 @@ from respraft.replica.state_machine import META_PREFIX
 from respraft.server.belonging.decision import Act, decide
 from respraft.server.belonging.facts import Disk, Heard, Program, Settings
 from respraft.storage.directory import DataDirectory
+from respraft.storage.files import File
 from respraft.storage.interface import LogDamaged, StartRefused, StorageFailed, WrongDirectory
 from respraft.storage.log import open_log
 from respraft.storage.log_check import check_log, is_new
@@ -46,7 +47,6 @@ from respraft.storage.rejoin import (
 )
 from respraft.storage.rocksdb import is_damaged
 from respraft.storage.state import RocksStateStore, state_options
-from respraft.storage.state_directory import STATES
 from respraft.storage.state_files import read_stopped
 
 _READ_BYTES: Final = 8 << 20
@@ -135,7 +135,7 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
     if tail is None and is_damaged(directory.raft, log_options()):  # RocksDB cannot open a torn log.
         return True
     head = found.head
-    state = directory.path / STATES / str(head.state_number)
+    state = directory.path / File.STATES / str(head.state_number)
     try:
         check_state(directory.path, head.state_number, head.first_index, head.last_index)
         if not state.exists():
@@ -169,7 +169,7 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None, yielde
 
 def stored_members(data_dir: Path) -> tuple[Member, ...]:
     """Return the members of the cluster as of the newest state that can be read."""
-    numbers = [int(path.name) for path in (data_dir / STATES).glob("*") if path.name.isdigit()]
+    numbers = [int(path.name) for path in (data_dir / File.STATES).glob("*") if path.name.isdigit()]
     for number in sorted(numbers, reverse=True):
         with contextlib.suppress(StartRefused, StorageFailed, msgspec.DecodeError):
             configuration = read_stopped(data_dir, number, META_PREFIX + META_CONFIGURATION)

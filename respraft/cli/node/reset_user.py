@@ -15,8 +15,9 @@ from respraft.config.secrets import read_password
 from respraft.engine.acl.rules import has_spaces, hash_of
 from respraft.engine.acl.users import DEFAULT
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
-from respraft.server.user_reset import LOOK_S, PROVISIONAL, REQUEST, Reset
+from respraft.server.user_reset import LOOK_S, Reset
 from respraft.storage.directory import DataDirectory, sync_directory
+from respraft.storage.files import File
 from respraft.storage.interface import DirectoryInUse
 
 WAIT_S: Final = 30.0
@@ -24,10 +25,10 @@ WAIT_S: Final = 30.0
 
 def reset_user(config: Config, name: str, password_file: Path | None) -> int:
     """Write the request, and wait for a node that runs. Return the exit code. Raises ConfigError, OSError."""
-    user, path = os.fsencode(name), config.node.data_dir / REQUEST
+    user, path = os.fsencode(name), config.node.data_dir / File.USER_RESET
     if not user or has_spaces(user):
         raise ConfigError("the name of a user cannot be empty, or have spaces. Nothing was changed")
-    if not (path.parent / "raft").is_dir():
+    if not (path.parent / File.LOG).is_dir():
         raise ConfigError(
             f"{path.parent} has no Raft log. Check node.data_dir and --group. Nothing was changed"
         )
@@ -37,7 +38,7 @@ def reset_user(config: Config, name: str, password_file: Path | None) -> int:
         password = read_password("--password-file", password_file)[0]
     else:
         password = "" if user == DEFAULT else secrets.token_hex(32)
-    path.with_name(PROVISIONAL).unlink(missing_ok=True)
+    path.with_name(File.PROVISIONAL_USER).unlink(missing_ok=True)
     _write(path, Reset(user, hash_of(password.encode()) if password else ""))
     if not password:
         say("The user default gets all permissions, and the password of the configuration, if that has one.")
@@ -61,7 +62,7 @@ def _write(path: Path, reset: Reset) -> None:
     """Write a file that the node can read, also if root runs this."""
     with tempfile.NamedTemporaryFile(dir=path.parent, prefix=path.name, delete=False) as file:
         if os.geteuid() == 0:
-            owner = (path.parent / "raft").stat()
+            owner = (path.parent / File.LOG).stat()
             os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
         file.write(msgspec.json.encode(reset))
         file.flush()
@@ -73,7 +74,7 @@ def _write(path: Path, reset: Reset) -> None:
 def _wait(path: Path) -> int:
     end_s = time.monotonic() + WAIT_S
     while path.exists():
-        if path.with_name(PROVISIONAL).exists():
+        if path.with_name(File.PROVISIONAL_USER).exists():
             say(
                 "The user is reset only on this node, until its group works with group 1 again.\n"
                 "Next: if the groups need `respraft shard repair`, run this command for one node of each "

@@ -27,6 +27,7 @@ from respraft.replica.payload import (
 )
 from respraft.replica.state_machine import META_PREFIX
 from respraft.server.integrity.skipping import emptied, lines_of, moves_prevent, save_lines
+from respraft.storage.files import File
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.state_files import read_stopped
 
@@ -92,7 +93,7 @@ def skip(config: Config, index: int, term: int) -> str:
 
 
 def _open(config: Config) -> RocksLog:
-    if not (config.node.data_dir / "raft").is_dir():
+    if not (config.node.data_dir / File.LOG).is_dir():
         raise SkipRefused(
             f"{config.node.data_dir} has no Raft log. Check node.data_dir, and the working directory if the "
             "path is relative. Nothing was changed"

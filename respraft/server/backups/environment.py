@@ -16,7 +16,7 @@ from respraft.config.outside import OutsidePath
 from respraft.server.runtime.supervision import boot_of
 from respraft.server.stats.memory import release_free_memory
 from respraft.server.stats.node_view import BackupStatus
-from respraft.storage.directory import BACKUP_OWNERSHIP
+from respraft.storage.files import File
 from respraft.storage.state_files import read_row
 
 DEADLINE_S: Final = 60.0
@@ -39,7 +39,7 @@ class BackupEnvironment:
         return OutsidePath(name, deadline_s=DEADLINE_S)
 
     def memory(self) -> BackupPath:
-        return backup_path(self._data_dir / BACKUP_OWNERSHIP)
+        return backup_path(self._data_dir / File.BACKUP_OWNERSHIP)
 
     def home(self) -> str:
         """Return what changes with a reboot, and in a copy of the data directory. This blocks."""

@@ -36,10 +36,8 @@ import msgspec
 
 from respraft.raft.message import NOBODY, NodeId
 from respraft.server.belonging.facts import Answer, Disk, Heard, Lack, Program, Settings
+from respraft.storage.files import File
 from respraft.storage.rejoin import Yielded
-
-CLUSTER_SEEN: Final = "cluster-seen"
-"""The note in the data directory for `Disk.has_seen_cluster`."""
 
 PROOF_S: Final = 9.0
 """A new founder that was dialled waits so much longer for the caller's members: three looks (`place.py`).
@@ -339,7 +337,7 @@ def _join(disk: Disk, settings: Settings, heard: Heard) -> Decision:
         return Decision(
             Act.WAIT,
             f"{text}. One has answered before, so this node forms no new cluster. If all data is lost, "
-            f"delete {disk.path}/{CLUSTER_SEEN} and restart this node",
+            f"delete {disk.path}/{File.CLUSTER_SEEN} and restart this node",
         )
     if unheard := sorted(each.contact.client for each in heard.silences if each.is_among_others):
         return Decision(

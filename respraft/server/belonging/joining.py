@@ -43,12 +43,13 @@ from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.server.belonging.client_port import LoginRefused, NoAnswer
-from respraft.server.belonging.decision import CLUSTER_SEEN, Act, Decision, decide, takes_members
+from respraft.server.belonging.decision import Act, Decision, decide, takes_members
 from respraft.server.belonging.facts import Answer, Heard, Listed, Program
 from respraft.server.belonging.inquiry import ASK_S, Inquiry
 from respraft.server.belonging.own import disk_of, is_listed, own_addresses, settings_of
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.directory import sync_directory
+from respraft.storage.files import File
 
 ADD_S: Final = 15.0
 """How long to wait until this node is added. Then the node asks again; a repeated request has no effect."""
@@ -354,7 +355,7 @@ class SelfJoining(Joining):
         super().__init__(node, node.config.cluster.join)
         self._fixed_id = NOBODY
         self._had_term = False  # When the node last asked to be added.
-        self._seen = node.config.node.data_dir / CLUSTER_SEEN
+        self._seen = node.config.node.data_dir / File.CLUSTER_SEEN
         self._has_seen = self._seen.exists()
 
     def _check_may_join(self) -> None:

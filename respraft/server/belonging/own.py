@@ -8,8 +8,8 @@ from respraft.node.node import ConsensusNode
 from respraft.replica.payload import has_commands, kind_of, parse_commands
 from respraft.resp.errors import ReplyError
 from respraft.server.belonging.facts import Disk, Settings, is_lone_founder
+from respraft.storage.files import File
 from respraft.storage.interface import LogStore
-from respraft.storage.rejoin import NOTE as REJOIN
 
 _NO_DATA: Final = (
     [b"ACL", b"LOAD"],
@@ -75,7 +75,7 @@ def is_newcomer(node: ConsensusNode[Any]) -> bool:
     """Tell whether a node has no data, and will get it from a cluster that exists already."""
     config, log = node.config, node.log_store
     is_founder = config.node.id in [each.id for each in config.cluster.members] or not config.cluster.join
-    return not log.last_index() and (not is_founder or (config.node.data_dir / REJOIN).exists())
+    return not log.last_index() and (not is_founder or (config.node.data_dir / File.REJOIN).exists())
 
 
 def is_listed(node: ConsensusNode[Any]) -> bool:

@@ -31,8 +31,9 @@ from respraft.server.belonging.inquiry import Inquiry, usual_client
 from respraft.server.belonging.joining import client_addresses, found
 from respraft.server.belonging.own import disk_of, founded_alone, has_writes, settings_of
 from respraft.storage.directory import sync_directory
+from respraft.storage.files import File
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import FOUNDING, Yielded, mark_removed, read_rejoin, read_yielded, write_yielded
+from respraft.storage.rejoin import Yielded, mark_removed, read_rejoin, read_yielded, write_yielded
 
 START_S: Final = 2.0
 """How long addresses that do not answer may delay a start."""
@@ -88,7 +89,7 @@ class Place:
             node.replica.stop_serving(self._yielded.reason)
             return
         is_new = not node.log_store.last_index()
-        is_due = self._founds_alone() if is_new else (node.config.node.data_dir / FOUNDING).exists()
+        is_due = self._founds_alone() if is_new else (node.config.node.data_dir / File.FOUNDING).exists()
         self._is_founding = is_due and node.config.cluster.init_wait and bool(node.config.peer.listen)
         if is_new:
             self._has_writes = not (is_due and node.config.cluster.join)
@@ -105,7 +106,7 @@ class Place:
         """Found a cluster, unless the node has one, or joins one. Raises StartRefused and OSError."""
         node = self._node
         if self._is_founding:  # Before the first entry, so that a restart cannot skip the wait.
-            (node.config.node.data_dir / FOUNDING).touch()
+            (node.config.node.data_dir / File.FOUNDING).touch()
             sync_directory(node.config.node.data_dir)
         disk = disk_of(node, is_repaired=read_rejoin(node.config.node.data_dir) is not None)
         if decide(Program.SERVER, disk, settings_of(node), Heard()).act is Act.FOUND:
@@ -200,7 +201,7 @@ class Place:
         if not decision.is_young and (self._is_founding or self._listens_s == math.inf):
             self._is_founding = False
             with contextlib.suppress(OSError):  # At worst, the next start waits too.
-                (self._node.config.node.data_dir / FOUNDING).unlink()
+                (self._node.config.node.data_dir / File.FOUNDING).unlink()
 
     def _contacts(self) -> list[Contact]:
         disk = disk_of(self._node)

@@ -30,8 +30,7 @@ from respraft.server.belonging.joining import PASSING
 from respraft.server.belonging.members import Cluster, reply_of
 from respraft.server.runtime.bus import Send, decoded
 from respraft.storage.directory import new_file
-
-NOTE: Final = "announced.json"
+from respraft.storage.files import File
 
 LOOK_S: Final = 0.05
 RETRY_S: Final = 1.0
@@ -69,7 +68,7 @@ class Announcer(BusReceiver):
         self._node = node
         self._cluster = cluster
         self._send = send
-        self._path = config.node.data_dir / NOTE
+        self._path = config.node.data_dir / File.ANNOUNCED
         self._listed = config.cluster.members
         self._now = _usable(config)
         try:

@@ -28,6 +28,7 @@ from respraft.resp.quoting import quote
 from respraft.resp.replies import OK
 from respraft.server.runtime.deferred import Deferred
 from respraft.storage.directory import new_file
+from respraft.storage.files import File, filled
 
 _HARMLESS: Final = frozenset({b"CARD", b"LEARN", b"PAUSE", b"PUBLISH", b"SHARE"})
 """Subcommands of SHARD that never change which slots or rows the group has."""
@@ -146,7 +147,7 @@ def lines_of(entry: Entry) -> list[str]:
 
 def save_lines(data_dir: Path, index: Index, lines: Sequence[str]) -> Path:
     """Save the commands of an entry that is to be skipped, and return their file. Raises OSError."""
-    path = data_dir / f"skipped-{index}.txt"
+    path = data_dir / filled(File.SKIPPED, index)
     with new_file(path) as file:
         file.writelines(f"{line}\n".encode("ascii") for line in lines)
     return path
@@ -154,7 +155,7 @@ def save_lines(data_dir: Path, index: Index, lines: Sequence[str]) -> Path:
 
 def skipped_indexes(data_dir: Path) -> list[Index]:
     """Return the entries that `save_lines` has saved."""
-    numbers = [path.stem.removeprefix("skipped-") for path in data_dir.glob("skipped-*.txt")]
+    numbers = [path.stem.partition("-")[2] for path in data_dir.glob(File.SKIPPED)]
     return sorted(int(number) for number in numbers if number.isdecimal())
 
 

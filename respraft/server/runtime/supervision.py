@@ -23,7 +23,7 @@ from respraft.node.marks import MarkFile
 from respraft.raft.message import NOBODY
 from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.bad_entries.suspects import Suspects
-from respraft.storage.directory import ACTIVITY, UNDERWAY
+from respraft.storage.files import File
 from respraft.watchdog import process as watchdog
 from respraft.watchdog.activity import MAPPED_BYTES, RECORD_BYTES, SHOWN, Activity, step_in
 from respraft.watchdog.underway import UNDERWAY_BYTES, Underway
@@ -56,7 +56,7 @@ def shared(
     Raises:
         OSError, StartRefused, StorageFailed: A file cannot be used.
     """
-    descriptor = os.open(data_dir / ACTIVITY, os.O_RDWR | os.O_CREAT, 0o600)
+    descriptor = os.open(data_dir / File.ACTIVITY, os.O_RDWR | os.O_CREAT, 0o600)
     private = activity.record
     try:
         left, boot = os.pread(descriptor, _STACK_AT + STACK_BYTES_MAX, 0), boot_of(descriptor)
@@ -86,7 +86,7 @@ def shared(
 def _mapped(underway: Underway, data_dir: Path) -> Iterator[Underway]:
     """Keep this record in a mapped file, and yield that of the previous process."""
     private = underway.record
-    with os.fdopen(os.open(data_dir / UNDERWAY, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
+    with os.fdopen(os.open(data_dir / File.UNDERWAY, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
         left = Underway(file.read(UNDERWAY_BYTES))
         os.pwrite(file.fileno(), private, 0)
         with mmap.mmap(file.fileno(), UNDERWAY_BYTES) as mapped:

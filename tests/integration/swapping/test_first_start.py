@@ -16,10 +16,11 @@ from respraft.migration.export import export
 from respraft.migration.first_start import load_if_due
 from respraft.migration.import_files import check
 from respraft.migration.redis_directory import RedisDirectory
-from respraft.migration.redis_files import NODE_DATA, decide
+from respraft.migration.redis_files import decide
 from respraft.migration.replay import build_state
 from respraft.net.client import Connection, Server, packed
 from respraft.rdb.file_reader import RdbReader
+from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import StartRefused
 from respraft.storage.log import open_log
 from respraft.storage.rejoin import Rejoin, set_aside, write_rejoin

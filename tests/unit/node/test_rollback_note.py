@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 
 from respraft.node.rollback_note import RollbackNote
+from respraft.storage.files import File
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import ROLLED_BACK, set_aside
+from respraft.storage.rejoin import set_aside
 from tests.unit.replica.membership.test_rollback import with_lost_write
 
 
@@ -22,13 +23,13 @@ def test_the_note_outlives_a_restart_and_ends_with_the_loss(tmp_path: Path) -> N
     cluster.lose = lambda _: False
     cluster.until(lambda: victim.core.rollback is None)
     note.update()
-    assert not (tmp_path / ROLLED_BACK).exists()
+    assert not (tmp_path / File.ROLLED_BACK).exists()
 
 
 def test_a_damaged_note_is_refused_until_a_repair_sets_it_aside(tmp_path: Path) -> None:
     membership = with_lost_write()[2].replica.membership
-    (tmp_path / ROLLED_BACK).write_text("?")
+    (tmp_path / File.ROLLED_BACK).write_text("?")
     with pytest.raises(StartRefused, match="repair --rejoin"):
         RollbackNote(tmp_path, membership)
     set_aside(tmp_path)
-    assert not (tmp_path / ROLLED_BACK).exists()
+    assert not (tmp_path / File.ROLLED_BACK).exists()
