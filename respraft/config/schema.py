@@ -36,6 +36,7 @@ from respraft.config.values import (
     parse_address,
     secret,
 )
+from respraft.storage.files import TABLE
 
 OFF: Final = "off"
 OPTIONAL: Final = "optional"
@@ -735,12 +736,6 @@ class RaftConfig:
         return self.election_timeout_ms // TICK_MS
 
 
-_OWN_FILES: Final = """activity check-log checkpoint cluster-seen lock lock.link log-check log.mark older-copy
-raft removed respraft-loaded respraft-loading restoring rolled-back saving state underway worker
-wrong-state"""
-"""In the data directory (`storage/directory.py`)."""
-
-
 def save_points(text: str) -> list[tuple[int, int]]:
     """Return the seconds and the changes of each point in `storage.save`. Raises ConfigError."""
     words = text.split()
@@ -823,7 +818,7 @@ class StorageConfig:
         ):
             if name in ("", ".", "..") or "/" in name or "\0" in name:
                 raise ConfigError(f"storage.{key} is {name!r}; it must be a name without a directory")
-            if name in _OWN_FILES.split() or name.endswith(".json"):
+            if name in TABLE or name.endswith(".json"):
                 raise ConfigError(f"storage.{key} is {name!r}; a node has a file of its own with such a name")
 
     @property

@@ -21,7 +21,9 @@ def test_a_short_disk_ends_the_export_and_gets_its_space_back(tmp_path):
 
 
 @pytest.mark.parametrize("key", ["dbfilename", "appenddirname", "appendfilename"])
-@pytest.mark.parametrize("name", ["raft", "log.mark", "lock", "saving", "rejoin.json", "removed"])
+@pytest.mark.parametrize(
+    "name", ["raft", "log.mark", "lock", "saving", "rejoin.json", "removed", "founding", "log.mark.new"]
+)
 def test_no_file_of_redis_has_the_name_of_one_of_the_node(key, name):
     with pytest.raises(ConfigError, match="a node has a file of its own"):
         StorageConfig(**{key: name})
