@@ -1,7 +1,8 @@
 # Alerting rules for Prometheus. A job may have any name, and other targets too. The nodes with the same `job`,
 # `namespace` and `group` are one Raft cluster. Only the targets of a sharded cluster need `group` (prometheus.yml).
 # `critical`: the cluster does not serve clients, or soon will not. `warning`: look at it today. Each description says
-# what to do. `make generate` copies the descriptions into docs/findings.md.
+# what to do. `make generate` copies the descriptions into docs/findings.md. It also sets the thresholds that alerts
+# share with the findings of `respraft status` (tools/monitoring.py).
 groups:
   - name: respraft
     rules:
@@ -186,11 +187,11 @@ groups:
             time or memory. See `docs/limits.md#long-commands`.
 
       - alert: RespraftSlowFsync
-        expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.5, sum by (job, namespace, group, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the disk takes over 0.1 s to sync a log write"
+          summary: "{{ $labels.instance }}: the disk takes over 0.05 s to sync most log writes"
           description: Each write takes at least this long. Another process loads the disk, or the disk is failing.
 
       - alert: RespraftDiskHangs
@@ -357,7 +358,7 @@ groups:
             raft.compact_entries are too high.
 
       - alert: RespraftApplyBehind
-        expr: respraft_commit_index - respraft_applied_index > 10000
+        expr: respraft_commit_index - respraft_applied_index > 1000
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -383,7 +384,7 @@ groups:
             process: it swaps, its CPU is overloaded, or the virtual machine is suspended for backups.
 
       - alert: RespraftClockSkew
-        expr: abs(respraft_log_clock_skew_seconds) > 2
+        expr: abs(respraft_log_clock_skew_seconds) > 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -10,6 +10,8 @@ written by hand, except for two kinds of marks:
     64 MiB<!-- NAME -->       A value. NAME is a constant, such as `engine.budget.WRITE_WORK_MAX`, or a
                               setting whose default the page shows, such as `client.max_clients`.
 
+In conf/alerts.yml, only the thresholds that an alert shares with a finding are generated (`monitoring.py`).
+
 `tests/project/test_generated.py` compares the files with what this module makes.
 """
 
@@ -32,7 +34,14 @@ from tools.deployment import manifest, sharded_manifest, unit_template
 from tools.library_reference import library_reference
 from tools.man_page import man_page
 from tools.markdown import size, table
-from tools.monitoring import alert_table, finding_table, metric_table, proxy_metric_table
+from tools.monitoring import (
+    ALERTS_PATH,
+    alert_table,
+    finding_table,
+    metric_table,
+    proxy_metric_table,
+    with_thresholds,
+)
 from tools.moved_pages import CITED, moved_page
 from tools.published import published_commands
 from tools.source import PROJECT
@@ -51,7 +60,7 @@ WHOLE: Final[dict[Path, Callable[[], str]]] = {
     **{PROJECT / f"docs/{name}.md": partial(moved_page, name) for name in CITED},
 }
 PAGES: Final = sorted(set(PROJECT.glob("docs/*.md")) - WHOLE.keys())
-PATHS: Final = (*WHOLE, *PAGES)
+PATHS: Final = (*WHOLE, ALERTS_PATH, *PAGES)
 
 
 def setting_tables() -> str:
@@ -99,7 +108,8 @@ def generated(path: Path) -> str:
     """Return the text that one of `PATHS` should have."""
     if path in WHOLE:
         return WHOLE[path]()
-    return filled(path.read_text(encoding="utf-8"))
+    text = path.read_text(encoding="utf-8")
+    return with_thresholds(text) if path == ALERTS_PATH else filled(text)
 
 
 def filled(page: str) -> str:

@@ -1,15 +1,51 @@
-"""The tables of metrics, findings and alerts."""
+"""The tables of metrics, findings and alerts, and the thresholds that alerts take from findings."""
 
 import ast
 import re
+from typing import Final
 
 import yaml
 
+from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
+from respraft.monitoring.diagnosis import BEHIND_ENTRIES, LONG_WRITE_MS
 from respraft.monitoring.findings import Kind, Onset
+from respraft.monitoring.host_findings import CLOCK_DIFFERENCE_MS, LITTLE_ROOM_BYTES
 from respraft.monitoring.proxy_metrics import FIGURES
+from respraft.net.certificates import WARNING_S
 from respraft.server.stats import metrics
+from respraft.server.stats.durations import RECENT_S
+from respraft.server.stats.node_view import SLOW_FSYNC_MS
 from tools.markdown import table, with_code
 from tools.source import PROJECT, members, parse
+
+ALERTS_PATH: Final = PROJECT / "conf/alerts.yml"
+
+THRESHOLDS: Final[dict[str, tuple[float, list[str]]]] = {
+    "RespraftApplyBehind": (BEHIND_ENTRIES, ["> {}"]),
+    "RespraftBackupTooOld": (FIRST_BACKUP_MS / 60_000, ["for: {}m"]),
+    "RespraftCertificateExpires": (WARNING_S / 86_400, ["< {} * 86400", "within {} days"]),
+    "RespraftClockSkew": (CLOCK_DIFFERENCE_MS / 1000, ["> {}"]),
+    "RespraftDataDiffers": (RECENT_S / 3600, ["[{}h]"]),
+    "RespraftDiskNearlyFull": (LITTLE_ROOM_BYTES, ["< {}"]),
+    "RespraftInternalError": (RECENT_S / 3600, ["[{}h]"]),
+    "RespraftLongCommand": (LONG_WRITE_MS / 1000, ["> {}", "over {} s"]),
+    "RespraftSlowFsync": (SLOW_FSYNC_MS / 1000, ["> {}", "over {} s"]),
+}
+"""For each alert about the condition of a finding: the finding's threshold, and where the rule has it."""
+
+
+def with_thresholds(rules: str) -> str:
+    """Return the text of conf/alerts.yml with the numbers of `THRESHOLDS`."""
+    for alert, (value, phrases) in THRESHOLDS.items():
+        for phrase in phrases:
+            before, heading, rest = rules.partition(f"- alert: {alert}\n")
+            rule, gap, after = rest.partition("\n\n")
+            pattern = r"[\d.]+".join(map(re.escape, phrase.split("{}")))
+            rule, count = re.subn(pattern, phrase.format(f"{value:.15g}"), rule)
+            if not count:
+                raise LookupError(f"{alert} has no `{phrase}`. Correct THRESHOLDS in tools/monitoring.py")
+            rules = before + heading + rule + gap + after
+    return rules
 
 
 def metric_table() -> str:
@@ -52,7 +88,7 @@ def finding_table() -> str:
 
 def alert_table() -> str:
     """Return each alert with the advice that Prometheus shows."""
-    [group] = yaml.safe_load((PROJECT / "conf/alerts.yml").read_text(encoding="utf-8"))["groups"]
+    [group] = yaml.safe_load(ALERTS_PATH.read_text(encoding="utf-8"))["groups"]
     alerts = [rule for rule in group["rules"] if "alert" in rule]
     rows = [(rule["alert"], with_code(rule["annotations"]["description"])) for rule in alerts]
     return table(("alert", "what to do"), rows)

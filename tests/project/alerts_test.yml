@@ -233,3 +233,26 @@ tests:
           - {labels: '{alertname="RespraftSnapshotFails", job="fails"}', value: 1}
           - {labels: '{alertname="RespraftBackupFails", job="fails"}', value: 1}
           - {labels: '{alertname="RespraftDiskNearlyFull", job="fails"}', value: 1}
+
+  - name: lag, clock skew and slow syncs are reported above the thresholds of their findings
+    interval: 1m
+    input_series:
+      - {series: 'respraft_commit_index{job="at"}', values: "1000x20"}
+      - {series: 'respraft_applied_index{job="at"}', values: "0x20"}
+      - {series: 'respraft_log_clock_skew_seconds{job="at"}', values: "1x20"}
+      - {series: 'respraft_log_fsync_seconds_bucket{job="at", le="0.05"}', values: "0+51x20"}
+      - {series: 'respraft_log_fsync_seconds_bucket{job="at", le="0.1"}', values: "0+100x20"}
+      - {series: 'respraft_log_fsync_seconds_bucket{job="at", le="+Inf"}', values: "0+100x20"}
+      - {series: 'respraft_commit_index{job="over"}', values: "1001x20"}
+      - {series: 'respraft_applied_index{job="over"}', values: "0x20"}
+      - {series: 'respraft_log_clock_skew_seconds{job="over"}', values: "1.1x20"}
+      - {series: 'respraft_log_fsync_seconds_bucket{job="over", le="0.05"}', values: "0+49x20"}
+      - {series: 'respraft_log_fsync_seconds_bucket{job="over", le="0.1"}', values: "0+100x20"}
+      - {series: 'respraft_log_fsync_seconds_bucket{job="over", le="+Inf"}', values: "0+100x20"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RespraftApplyBehind", job="over"}', value: 1}
+          - {labels: '{alertname="RespraftClockSkew", job="over"}', value: 1}
+          - {labels: '{alertname="RespraftSlowFsync", job="over"}', value: 1}

@@ -38,6 +38,18 @@ def test_wrong_values_and_blocks_are_corrected():
     assert "class Counter" in generate.filled("<!-- examples/counter.py -->\n<!-- /examples/counter.py -->")
 
 
+def test_a_threshold_that_differs_from_that_of_its_finding_is_corrected():
+    right = generate.generated(generate.ALERTS_PATH)
+    stale = right.replace("0.05", "0.25").replace("[2h]", "[12h]")
+    assert stale != right == generate.with_thresholds(stale)
+
+
+@pytest.mark.parametrize("lost", ["RespraftDataDiffers", "[2h]"])
+def test_an_alert_that_has_lost_its_shared_threshold_is_an_error(lost):
+    with pytest.raises(LookupError, match="RespraftDataDiffers"):
+        generate.with_thresholds(generate.generated(generate.ALERTS_PATH).replace(lost, ""))
+
+
 def test_a_mark_of_a_constant_that_is_gone_is_an_error():
     with pytest.raises(LookupError, match=r"engine\.budget\.GONE_MAX"):
         generate.filled("1<!-- engine.budget.GONE_MAX -->")
