@@ -24,7 +24,7 @@ COMPILED := $(CURDIR)/build/installed
 RUN_COMPILED := env PYTHONSAFEPATH=1 PYTHONPATH=$(COMPILED):$(CURDIR)
 # The lowest versions that pyproject.toml allows, and the tests that use each package.
 LOWEST := $(CURDIR)/build/lowest
-LOWEST_TESTS := tests/unit/server/runtime/test_known_answers.py tests/unit/json/test_text.py tests/unit/rdb/test_values.py \
+LOWEST_TESTS := tests/unit/daemon/test_known_answers.py tests/unit/json/test_text.py tests/unit/rdb/test_values.py \
 	tests/unit/search/test_without_numpy.py tests/unit/backup/test_archive.py tests/unit/net/test_certificates.py \
 	tests/unit/server/commands/test_config_rewrite.py tests/project/test_formats.py tests/integration/test_hung_mount.py
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet

@@ -145,7 +145,7 @@ class Compat:
         """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
         self.announces_addresses: Final = level >= 3
         """A node that supports this level takes a peer's new addresses from the bus, whatever the cluster's
-        level (`server/cluster/announce.py`)."""
+        level (`services/announce.py`)."""
         self.passes_empty_nodes: Final = level >= 3
         """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
         self.converts_old_rows: Final = level >= 3

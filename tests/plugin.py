@@ -18,7 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from respraft import version
-from respraft.server.stats.memory import collect_rarely
+from respraft.status.memory import collect_rarely
 from respraft.storage import state_options
 from tests.integration import forked
 

@@ -8,13 +8,13 @@ import yaml
 
 from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
 from respraft.monitoring.diagnosis import BEHIND_ENTRIES, LONG_WRITE_MS
-from respraft.monitoring.findings import Kind, Onset
 from respraft.monitoring.host_findings import CLOCK_DIFFERENCE_MS, LITTLE_ROOM_BYTES
 from respraft.monitoring.proxy_metrics import FIGURES
 from respraft.net.certificates import WARNING_S
-from respraft.server.stats import metrics
-from respraft.server.stats.durations import RECENT_S
-from respraft.server.stats.node_view import SLOW_FSYNC_MS
+from respraft.status import metrics
+from respraft.status.durations import RECENT_S
+from respraft.status.findings import Kind, Onset
+from respraft.status.node_view import SLOW_FSYNC_MS
 from tools.markdown import table, with_code
 from tools.source import PROJECT, members, parse
 

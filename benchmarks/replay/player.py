@@ -21,7 +21,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica import state_machine
 from respraft.resp.errors import ReplyError
-from respraft.server.stats.memory import GC_THRESHOLDS
+from respraft.status.memory import GC_THRESHOLDS
 from respraft.storage.state import RocksStateStore
 
 ENTRY_COMMANDS: Final = 25

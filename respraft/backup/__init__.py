@@ -10,7 +10,7 @@
     new_cluster.py  turns the restored state into that of a new cluster
     verify.py       restores a backup into a scratch directory, and checks every row
 
-Scheduled backups (`server/backups/schedule.py`) and archived log entries give any point in time:
+Scheduled backups (`services/backups/schedule.py`) and archived log entries give any point in time:
 
     points.py           where a backup stands in the history of its cluster
     retention.py        which backups stay

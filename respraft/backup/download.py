@@ -1,4 +1,4 @@
-"""Get a snapshot of the state from a node that serves clients (`server/backups/source.py`)."""
+"""Get a snapshot of the state from a node that serves clients (`services/backups/source.py`)."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -15,7 +15,7 @@ Invariants, which `python -m tests.simulation --restores` checks:
 4. **Nothing is deleted while the operator owes an answer**: for a branch on both sides, since neither can
    prove that it is the original, or for a newest backup that is out of sight.
 
-No clock decides about a branch. `server/backups/ownership_check.py` does the I/O.
+No clock decides about a branch. `services/backups/ownership_check.py` does the I/O.
 """
 
 import re

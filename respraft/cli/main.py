@@ -367,8 +367,8 @@ def _repair(config: Config, arguments: argparse.Namespace) -> int:
 
 
 def _recover(config: Config, arguments: argparse.Namespace) -> int:
+    from respraft.bootstrap.running_cluster import refuse_if_running
     from respraft.cli.node.recover import look, recover
-    from respraft.server.belonging.running_cluster import refuse_if_running
 
     check_data_dir(config)
     survivor = look(config)
@@ -420,7 +420,7 @@ def _server(arguments: argparse.Namespace) -> int:
             print(example(), end="")
         return 0
     if not arguments.check:
-        from respraft.server.stats.memory import limit_arenas
+        from respraft.status.memory import limit_arenas
 
         limit_arenas()  # The first line starts a thread.
         buffer_output()
@@ -440,7 +440,7 @@ def _server(arguments: argparse.Namespace) -> int:
             _LOG.info("%s", _idle(config))
         _warn_of_slow_python()
         _LOG.info("the data directory is %s", config.node.data_dir.absolute())
-        from respraft.server.stats.memory import collect_rarely
+        from respraft.status.memory import collect_rarely
 
         collect_rarely()
         from respraft.cli.node.server import serve

@@ -114,7 +114,7 @@ def add_to_server(parser: argparse.ArgumentParser) -> None:
 
 
 def add_even_if_running(parser: argparse.ArgumentParser) -> None:
-    """Add the flag of the tools that found a cluster (`server/belonging/running_cluster.py`)."""
+    """Add the flag of the tools that found a cluster (`bootstrap/running_cluster.py`)."""
     parser.add_argument(
         "--even-if-running",
         action="store_true",

@@ -2,7 +2,7 @@
 
 It asks one node for the list of members, and then each member at the address that it announces. Behind a
 tunnel, such an address may lead nowhere, or to a node of another cluster. That says nothing about the member.
-Then the report counts that the other nodes have of it (`server/stats/node_reports.py`).
+Then the report counts that the other nodes have of it (`services/node_reports.py`).
 
 While a node does not answer, its watchdog is asked whether it is stuck (`watchdog/stall.py`).
 """
@@ -32,7 +32,7 @@ from respraft.net.client import (
 )
 from respraft.peer.failure import Cause
 from respraft.replica.membership.bootstrap import WAS_REMOVED
-from respraft.server.stats.node_view import (
+from respraft.status.node_view import (
     CONNECTED,
     FRESH_S,
     REFUSING,

@@ -1,7 +1,7 @@
 """While the disk of any node is nearly full, no node executes commands that add data.
 
 Every node executes every write, so one full disk would stop that node. A node with little free space reports
-this through the log, repeatedly (`server/stats/disk.py`). Then all nodes refuse the same commands: those with
+this through the log, repeatedly (`services/disk.py`). Then all nodes refuse the same commands: those with
 the flag DENY_OOM, as Redis does at `maxmemory`. Reads and deletions go on.
 
 A transaction or script runs whole, or is refused whole (`Compat.refuses_whole`):

@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from respraft.monitoring.findings import Finding, Kind, age_text
 from respraft.monitoring.link_findings import named
-from respraft.server.stats.node_view import NodeView
 from respraft.sharding.standing import Standing
+from respraft.status.findings import Finding, Kind, age_text
+from respraft.status.node_view import NodeView
 
 FIRST_BACKUP_MS: Final = 600_000
 """A cluster may be without a backup for so long. The alert RespraftBackupTooOld waits as long."""

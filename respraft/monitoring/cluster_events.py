@@ -13,8 +13,8 @@ from msgspec import Meta
 from respraft.logs import printable
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
-from respraft.server.runtime.bus import Send
-from respraft.server.stats.events import EVENTS_MAX, Event, EventLog
+from respraft.runtime.bus import Send
+from respraft.status.events import EVENTS_MAX, Event, EventLog
 
 SENT_MAX: Final = 30
 """How many events a node tells the others."""

@@ -15,7 +15,6 @@ from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.keyspace.shard_map import Phase, ShardMap
 from respraft.monitoring.backup_findings import lacks_its_data
 from respraft.monitoring.finding_log import FindingLog
-from respraft.monitoring.findings import Kind, Onset
 from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.output_buffer import dropped_lines
 from respraft.peer.failure import Cause
@@ -24,13 +23,13 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import Role
 from respraft.replica.status import ReplicaStatus
 from respraft.server.server import Server
-from respraft.server.stats import metrics
-from respraft.server.stats.disk import free_bytes_of
-from respraft.server.stats.errorstats import LASTING
-from respraft.server.stats.histograms import Buckets
-from respraft.server.stats.node_view import HOST_PROBLEMS, NodeView
-from respraft.server.stats.pins import all_pinned_bytes
-from respraft.server.stats.status import Counters, long_commands_of, size_of
+from respraft.status import metrics
+from respraft.status.errorstats import LASTING
+from respraft.status.findings import Kind, Onset
+from respraft.status.histograms import Buckets
+from respraft.status.node_status import Counters, long_commands_of, size_of
+from respraft.status.node_view import HOST_PROBLEMS, NodeView
+from respraft.status.pins import all_pinned_bytes, free_bytes_of
 from respraft.storage.files import File
 
 _OTHER: Final = "other"

@@ -15,14 +15,16 @@ from respraft.config.values import MIB
 from respraft.engine.long.commands import WRITE
 from respraft.monitoring.backup_findings import backup_findings
 from respraft.monitoring.file_findings import file_findings
-from respraft.monitoring.findings import Finding, Kind, Weight, age_text
 from respraft.monitoring.host_findings import host_findings
 from respraft.monitoring.link_findings import LinkFindings, Pair, named, pair_of
 from respraft.monitoring.setting_findings import setting_findings
 from respraft.peer.failure import Cause
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
-from respraft.server.stats.node_view import (
+from respraft.sharding.standing import Standing
+from respraft.status.findings import Finding, Kind, Weight, age_text
+from respraft.status.node_status import NodeStatus
+from respraft.status.node_view import (
     CONNECTED,
     REFUSING,
     SILENT,
@@ -31,8 +33,6 @@ from respraft.server.stats.node_view import (
     UP,
     NodeView,
 )
-from respraft.server.stats.status import NodeStatus
-from respraft.sharding.standing import Standing
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 
 from respraft.migration.redis_files import AOF_LAGS
-from respraft.monitoring.findings import Finding, Kind, age_text
-from respraft.server.stats.node_view import FilesStatus, NodeView
+from respraft.status.findings import Finding, Kind, age_text
+from respraft.status.node_view import FilesStatus, NodeView
 
 
 def file_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.monitoring.findings import Finding, Kind, Onset
+from respraft.status.findings import Finding, Kind, Onset
 
 LOOK_S: Final = 1.0
 

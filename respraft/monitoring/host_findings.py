@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from respraft.config.values import MIB
-from respraft.monitoring.findings import Finding, Kind
 from respraft.net.certificates import expiry_text
 from respraft.raft.clock import TOLERANCE_MS
-from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, SLOW_FSYNC_MS, UP, NodeView
+from respraft.status.findings import Finding, Kind
+from respraft.status.node_view import DNS, HARD_LINKS, MEMORY, SLOW_FSYNC_MS, UP, NodeView
 
 CLOCK_DIFFERENCE_MS: Final = TOLERANCE_MS
 """Clocks that differ by more than this are wrong."""

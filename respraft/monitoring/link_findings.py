@@ -5,9 +5,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from respraft.config import OFF, REQUIRED
-from respraft.monitoring.findings import Finding, Kind
 from respraft.peer.failure import Cause
-from respraft.server.stats.node_view import STOPPED, NodeView
+from respraft.status.findings import Finding, Kind
+from respraft.status.node_view import STOPPED, NodeView
 
 Pair: TypeAlias = tuple[int, int]
 """The ids of two nodes, the lower one first."""

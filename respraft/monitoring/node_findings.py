@@ -7,11 +7,11 @@ from typing import Any
 from respraft.config.memory import host_bytes
 from respraft.monitoring.diagnosis import judge_on_node
 from respraft.monitoring.finding_log import FindingLog
-from respraft.monitoring.findings import Finding
 from respraft.node.node import ConsensusNode
 from respraft.server.server import Server
-from respraft.server.stats.node_reports import views_by_links
-from respraft.server.stats.status import node_status, node_view
+from respraft.services.node_reports import views_by_links
+from respraft.status.findings import Finding
+from respraft.status.node_status import node_status, node_view
 
 
 def of_server(server: Server) -> FindingLog:

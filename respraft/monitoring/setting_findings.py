@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from respraft.monitoring.findings import Finding, Kind
 from respraft.monitoring.link_findings import named
-from respraft.server.stats.node_view import OVERRIDES, NodeView
-from respraft.server.stats.risks import KEEPS_ONE, NO_BACKUPS, PLAIN_PEERS, SHARED_CA
+from respraft.status.findings import Finding, Kind
+from respraft.status.node_view import OVERRIDES, NodeView
+from respraft.status.risks import KEEPS_ONE, NO_BACKUPS, PLAIN_PEERS, SHARED_CA
 
 ROTATION_MS: Final = 3_600_000
 """A change of the password that takes longer counts as forgotten."""

@@ -23,6 +23,7 @@ from typing import Final
 import msgspec
 
 from respraft import version as build
+from respraft.bootstrap.empty_start import note_name
 from respraft.engine.catalog.definition import Definition
 from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
@@ -30,16 +31,15 @@ from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge_on_node, level_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
-from respraft.server.belonging.empty_start import note_name
+from respraft.runtime.bus import Topic
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.login_check import LoginCheck, host_of
 from respraft.server.commands.table import COMMANDS
-from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
-from respraft.server.stats import metrics
-from respraft.server.stats.node_reports import Report, Reports
-from respraft.server.stats.node_view import NodeView
-from respraft.server.stats.status import NodeStatus
+from respraft.services.node_reports import Report, Reports
+from respraft.status import metrics
+from respraft.status.node_status import NodeStatus
+from respraft.status.node_view import NodeView
 
 PERIOD_S: Final = 1.0
 """Time between two reports to the other nodes, and between two points of the history."""

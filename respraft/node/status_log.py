@@ -77,7 +77,7 @@ class StatusLog:
         logged_at = self._problem_logged_at
         if now - self._leader_seen_at >= patience_s and (logged_at is None or now - logged_at >= REMIND_S):
             self._problem_logged_at = now
-            # All reminders of one problem are one event (`server/stats/events.py`).
+            # All reminders of one problem are one event (`status/events.py`).
             about = {"about": f"no leader since {self._leader_seen_at}"}
             _log.warning("%s", self._problem(status, connected, now), extra=about)
 

@@ -1,7 +1,7 @@
 """A connection between two groups of a sharded cluster: the dialer sends requests, the acceptor replies.
 
 Groups use the peer ports, so they have the secret and the TLS of peers. The messages are opaque here
-(`server/cluster/groups.py`). A node that asks another one for its place uses such a connection, too.
+(`services/groups.py`). A node that asks another one for its place uses such a connection, too.
 """
 
 from typing import Final

@@ -87,7 +87,7 @@ FOR_IDENTIFICATION: Final = 2
 FOR_GROUP: Final = 3
 """The nodes are in different groups of a sharded cluster (`group_link.py`)."""
 FOR_INQUIRY: Final = 4
-"""The dialer asks for the status, or to join (`server/belonging/peer_port.py`). From release 0.7.0 on."""
+"""The dialer asks for the status, or to join (`bootstrap/peer_port.py`). From release 0.7.0 on."""
 _OF_ANY_CLUSTER: Final = (FOR_GROUP, FOR_INQUIRY)
 
 ANONYMOUS: Final = Introduction("", NOBODY, 0, 0, empty=False)

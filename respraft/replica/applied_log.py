@@ -1,4 +1,4 @@
-"""The applied part of the log, as the archive reads it (`server/backups/archiver.py`)."""
+"""The applied part of the log, as the archive reads it (`services/backups/archiver.py`)."""
 
 from respraft.raft.message import Entry, Index
 from respraft.raft.node import RaftNode

@@ -2,7 +2,7 @@
 
 Nodes that apply the same entries to the same state have the same fingerprint after each entry. Once a write
 has another result on one node, the fingerprints of that node differ from then on.
-`server/integrity/fingerprint_check.py` compares them.
+`services/integrity/fingerprint_check.py` compares them.
 
 A *series* of fingerprints begins at the entry that turns on `Compat.fingerprints`, and again
 at each entry after which the nodes compare all their rows. The newest fingerprint is a part of the state, so

@@ -18,7 +18,7 @@ from respraft.server.commands.acl import users_in
 from respraft.server.commands.views import ServerView
 from respraft.server.pubsub.keyspace_notifications import SETTING, to_number
 from respraft.server.raft_access import missing_rules
-from respraft.server.stats.node_view import OVERRIDES
+from respraft.status.node_view import OVERRIDES
 
 LOOK_S: Final = 0.25
 FILE_LOOKS: Final = 40

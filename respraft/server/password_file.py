@@ -13,7 +13,7 @@ from respraft.config.outside import OutsidePath
 from respraft.config.secrets import read_password
 from respraft.node.node import ConsensusNode
 from respraft.server.commands.views import ServerView
-from respraft.server.stats.durations import Duration
+from respraft.status.durations import Duration
 
 LOOK_S: Final = 2.0
 

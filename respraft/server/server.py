@@ -12,6 +12,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from respraft.bootstrap.guard import ClusterGuard
+from respraft.bootstrap.members import Cluster, voters_of
+from respraft.bootstrap.own import founded_alone, is_newcomer, proves_no_writes
+from respraft.bootstrap.peer_port import PeerPort
 from respraft.commands.search.indexes import schema_of
 from respraft.compat import Compat, at_level
 from respraft.config import OFF, REPLICA, Config, parse_address
@@ -41,12 +45,13 @@ from respraft.replica.state_machine import Command
 from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import Encoded
+from respraft.runtime.bus import Bus, Topic
+from respraft.runtime.effect_queue import EffectQueue
+from respraft.runtime.hangs import BEAT_S, Hangs
+from respraft.runtime.output_limits import OutputLimits
+from respraft.runtime.refusals import NO_CLUSTER, refusal_error, with_suspect
+from respraft.runtime.scheduler import LongWork, Scheduler
 from respraft.search.schema import Schema
-from respraft.server.backups.source import BackupSource
-from respraft.server.belonging.members import Cluster, voters_of
-from respraft.server.belonging.own import founded_alone, is_newcomer, proves_no_writes
-from respraft.server.belonging.peer_port import PeerPort
-from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.blocking import BlockedClients
@@ -67,9 +72,6 @@ from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.unlocks import Unlocks
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.cluster.groups import Groups
-from respraft.server.cluster.sentinel_ports import SentinelPorts
-from respraft.server.cluster.upgrade import Upgrade
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.raft import run_for_node
 from respraft.server.commands.sentinel import SwitchMasterEvents
@@ -78,10 +80,6 @@ from respraft.server.commands.views import ClientView, ScheduleView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.connections.upstream import Upstream
-from respraft.server.integrity.bad_reads import BadReads
-from respraft.server.integrity.consistency_check import ConsistencyCheck
-from respraft.server.integrity.fingerprint_check import FingerprintCheck
-from respraft.server.integrity.skipping import Skipping
 from respraft.server.overrides import Overrides
 from respraft.server.password_file import PasswordFile
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
@@ -95,25 +93,27 @@ from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.remote.commit_hints import CommitHints
 from respraft.server.remote.fanout import FanOut
 from respraft.server.remote.kill import Kills, OfNode
-from respraft.server.remote.wait_replicas import ReplicaWaits, guaranteed_replicas
-from respraft.server.runtime.bus import Bus, Topic
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.hangs import BEAT_S, Hangs
-from respraft.server.runtime.output_limits import OutputLimits
-from respraft.server.runtime.refusals import NO_CLUSTER, refusal_error, with_suspect
-from respraft.server.runtime.scheduler import LongWork, Scheduler
-from respraft.server.saving.dumps import Dumps
-from respraft.server.saving.last_save import LastSave
-from respraft.server.saving.persistence import Persistence
-from respraft.server.saving.save_points import SavePoints
-from respraft.server.saving.sync import Syncs
-from respraft.server.stats.audit import Audit
-from respraft.server.stats.events import EventLog
+from respraft.server.remote.sentinel_ports import SentinelPorts
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.node_reports import Reports
 from respraft.server.stats.stats import Stats
+from respraft.services.backups.source import BackupSource
+from respraft.services.groups import Groups
+from respraft.services.integrity.bad_reads import BadReads
+from respraft.services.integrity.consistency_check import ConsistencyCheck
+from respraft.services.integrity.fingerprint_check import FingerprintCheck
+from respraft.services.integrity.skipping import Skipping
+from respraft.services.node_reports import Reports
+from respraft.services.saving.dumps import Dumps
+from respraft.services.saving.last_save import LastSave
+from respraft.services.saving.persistence import Persistence
+from respraft.services.saving.save_points import SavePoints
+from respraft.services.saving.sync import Syncs
+from respraft.services.upgrade import Upgrade
+from respraft.services.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.sharding.ownership import Ownership
 from respraft.sharding.standing import Standing
+from respraft.status.audit import Audit
+from respraft.status.events import EventLog
 from respraft.worker.processes import ProcessWorkers
 
 TICK_S: Final = 1.0
@@ -139,7 +139,7 @@ class Server(Upstream):
         backups: ScheduleView | None = None,
         joining: Callable[[], str] = lambda: "",
         workers: ProcessWorkers | None = None,
-        place: Place | None = None,
+        place: ClusterGuard | None = None,
     ) -> None:
         """Prepare to serve clients, on the running event loop.
 
@@ -156,7 +156,7 @@ class Server(Upstream):
             place: Looks for other clusters. None: the node knows only those that dial it.
         """
         self.node = node
-        self.place = place or Place(node)
+        self.place = place or ClusterGuard(node)
         self.replica = node.replica
         self.config = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)

@@ -25,7 +25,7 @@ loop releases the GIL.
 
 BYTES_AT_ONCE: Final = 256 << 10
 """Bytes in a piece. The kernel has to allocate and clear the pages of a larger batch each time
-(`server/stats/memory.py`).
+(`status/memory.py`).
 """
 
 Block: TypeAlias = tuple[Sequence[bytes], Sequence[bytes | None]]

@@ -1,4 +1,4 @@
-"""What a node remembers of the users and the password in its redis.conf (`server/configured_state.py`)."""
+"""What a node remembers of the users and the password in its redis.conf (`daemon/configured_state.py`)."""
 
 import hashlib
 

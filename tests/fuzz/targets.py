@@ -51,13 +51,13 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, RESP3, encode
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.commands.table import COMMANDS
-from respraft.server.integrity.consistency_check import DIGEST_BYTES, ConsistencyCheck
 from respraft.server.pubsub.remote_subscribers import RemoteSubscribers
 from respraft.server.remote.commit_hints import CommitHints
-from respraft.server.remote.wait_replicas import ReplicaWaits
-from respraft.server.stats.events import EventLog
-from respraft.server.stats.node_reports import Report, Reports
-from respraft.server.stats.node_view import UP, NodeView
+from respraft.services.integrity.consistency_check import DIGEST_BYTES, ConsistencyCheck
+from respraft.services.node_reports import Report, Reports
+from respraft.services.wait_replicas import ReplicaWaits
+from respraft.status.events import EventLog
+from respraft.status.node_view import UP, NodeView
 from respraft.storage import log_record
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_memory import MemoryStateStore
@@ -65,7 +65,7 @@ from tests.fixtures.messages import handshake
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.replica.cluster import Cluster, Sent
 from tests.unit.server.commands.fakes import make_effects, member
-from tests.unit.server.integrity.test_replaced_state import Standin
+from tests.unit.services.integrity.test_replaced_state import Standin
 
 LIMITS: Final = RequestLimits(
     arguments_max=1000, bulk_bytes_max=1 << 16, inline_bytes_max=1 << 12, header_bytes_max=1 << 10

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 import redis
 
-from respraft.server.stats.audit import ALIKE_MAX, EVENTS_ALIKE_MAX
+from respraft.status.audit import ALIKE_MAX, EVENTS_ALIKE_MAX
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK

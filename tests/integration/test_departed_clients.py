@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pytest
 
-from respraft.server.runtime.hangs import HANG_S
+from respraft.runtime.hangs import HANG_S
 from tests.integration.certificates import Files
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK

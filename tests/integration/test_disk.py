@@ -3,7 +3,7 @@
 import pytest
 import redis
 
-from respraft.server.stats.disk import free_bytes_of
+from respraft.status.pins import free_bytes_of
 from tests.integration.cluster import ClusterFactory
 from tests.integration.commands import address, respraft
 from tests.integration.eventually import eventually

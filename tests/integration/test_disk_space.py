@@ -2,7 +2,7 @@
 
 import random
 
-from respraft.server.stats.status import size_of
+from respraft.status.node_status import size_of
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
 

@@ -11,7 +11,7 @@ import redis
 
 from respraft.cli.survey import survey, survey_any
 from respraft.monitoring.diagnosis import judge, level_of
-from respraft.server.stats.node_view import UP, NodeView
+from respraft.status.node_view import UP, NodeView
 from respraft.version import VERSION
 from tests.chaos.proxy import Proxy, Rule
 from tests.integration.clocks import clock_ahead

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from respraft.bootstrap.client_port import ask
 from respraft.cli.main import main
-from respraft.server.belonging.client_port import ask
 from tests.integration.cluster import PATIENT, REPOSITORY, STOP_TIMEOUT_S
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base

@@ -10,7 +10,7 @@ from respraft.config import RaftConfig
 from respraft.config.keys import KEYS
 from respraft.config.loader import load
 from respraft.server.commands.table import COMMANDS
-from respraft.server.stats import metrics
+from respraft.status import metrics
 from tests.unit.server.commands.fakes import FakeServer
 from tools import generate
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 import pytest
 import yaml
 
-from respraft.server.stats import metrics
+from respraft.status import metrics
 
 PROJECT: Final = Path(__file__).parents[2]
 DASHBOARD: Final = PROJECT / "grafana/dashboards/respraft.json"

@@ -13,10 +13,10 @@ from typing import Final
 import pytest
 
 from respraft.cli import main
+from respraft.daemon.systemd import notify_started
 from respraft.exit_codes import EXIT_ADDRESS_MISSING
 from respraft.net.resolver import LookupFailed
 from respraft.node.preflight import AddressMissing, not_usable
-from respraft.server.runtime.systemd import notify_started
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base

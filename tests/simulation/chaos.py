@@ -8,7 +8,7 @@ from typing import Final
 
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import Role
-from respraft.server.integrity.consistency_check import successor
+from respraft.services.integrity.consistency_check import successor
 from tests.simulation.faults import Faults
 from tests.simulation.network import Link, Network
 from tests.simulation.node import SimulatedNode, World
@@ -482,7 +482,7 @@ class Chaos:
         self._world.schedule.after(0, partial(self._bring_state, node, node.lives))
 
     def _bring_state(self, node: SimulatedNode, life: int, handed_over: int = 0) -> None:
-        """Do what `server/integrity/consistency_check.py` does until the node has another state."""
+        """Do what `services/integrity/consistency_check.py` does until the node has another state."""
         if not (node.up and node.lives == life and node.replica.snapshots.state_is_wrong):
             return
         leader, configuration = self._nodes.get(node.core.leader), node.core.configuration

@@ -15,7 +15,7 @@ from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
 from respraft.engine.multi import encode_transaction
 from respraft.resp.replies import OK
-from respraft.server.stats.disk import GONE_S, DiskWatch, is_gone
+from respraft.services.disk import GONE_S, DiskWatch, is_gone
 from tests.simulation.client import ACCOUNTS_DATABASE, Client, Command
 from tests.simulation.simulation import TICKS, Simulation
 

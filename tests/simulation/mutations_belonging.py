@@ -3,14 +3,14 @@
 from collections.abc import Callable
 from typing import Any, Final
 
+from respraft.bootstrap import decision, facts, own, running_cluster
+from respraft.bootstrap.guard import ClusterGuard
+from respraft.bootstrap.inquiry import Inquiry
 from respraft.node.node import ConsensusNode
 from respraft.proxy import histories
 from respraft.proxy.nodes import Nodes
 from respraft.raft.configuration import Configuration
 from respraft.replica.membership import bootstrap
-from respraft.server.belonging import decision, facts, own, running_cluster
-from respraft.server.belonging.inquiry import Inquiry
-from respraft.server.belonging.place import Place
 from tests.simulation.belonging.run import BelongingSimulation
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit
@@ -61,7 +61,7 @@ BELONGING_MUTATIONS: Final = (
     ),
     _mutation(
         "a restart ends the wait of a founder",
-        Place.before_start,
+        ClusterGuard.before_start,
         "(node.config.node.data_dir / File.FOUNDING).exists()",
         "False",
         "before former peers",
@@ -79,7 +79,7 @@ BELONGING_MUTATIONS: Final = (
     ),
     _mutation(
         "members with only a password send no claim",
-        Place._claim_at,
+        ClusterGuard._claim_at,
         "and node.needs_names()",
         "and False",
         "lists its address",

@@ -8,7 +8,7 @@ from respraft.engine.context import Context
 from respraft.engine.executor import Executor
 from respraft.engine.scripts.scripting import Scripting
 from respraft.resp.errors import ReplyError
-from respraft.server.stats.disk import DiskWatch
+from respraft.services.disk import DiskWatch
 from tests.simulation.full_disks import FullDiskSimulation
 from tests.simulation.mutations import Mutation, Replacement
 

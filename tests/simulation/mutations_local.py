@@ -20,11 +20,11 @@ from respraft.replica import applier
 from respraft.replica.bundle import Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY
+from respraft.runtime.deferred import Deferred
 from respraft.server.clients.blocked_client import BlockedClient, Name, WaitState
 from respraft.server.clients.blocking import KEYS_BYTES_MAX, BlockedClients
 from respraft.server.clients.remote_waiters import RemoteWaiters
 from respraft.server.clients.wait_queues import WaitQueues
-from respraft.server.runtime.deferred import Deferred
 from tests.simulation.mutations import Mutation, Replacement
 
 # A cluster that makes progress, and whose nodes have their own sizes.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from respraft.server.cluster.groups import Groups
+from respraft.services.groups import Groups
 from respraft.sharding import addresses, directory, ownership, repair
 from respraft.sharding.ownership import Ownership
 from tests.simulation.mutations import Mutation, Replacement

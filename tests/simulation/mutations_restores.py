@@ -12,8 +12,8 @@ from respraft.backup.ownership import BackupOwnership
 from respraft.backup.planner import Planner, Step
 from respraft.backup.points import Share
 from respraft.backup.retention import kept_by_count
-from respraft.server.backups.archiver import Archiver
-from respraft.server.backups.ownership_check import OwnershipCheck
+from respraft.services.backups.archiver import Archiver
+from respraft.services.backups.ownership_check import OwnershipCheck
 from tests.simulation.mutations import Mutation
 from tests.simulation.mutations_sharded import _edit
 from tests.simulation.restores.accidents import AccidentSimulation

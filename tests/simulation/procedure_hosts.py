@@ -29,10 +29,10 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.blocking import BlockedClients
-from respraft.server.cluster.groups import NO_ANSWER, Groups, _Request, _Route
 from respraft.server.commands import raft_shard
-from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.services.groups import NO_ANSWER, Groups, _Request, _Route
 from respraft.sharding.description import Description
 from respraft.sharding.ownership import Ownership
 from respraft.sharding.standing import Standing

@@ -13,9 +13,9 @@ from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle, Client
 from respraft.replica.message import BusMessage
 from respraft.resp.errors import ReplyError
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, BlockedClients
 from respraft.server.clients.wait_queues import SERVE_S_MAX
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.simulation.process import SimulatedLoop
 
 if TYPE_CHECKING:

@@ -11,8 +11,8 @@ from respraft.engine.catalog.definition import Args
 from respraft.keyspace.shard_map import Card, GroupNode
 from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK
-from respraft.server.cluster.groups import NO_ANSWER, REPLY_S, Groups, _Request, _Route
-from respraft.server.runtime.refusals import refusal_error
+from respraft.runtime.refusals import refusal_error
+from respraft.services.groups import NO_ANSWER, REPLY_S, Groups, _Request, _Route
 from respraft.sharding.directory import Task
 from respraft.sharding.ownership import Ownership
 from tests.simulation.chaos import SECOND_US

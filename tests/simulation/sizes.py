@@ -30,7 +30,7 @@ first choice. Constants that must fit each other share a line, and each choice h
 
 _IMPORTERS: Final = (
     *("respraft.keyspace.", "respraft.engine.", "respraft.commands.", "respraft.proxy."),
-    *("respraft.backup.", "respraft.server.backups."),
+    *("respraft.backup.", "respraft.services.backups."),
 )
 
 _PACKED: Final = ((2, 1, 4096), (2, 1, 60), (8, 4, 300), (128, 4, 100), (128, 32, 4096))
@@ -194,7 +194,7 @@ BY_NODE: Final[Table] = {
     "server.clients.wait_queues.GUESS_BYTES_MAX": (64 << 10, 1000),
     "server.clients.wait_queues.WAITERS_MAX": (32, 1),
     "server.clients.remote_waiters.MESSAGE_BYTES": (32 << 10, 1),
-    "server.runtime.effect_queue.PORTION": (500, 1),
+    "runtime.effect_queue.PORTION": (500, 1),
     "keyspace.database.SORTED_KEYS_MIN": (10_000, 1),
     "storage.pacing.BUSY_CALLS": (16, 0),
     "replica.sample.STRIDE": (101, 1, 3, 7),

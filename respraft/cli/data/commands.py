@@ -274,7 +274,7 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
     from respraft.backup.retries import patience
-    from respraft.server.stats.memory import limit_arenas
+    from respraft.status.memory import limit_arenas
 
     limit_arenas()  # For the many threads of a reader.
     if "settings" in arguments:  # Its errors may have several lines, which `run_tool` would escape.
@@ -380,12 +380,12 @@ def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
 
 def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.restore import check_empty, restore
+    from respraft.bootstrap.running_cluster import refuse_if_running
     from respraft.cli.data.points import later_point, restore_point
     from respraft.cli.data.restored_users import RestoredUsers
     from respraft.cli.data.second_cluster import asking_members
     from respraft.cli.data.sources import Source, backup_in, source_of
     from respraft.node.preflight import check_data_dir
-    from respraft.server.belonging.running_cluster import refuse_if_running
 
     config: Config = arguments.node_config
     for warning in config.warnings:

@@ -19,6 +19,7 @@ from respraft.backup.reader import manifest_of
 from respraft.backup.restore import check_empty, clear, restore
 from respraft.backup.retries import uploading
 from respraft.backup.verify import verify
+from respraft.bootstrap.running_cluster import refuse_if_running
 from respraft.cli import settings
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.second_cluster import asking_members
@@ -30,7 +31,6 @@ from respraft.config import Config, ConfigError
 from respraft.config.keys import PORT, Given
 from respraft.net.client import Server
 from respraft.node.preflight import check_data_dir
-from respraft.server.belonging.running_cluster import refuse_if_running
 
 
 def back_up_groups(servers: Sequence[Server], path: BackupPath, bytes_per_second: int) -> None:

@@ -11,6 +11,7 @@ from respraft.backup.planner import Planner, Target
 from respraft.backup.point_in_time import Replayed
 from respraft.backup.points import Point, time_text
 from respraft.backup.restore import Check, check_empty, restore_state, scratch_in
+from respraft.bootstrap.running_cluster import refuse_if_running
 from respraft.cli.data.groups import found_groups
 from respraft.cli.data.restored_users import RestoredUsers
 from respraft.cli.data.second_cluster import asking_members
@@ -21,7 +22,6 @@ from respraft.config import Config, ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.node.preflight import check_data_dir
-from respraft.server.belonging.running_cluster import refuse_if_running
 
 
 def restore_point(arguments: argparse.Namespace) -> Founder | None:

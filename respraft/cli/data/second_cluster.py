@@ -4,9 +4,9 @@ import argparse
 from collections.abc import Collection
 
 from respraft.backup.restore import Check
+from respraft.bootstrap.running_cluster import refuse_beside_members
 from respraft.cli.output import warn
 from respraft.config import Config
-from respraft.server.belonging.running_cluster import refuse_beside_members
 from respraft.storage.state import RocksStateStore
 
 

@@ -23,7 +23,7 @@ from respraft.cli.parser import STANDARD_STREAM
 from respraft.config import Config, ConfigError
 from respraft.config.loader import load
 from respraft.config.memory import fitted, host_bytes
-from respraft.server.runtime.known_answers import check_packages
+from respraft.daemon.known_answers import check_packages
 from respraft.storage.pacing import hurry_until
 
 

@@ -19,7 +19,7 @@ from respraft.logs import printable
 from respraft.monitoring.backup_findings import restorable_age_ms
 from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge, level_of
 from respraft.net.client import Server, ServerFailed
-from respraft.server.stats.node_view import NodeView
+from respraft.status.node_view import NodeView
 
 GIB: Final = 1024 * MIB
 

@@ -4,7 +4,7 @@ from respraft.cli.output import Failed, say
 from respraft.cli.survey import at, survey
 from respraft.exit_codes import EXIT_FAILED, EXIT_WRONG
 from respraft.net.client import Connection, Server, ServerError, ServerFailed
-from respraft.server.stats.node_view import BackupStatus
+from respraft.status.node_view import BackupStatus
 
 
 def accept_backups(server: Server, node_id: int) -> None:

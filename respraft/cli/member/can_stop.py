@@ -16,7 +16,7 @@ from respraft.monitoring.diagnosis import Cluster
 from respraft.monitoring.link_findings import named
 from respraft.net.client import Server
 from respraft.raft.message import Index
-from respraft.server.stats.node_view import NodeView
+from respraft.status.node_view import NodeView
 
 CATCH_UP_S: Final = 2.0
 """How long the voters get to apply these entries, or to end an election."""

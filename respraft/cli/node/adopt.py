@@ -8,14 +8,14 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+from respraft.bootstrap.facts import is_at_home
+from respraft.bootstrap.running_cluster import refuse_if_running
 from respraft.cli.node.repair import stored_members
 from respraft.cli.output import warn
 from respraft.config import Config, ConfigError
 from respraft.migration.first_start import end_interrupted, load
 from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_files import refuse_running_redis, to_adopt
-from respraft.server.belonging.facts import is_at_home
-from respraft.server.belonging.running_cluster import refuse_if_running
 from respraft.storage.directory import DataDirectory
 from respraft.storage.files import File
 

@@ -15,7 +15,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
 from respraft.replica.state_machine import META_PREFIX
-from respraft.server.integrity.skipping import concerns_slots
+from respraft.services.integrity.skipping import concerns_slots
 from respraft.storage.interface import LogStore
 from respraft.storage.state_files import read_stopped
 

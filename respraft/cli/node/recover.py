@@ -19,6 +19,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
+from respraft.bootstrap.decision import Act, decide
+from respraft.bootstrap.facts import Disk, Heard, Program, Settings, is_at_home
 from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_at
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
@@ -28,8 +30,6 @@ from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardSt
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
-from respraft.server.belonging.decision import Act, decide
-from respraft.server.belonging.facts import Disk, Heard, Program, Settings, is_at_home
 from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log

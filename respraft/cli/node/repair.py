@@ -21,13 +21,13 @@ from typing import Final
 
 import msgspec
 
+from respraft.bootstrap.decision import Act, decide
+from respraft.bootstrap.facts import Disk, Heard, Program, Settings
 from respraft.config import Config, ConfigError
 from respraft.node.startup import check_state
 from respraft.raft.configuration import Configuration, Member
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
-from respraft.server.belonging.decision import Act, decide
-from respraft.server.belonging.facts import Disk, Heard, Program, Settings
 from respraft.storage.directory import DataDirectory
 from respraft.storage.files import File
 from respraft.storage.interface import LogDamaged, StartRefused, StorageFailed, WrongDirectory

@@ -12,10 +12,10 @@ import msgspec
 from respraft.cli.output import say, warn
 from respraft.config import Config, ConfigError
 from respraft.config.secrets import read_password
+from respraft.daemon.user_reset import LOOK_S, Reset
 from respraft.engine.acl.rules import has_spaces, hash_of
 from respraft.engine.acl.users import DEFAULT
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
-from respraft.server.user_reset import LOOK_S, Reset
 from respraft.storage.directory import DataDirectory, sync_directory
 from respraft.storage.files import File
 from respraft.storage.interface import DirectoryInUse

@@ -22,6 +22,10 @@ import uvloop
 
 from respraft import output_buffer, version
 from respraft.backup.new_cluster import noted
+from respraft.bootstrap import arrival
+from respraft.bootstrap.arrival import AutoJoin, regroup
+from respraft.bootstrap.guard import ClusterGuard
+from respraft.bootstrap.own import own_addresses
 from respraft.cli.node import repair
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
@@ -29,6 +33,10 @@ from respraft.config import MIB, Config, ConfigError
 from respraft.config.defaults import NEEDS_PORTS
 from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
+from respraft.daemon import systemd
+from respraft.daemon.configured_state import ConfiguredState
+from respraft.daemon.known_answers import check_packages
+from respraft.daemon.user_reset import UserReset
 from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
@@ -47,29 +55,22 @@ from respraft.node.node import ConsensusNode
 from respraft.node.preflight import UNIX_SOCKET, naming_address
 from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
+from respraft.runtime.bus import Topic
 from respraft.search import vectors
 from respraft.search.processor import numpy_obstacle
-from respraft.server.backups.environment import BackupEnvironment
-from respraft.server.backups.schedule import BackupSchedule
-from respraft.server.belonging import arrival
-from respraft.server.belonging.arrival import AutoJoin, regroup
-from respraft.server.belonging.own import own_addresses
-from respraft.server.belonging.place import Place
-from respraft.server.cluster.announce import Announcer
 from respraft.server.commands.table import COMMANDS
-from respraft.server.configured_state import ConfiguredState
-from respraft.server.runtime import supervision, systemd
-from respraft.server.runtime.bus import Topic
-from respraft.server.runtime.known_answers import check_packages
-from respraft.server.saving.last_save import LastSave
 from respraft.server.server import DRAIN_S, Server
-from respraft.server.stats import metrics
-from respraft.server.stats.disk import DiskWatch, is_gone
-from respraft.server.stats.events import EventLog
-from respraft.server.stats.memory import keep_releasing, limit_allocator, quiet_garbage_collector
-from respraft.server.stats.node_view import BackupStatus
-from respraft.server.stats.pins import Pin, make_room
-from respraft.server.user_reset import UserReset
+from respraft.services import supervision
+from respraft.services.announce import Announcer
+from respraft.services.backups.environment import BackupEnvironment
+from respraft.services.backups.schedule import BackupSchedule
+from respraft.services.disk import DiskWatch, is_gone
+from respraft.services.saving.last_save import LastSave
+from respraft.status import metrics
+from respraft.status.events import EventLog
+from respraft.status.memory import keep_releasing, limit_allocator, quiet_garbage_collector
+from respraft.status.node_view import BackupStatus
+from respraft.status.pins import Pin, make_room
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import Rejoin, read_yielded, set_aside_removed
 from respraft.storage.state_interface import StateStore
@@ -235,7 +236,7 @@ async def _run(
     waits: list[AutoJoin | Announcer | UserReset] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)
-        place = Place(node)
+        place = ClusterGuard(node)
         await place.before_start()
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
         server, configured = await _start(
@@ -322,7 +323,7 @@ async def _reload(node: ConsensusNode[KeyspaceMachine], server: Server, sighup: 
         await server.password_file.reload()
 
 
-async def _watch_place(place: Place, end: Callable[[int], None]) -> None:
+async def _watch_place(place: ClusterGuard, end: Callable[[int], None]) -> None:
     try:
         await place.watch(partial(end, _AGAIN))
     except StartRefused as error:
@@ -355,7 +356,7 @@ async def _start(
     events: EventLog,
     joining: Callable[[], str],
     workers: ProcessWorkers,
-    place: Place,
+    place: ClusterGuard,
 ) -> tuple[Server, ConfiguredState]:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 

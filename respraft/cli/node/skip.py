@@ -26,7 +26,7 @@ from respraft.replica.payload import (
     read_header,
 )
 from respraft.replica.state_machine import META_PREFIX
-from respraft.server.integrity.skipping import emptied, lines_of, moves_prevent, save_lines
+from respraft.services.integrity.skipping import emptied, lines_of, moves_prevent, save_lines
 from respraft.storage.files import File
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.state_files import read_stopped

@@ -24,6 +24,7 @@ from respraft.cli.proxy.options import LOOPBACK
 from respraft.config import ConfigError, HttpConfig
 from respraft.config.open_files import REMEDY, raise_limit, shares
 from respraft.config.values import check_destination
+from respraft.daemon import systemd
 from respraft.exit_codes import EXIT_OK, EXIT_WRONG
 from respraft.logs import log_to_stderr, plural
 from respraft.net.client import Server, server_at
@@ -35,8 +36,7 @@ from respraft.node.preflight import naming_address
 from respraft.proxy.arrivals import Arrivals
 from respraft.proxy.environment import Limits
 from respraft.proxy.proxy import Proxy
-from respraft.server.runtime import systemd
-from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
+from respraft.status.memory import limit_allocator, quiet_garbage_collector
 from respraft.version import VERSION
 
 REFUSAL_S: Final = 3.0

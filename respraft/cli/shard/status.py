@@ -12,12 +12,12 @@ from respraft.cli.survey import SILENCE_S, at, survey_any
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import SLOTS, ShardMap
 from respraft.monitoring.diagnosis import judge
-from respraft.monitoring.findings import Finding, Kind
 from respraft.net.client import Connection, Server, ServerFailed, text_of
 from respraft.sharding.plans import parse_slots
 from respraft.sharding.repair import contradiction
 from respraft.sharding.standing import Standing
 from respraft.sharding.tool import Group, all_groups, ask_group, wrong
+from respraft.status.findings import Finding, Kind
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Dials members at their addresses in the setting `cluster.members`, if the Raft log has other ones.
 
 If all nodes have new addresses at once, none reaches another at a stored one. There is then no quorum that
-could store the new ones (`server/cluster/announce.py`). But the list may also be outdated. So a node that
+could store the new ones (`services/announce.py`). But the list may also be outdated. So a node that
 starts tries both addresses of such a member in turn. The handshake checks who answers.
 """
 

@@ -41,8 +41,8 @@ from respraft.node.interface import EffectReceiver
 from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError, quoted, wrong_password
 from respraft.resp.replies import Reply
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.stats.audit import Actor, Audit
+from respraft.runtime.effect_queue import EffectQueue
+from respraft.status.audit import Actor, Audit
 
 MERGED_MS: Final = 60_000
 """The same denial within this time only increases the count of its entry."""
@@ -183,7 +183,7 @@ class Accounts(EffectReceiver):
         self._merged: tuple[User, User] | None = None  # A stored user, and the same with this password.
 
     def use_provisional(self, users: dict[bytes, User | None]) -> None:
-        """Let these users count in place of the stored ones, on this node (`server/user_reset.py`).
+        """Let these users count in place of the stored ones, on this node (`daemon/user_reset.py`).
 
         None stands for the user `default` of the configuration.
         """

@@ -16,7 +16,7 @@ from respraft.replica.bundle import Bundle, Client
 from respraft.replica.stamp import Stamp
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
-from respraft.server.runtime.deferred import Deferred
+from respraft.runtime.deferred import Deferred
 
 Name: TypeAlias = tuple[int, bytes]
 """A database and a key."""

@@ -56,11 +56,11 @@ from respraft.replica.bundle import Bundle, Client
 from respraft.replica.stamp import TRY
 from respraft.resp.errors import Held, ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
+from respraft.runtime.bus import Send
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, Proxied, Request, WaitState
 from respraft.server.clients.wait_queues import NO_GROUP, NO_STREAM, WaitQueues
-from respraft.server.runtime.bus import Send
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
 
 KINDS: Final = (
     GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED | PENDING_CHANGED

@@ -21,7 +21,7 @@ from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NodeId
 from respraft.replica.membership.conf_change import RemoveMember
-from respraft.server.runtime.bus import Send
+from respraft.runtime.bus import Send
 
 # The id of the node to remove follows each of these.
 CHECK: Final = b"c"

@@ -9,8 +9,8 @@ from respraft.node.interface import EffectReceiver
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held
 from respraft.resp.replies import OK, Reply
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
 
 HELD_MS: Final = 250.0
 """A held command is tried again after so long, if the map has not changed before."""

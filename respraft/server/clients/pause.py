@@ -11,8 +11,8 @@ from typing import Final, Protocol
 
 from respraft.engine.catalog.definition import CALLS, WRITE, Args, Definition, Kind
 from respraft.resp.errors import ReplyError
+from respraft.runtime.deferred import Deferred
 from respraft.server.clients.multi import HELD, Transaction
-from respraft.server.runtime.deferred import Deferred
 
 MAY_WRITE: Final = frozenset(
     [b"EVAL", b"EVALSHA", b"FCALL", b"PFCOUNT", b"PUBLISH", b"SPUBLISH", b"RAFT.IMPORT|RUN"]

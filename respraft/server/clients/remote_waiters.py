@@ -23,8 +23,8 @@ import msgspec
 
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
+from respraft.runtime.bus import Send, decoded
 from respraft.server.clients.blocked_client import Line, Owner
-from respraft.server.runtime.bus import Send, decoded
 
 LINES_MAX: Final = 10_000
 """Lines that a node announces, and knows of each other node. Beyond that, the line that has not changed for

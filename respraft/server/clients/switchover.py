@@ -26,10 +26,10 @@ from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
+from respraft.runtime.bus import Send
+from respraft.runtime.deferred import Deferred
 from respraft.server.clients.drivers import Driver
 from respraft.server.clients.pause import Pausable, Pause
-from respraft.server.runtime.bus import Send
-from respraft.server.runtime.deferred import Deferred
 
 LOOK_S: Final = 0.01
 

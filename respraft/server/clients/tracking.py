@@ -32,8 +32,8 @@ from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP3, Push, encode
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.multi import HELD
-from respraft.server.runtime.effect_queue import EffectQueue
 
 CHANNEL: Final = b"__redis__:invalidate"
 """In RESP2 another connection gets the invalidations, as messages of this channel."""

@@ -42,6 +42,7 @@ from respraft.keyspace.rows.record import STREAM
 from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
+from respraft.runtime.bus import Send
 from respraft.server.clients.blocked_client import (
     BlockedClient,
     Line,
@@ -52,7 +53,6 @@ from respraft.server.clients.blocked_client import (
     WaitState,
 )
 from respraft.server.clients.remote_waiters import RemoteWaiters, Waiter
-from respraft.server.runtime.bus import Send
 
 SERVE_S_MAX: Final = 0.01
 """Time for serving queues at once. The other queues follow in the next pass of the event loop."""

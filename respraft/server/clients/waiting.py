@@ -1,7 +1,7 @@
 """Waiting clients of a node that cannot serve them: blocked clients, subscribers and RAFT.WATCH.
 
 Drivers reconnect after a closed connection, but most error replies end a consumer. So a waiting client never
-gets a refusal (`server/runtime/refusals.py`): its connection is closed instead.
+gets a refusal (`runtime/refusals.py`): its connection is closed instead.
 
 A node that is cut off applies nothing, so its waiting clients would hear nothing. It closes them, and takes
 no new ones, so that they move to another node. Other commands wait for a leader, and then get their errors.

@@ -11,9 +11,9 @@ from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, SLOTS_TAKEN
 from respraft.keyspace.slots import slot_of
 from respraft.node.interface import EffectReceiver
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.multi import Watch
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
 
 STEPS_MAX: Final = 20_000
 """Steps for following keys through SWAPDB and FLUSHDB in one call. If more are needed, the log decides

@@ -21,9 +21,9 @@ from respraft.keyspace.shard_map import SLOTS, Card, GroupNode, SlotRange
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
-from respraft.server.cluster.groups import card_of
 from respraft.server.commands.standalone import no_cluster
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.services.groups import card_of
 from respraft.sharding.standing import Standing
 
 Local: TypeAlias = Callable[[ServerView, ClientView, Args], LocalReply]

@@ -28,9 +28,9 @@ from respraft.engine.parsing.glob import compile_glob
 from respraft.engine.slot_check import with_wrapped
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, SetReply, SimpleString, encode
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.portions import array_of
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.runtime.deferred import Deferred
 
 _HELP: Final = (
     "(no subcommand)",

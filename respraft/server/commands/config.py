@@ -21,13 +21,13 @@ from respraft.keyspace.settings import LONG_TIMEOUT, has_setting
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.acl import change_shared, rule_changes
 from respraft.server.commands.settings import SETTINGS, rewrite
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
 from respraft.server.pubsub.keyspace_notifications import SETTING as NOTIFICATIONS
 from respraft.server.pubsub.keyspace_notifications import present_setting, to_number
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.stats.status import NodeState
+from respraft.status.node_status import NodeState
 
 _IF_SHARDED: Final = {"cluster-enabled": "yes", "databases": "1"}
 

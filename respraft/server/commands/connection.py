@@ -21,11 +21,11 @@ from respraft.engine.slot_check import selected_database
 from respraft.keyspace.rows.record import DATABASES
 from respraft.resp.errors import ReplyError, database_out_of_range, quoted, syntax_error
 from respraft.resp.replies import OK, RESP2, RESP3, Reply, SimpleString
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.client import check_printable
 from respraft.server.commands.replication import is_replica
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END
-from respraft.server.runtime.deferred import Deferred
 
 _RESET: Final = SimpleString("RESET")
 

@@ -12,9 +12,9 @@ from respraft.engine.access import admit
 from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
+from respraft.runtime.deferred import Deferred
 from respraft.server.clients.multi import HELD
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
-from respraft.server.runtime.deferred import Deferred
 
 R = TypeVar("R", bound=LocalReply)
 

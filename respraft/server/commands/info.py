@@ -30,8 +30,8 @@ from respraft.server.clients.auth import AUTH
 from respraft.server.commands import debug, replication, sentinel
 from respraft.server.commands.settings import percentiles, tcp_address
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.stats.memory import peak_bytes
-from respraft.server.stats.status import MemberStatus, NodeState
+from respraft.status.memory import peak_bytes
+from respraft.status.node_status import MemberStatus, NodeState
 
 Fields = Mapping[str, str | int | list[str]]
 """A list has a line for each value."""

@@ -1,4 +1,4 @@
-"""The commands that end long commands and suspect entries (`server/remote/kill.py`, `server/integrity/`)."""
+"""SCRIPT KILL, FUNCTION KILL, RAFT.KILL and RAFT.SKIP: they end long commands, and drop bad log entries."""
 
 from respraft.engine.catalog.definition import ALLOW_BUSY, NO_SCRIPT, Args, command
 from respraft.engine.catalog.documentation import argument

@@ -12,7 +12,7 @@ from respraft.engine.catalog.documentation import help_reply
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.commands.info import client_bytes, human
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.stats.memory import peak_bytes, release_free_memory
+from respraft.status.memory import peak_bytes, release_free_memory
 
 _HELP: Final = (
     "DOCTOR",

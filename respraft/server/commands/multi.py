@@ -27,12 +27,12 @@ from respraft.engine.catalog.definition import (
 from respraft.engine.multi import WITH_TIME, encode_transaction
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 from respraft.server.clients.multi import BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.subscribing import TransactionChanges, changes_subscriptions
 from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply, ServerView, after
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 
 LOCAL_REPLY_BYTES_MAX: Final = 2 << 20
 """Limit for all local replies of a transaction. Above it, further local commands are refused. The replies

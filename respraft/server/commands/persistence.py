@@ -3,7 +3,7 @@
 A write is on the disks of a majority before its reply, so nobody needs these commands to keep data. Backup
 scripts send them, and wait for LASTSAVE or INFO to change. Here a save writes the node's state to disk and
 deletes the log entries that the state contains. If a script would find a dump, it writes that too
-(`server/saving/dumps.py`).
+(`services/saving/dumps.py`).
 """
 
 import logging
@@ -24,9 +24,9 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Encoded, Reply, SimpleString
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.views import NO_REPLY, Ask, ClientView, LocalReply, ServerView
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.saving.dumps import Dumps, error_of
+from respraft.services.saving.dumps import Dumps, error_of
 
 BARRIER: Final = ([b"DBSIZE"],)
 """Any read is one."""

@@ -6,8 +6,8 @@ from typing import Final, TypeVar
 
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply, encode_all
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.runtime.deferred import Deferred
 
 ITEMS_AT_ONCE: Final = 1000
 """They take 1 to 5 ms."""

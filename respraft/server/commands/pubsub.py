@@ -19,11 +19,11 @@ from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import Encoded, Push, Reply, Several, encode_all
+from respraft.runtime.deferred import Deferred
 from respraft.server.clients.pause import Check
 from respraft.server.commands.portions import array_in_portions, array_of
 from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, Names
-from respraft.server.runtime.deferred import Deferred
 
 _FLAGS = PUBSUB | NO_SCRIPT | LOADING | STALE
 

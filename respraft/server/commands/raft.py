@@ -7,6 +7,8 @@ replies and errors of RedisRaft. RAFT SERVER LIST is a command of uhaha, a Raft 
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from respraft.bootstrap.members import reply_of
+from respraft.bootstrap.peer_port import ELSEWHERE, OTHER_PASSWORD, Request
 from respraft.config import ConfigError, parse_address
 from respraft.config.defaults import NEEDS_PORTS
 from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Function
@@ -17,11 +19,9 @@ from respraft.replica.membership.conf_change import AddMember, MoveMember, Promo
 from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
-from respraft.server.belonging.members import reply_of
-from respraft.server.belonging.peer_port import ELSEWHERE, OTHER_PASSWORD, Request
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.stats.status import MemberStatus, SnapshotStatus
+from respraft.status.node_status import MemberStatus, SnapshotStatus
 
 _HELP: Final = (
     "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END | ACCEPT",

@@ -1,5 +1,5 @@
 """RAFT.BACKUP: download a snapshot of a node's state. `respraft backup` uses it
-(`server/backups/source.py`). ACCEPT is for `respraft member accept-backups`."""
+(`services/backups/source.py`). ACCEPT is for `respraft member accept-backups`."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""RAFT.EVENTS (`server/stats/events.py`)."""
+"""RAFT.EVENTS (`status/events.py`)."""
 
 import msgspec
 
@@ -8,7 +8,7 @@ from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.stats.events import EVENTS_MAX
+from respraft.status.events import EVENTS_MAX
 
 
 @raft_command(

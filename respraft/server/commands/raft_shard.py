@@ -16,9 +16,9 @@ from respraft.engine.catalog.documentation import argument
 from respraft.keyspace.shard_map import Plan, ShardMap
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.groups import card_of
 from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import ClientView, LocalReply, ServerView
+from respraft.services.groups import card_of
 from respraft.sharding.addresses import meet_command
 from respraft.sharding.description import Description
 from respraft.sharding.directory import SHARED, VERSIONS

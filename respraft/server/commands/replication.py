@@ -1,7 +1,7 @@
 """ROLE, REPLICAOF, SLAVEOF, WAIT and WAITAOF.
 
 Each node takes writes. So clients see each node as a master, and the other nodes as its replicas: ROLE and
-INFO list those that WAIT can count (`server/remote/wait_replicas.py`). With `client.follower_role`, and in a
+INFO list those that WAIT can count (`services/wait_replicas.py`). With `client.follower_role`, and in a
 sharded cluster, only the leader is a master. A standalone node (`standalone.py`) is a master without
 replicas. No node can be made a replica.
 """
@@ -26,10 +26,10 @@ from respraft.replica.health import UNREADY
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import info_value
 from respraft.resp.replies import OK, Reply
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.sentinel import names_of
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.stats.status import NodeState, NodeStatus
+from respraft.status.node_status import NodeState, NodeStatus
 
 _REPLICAOF_FLAGS = ADMIN | NO_SCRIPT | STALE | NO_ASYNC_LOADING
 

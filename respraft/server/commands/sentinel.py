@@ -23,7 +23,7 @@ from respraft.resp.quoting import info_value
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
 from respraft.server.commands.cluster import Local, host_and_port, node_name, with_certain_leader
 from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
-from respraft.server.stats.status import MemberStatus, NodeStatus
+from respraft.status.node_status import MemberStatus, NodeStatus
 
 MASTER_NAME: Final = b"mymaster"
 """The name that most clients are configured with. The cluster's id works as well."""

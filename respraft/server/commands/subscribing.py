@@ -17,6 +17,7 @@ from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
 from respraft.proxy.wire import Name
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Encoded, Reply, Several
+from respraft.runtime.deferred import Deferred
 from respraft.server.clients.multi import Transaction
 from respraft.server.clients.tracking import CHANNEL as INVALIDATIONS
 from respraft.server.commands.views import ClientView, LocalReply, NoReply, ServerView, after
@@ -24,7 +25,6 @@ from respraft.server.pubsub.cuts import Cut
 from respraft.server.pubsub.held_messages import Place
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, SWITCH_MASTER
-from respraft.server.runtime.deferred import Deferred
 
 _KINDS: Final = {b"SUBSCRIBE": CHANNEL, b"PSUBSCRIBE": PATTERN, b"SSUBSCRIBE": SHARD_CHANNEL}
 

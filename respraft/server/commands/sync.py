@@ -1,4 +1,4 @@
-"""SYNC and REPLCONF, as far as `redis-cli --rdb` needs them (`server/saving/sync.py`)."""
+"""SYNC and REPLCONF, as far as `redis-cli --rdb` needs them (`services/saving/sync.py`)."""
 
 from typing import Final
 

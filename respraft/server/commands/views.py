@@ -7,6 +7,8 @@ implemented by packages above this one.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
+from respraft.bootstrap.guard import ClusterGuard
+from respraft.bootstrap.members import Cluster
 from respraft.compat import Compat
 from respraft.config import Config
 from respraft.config.outside import OutsidePath
@@ -16,10 +18,10 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.keyspace.slots import Slots
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
+from respraft.runtime.scheduler import LongWork
 from respraft.search.schema import Schema
-from respraft.server.backups.source import BackupSource
-from respraft.server.belonging.members import Cluster
-from respraft.server.belonging.place import Place
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.disabled import DisabledCommands
@@ -31,10 +33,6 @@ from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.cluster.groups import Groups
-from respraft.server.cluster.sentinel_ports import SentinelPorts
-from respraft.server.cluster.upgrade import Upgrade
-from respraft.server.integrity.skipping import Skipping
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.cuts import Cuts
 from respraft.server.pubsub.event_lease import EventLease
@@ -42,16 +40,18 @@ from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.remote.fanout import FanOut
 from respraft.server.remote.kill import Kills
-from respraft.server.remote.wait_replicas import ReplicaWaits
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.scheduler import LongWork
-from respraft.server.saving.persistence import Persistence
-from respraft.server.saving.sync import Syncs
+from respraft.server.remote.sentinel_ports import SentinelPorts
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.node_view import BackupStatus
 from respraft.server.stats.stats import Stats
+from respraft.services.backups.source import BackupSource
+from respraft.services.groups import Groups
+from respraft.services.integrity.skipping import Skipping
+from respraft.services.saving.persistence import Persistence
+from respraft.services.saving.sync import Syncs
+from respraft.services.upgrade import Upgrade
+from respraft.services.wait_replicas import ReplicaWaits
 from respraft.sharding.standing import Standing
+from respraft.status.node_view import BackupStatus
 
 ReplyMode: TypeAlias = Literal["on", "off", "skip"]
 """Of CLIENT REPLY. "off" drops all replies. "skip" drops the next one, and then becomes "on"."""
@@ -215,7 +215,7 @@ class ClientView(Protocol):
 
 
 class ScheduleView(Protocol):
-    """`server/backups/schedule.py` implements it."""
+    """`services/backups/schedule.py` implements it."""
 
     def status(self) -> BackupStatus: ...
 
@@ -258,7 +258,7 @@ class ServerView(Protocol):
     backups: BackupSource
     backup_schedule: ScheduleView | None
     cluster: Cluster
-    place: Place
+    place: ClusterGuard
     waiting: WaitingClients
     fanout: FanOut
     groups: Groups

@@ -14,7 +14,7 @@ exactly one reply for each command closes the connection. `pending.py` lists wha
 **Speed.** All steps work on bundles and not on single commands: one submission, one encoding, one write.
 
 **Fairness.** If a client sends few commands, or no other client waits, its commands are parsed and executed
-at once. Otherwise it waits for its turn (`server/runtime/scheduler.py`). The number of bytes and commands in
+at once. Otherwise it waits for its turn (`runtime/scheduler.py`). The number of bytes and commands in
 one turn is limited.
 
 `socket.py` decides when the socket is read, and limits the memory that a client uses.
@@ -35,6 +35,10 @@ from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.hangs import DRY_S, LOOKS_MAX
+from respraft.runtime.refusals import is_refusal
+from respraft.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 from respraft.server.clients.auth import still_allowed
 from respraft.server.clients.drivers import Driver
 from respraft.server.clients.held import Hold, first_held
@@ -52,10 +56,6 @@ from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pending import Awaited, HeldBack, Invalidations, Pending, Submitted
 from respraft.server.connections.pipeline import RequestQueue, encode_with
 from respraft.server.connections.socket import ClientSocket
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.hangs import DRY_S, LOOKS_MAX
-from respraft.server.runtime.refusals import is_refusal
-from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 
 LIGHT_COMMANDS: Final = 64
 """A client with at most this many commands does not wait for others."""
@@ -380,7 +380,7 @@ class ClientConnection(ClientSocket):
         if self._queue.commands:
             self._proceed()
 
-    # -- After a hang of the node (`server/runtime/hangs.py`) -----------------------------------------
+    # -- After a hang of the node (`runtime/hangs.py`) -----------------------------------------
 
     def _notice_hang(self) -> bool:
         """Hold the waiting commands if the client has closed during a new hang. Tell whether it has."""

@@ -10,15 +10,15 @@ from respraft.replica.bundle import Client
 from respraft.replica.reads.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
+from respraft.runtime.hangs import Hangs
+from respraft.runtime.output_limits import OutputLimits
+from respraft.runtime.scheduler import Scheduler
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.draining import Draining
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.commands.views import ServerView
 from respraft.server.connections.upstream import Upstream
-from respraft.server.runtime.hangs import Hangs
-from respraft.server.runtime.output_limits import OutputLimits
-from respraft.server.runtime.scheduler import Scheduler
 
 
 class Owner(ServerView, Protocol):

@@ -23,6 +23,8 @@ from respraft.replica.state_machine import Command
 from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import OK
 from respraft.resp.requests import RequestLimits
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.refusals import is_refusal
 from respraft.server.commands.views import Ask
 from respraft.server.connections.connection import GIVEN_UP_MS, LOCAL_COMMANDS_MAX, ClientConnection
 from respraft.server.connections.continuity import Continuity
@@ -32,8 +34,6 @@ from respraft.server.connections.link import Link, Phase
 from respraft.server.connections.pending import HeldBack, Invalidations, Submitted
 from respraft.server.connections.resumption import Resumption
 from respraft.server.pubsub.subscriptions import NAMES_BYTES_MAX
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.refusals import is_refusal
 
 FRAME_BYTES_MAX: Final = 65 << 10
 """Of all frames before a login, and of all but NAMES and FENCE."""

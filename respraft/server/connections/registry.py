@@ -19,7 +19,7 @@ from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.interface import Owner, ReplicaView
 from respraft.server.connections.proxied import ProxiedConnection
 from respraft.server.remote.fanout import client_id
-from respraft.server.stats.status import Counters
+from respraft.status.node_status import Counters
 
 HEADER_BYTES_MAX: Final = 64 << 10
 """Maximum length of a line with a count or a length, as in Redis."""

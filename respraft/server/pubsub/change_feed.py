@@ -28,7 +28,7 @@ from respraft.engine.parsing.glob import PatternMatcher
 from respraft.node.interface import EffectReceiver
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, Reply, encode, encode_all
-from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.runtime.effect_queue import EffectQueue
 
 SETTING: Final = "watch-history-max-revisions"
 

@@ -12,7 +12,7 @@ from typing import Final
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError
-from respraft.server.runtime.deferred import Deferred
+from respraft.runtime.deferred import Deferred
 
 RENEW_S: Final = 30
 

@@ -15,9 +15,9 @@ import msgspec
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 from respraft.resp.replies import OK
+from respraft.runtime.bus import Send, decoded
+from respraft.runtime.deferred import Deferred
 from respraft.server.pubsub.change_feed import ChangeFeed, Piece
-from respraft.server.runtime.bus import Send, decoded
-from respraft.server.runtime.deferred import Deferred
 
 PATIENCE_TICKS: Final = 4
 """After so many ticks without a piece, nothing waits for the remaining peers."""

@@ -11,6 +11,7 @@ import re
 from functools import partial
 from typing import Any, Final
 
+from respraft.bootstrap.client_port import NoAnswer, ask, login_of, sent
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import GENERIC_EVENT
 from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
@@ -19,7 +20,6 @@ from respraft.net.stream import Stream
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging.client_port import NoAnswer, ask, login_of, sent
 from respraft.server.pubsub.change_feed import SETTING, Change, ChangeFeed, Piece, change_of
 from respraft.server.pubsub.history_fetch import HistoryFetch
 

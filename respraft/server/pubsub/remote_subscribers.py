@@ -16,7 +16,7 @@ from respraft.engine.parsing.glob import PATTERN_BYTES_MAX
 from respraft.engine.patterns import Patterns
 from respraft.raft.message import Count, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.runtime.bus import Send, decoded
+from respraft.runtime.bus import Send, decoded
 
 CHANNEL: Final = 0
 PATTERN: Final = 1

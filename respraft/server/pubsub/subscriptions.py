@@ -29,6 +29,10 @@ from respraft.node.interface import EffectReceiver
 from respraft.proxy.wire import NUMBER_MAX, Cursor, Name
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
+from respraft.runtime.bus import Send
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
+from respraft.runtime.output_limits import OutputLimits, Subscriber
 from respraft.server.pubsub.held_messages import END, START, HeldMessages, Place, placed
 from respraft.server.pubsub.keyspace_notifications import (
     KeyspaceNotifications,
@@ -37,10 +41,6 @@ from respraft.server.pubsub.keyspace_notifications import (
 )
 from respraft.server.pubsub.recent_messages import MESSAGE_BYTES, RecentMessages
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, RemoteSubscribers
-from respraft.server.runtime.bus import Send
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.output_limits import OutputLimits, Subscriber
 
 SWITCH_MASTER: Final = b"+switch-master"
 """The channel of Sentinel's only event."""
@@ -58,7 +58,7 @@ NAMES_AT_ONCE: Final = 1000
 """Names that are listed, or subscriptions that end, in one portion. This takes 1 to 5 ms."""
 
 STEPS_TO_END: Final = 4
-"""Steps of `server/runtime/scheduler.py` that it takes to end a subscription."""
+"""Steps of `runtime/scheduler.py` that it takes to end a subscription."""
 
 COMPARED_AT_ONCE: Final = 10_000
 """Steps for comparing messages with patterns in one pass of the event loop: as many to count who gets the

@@ -19,8 +19,8 @@ from typing import Final
 from respraft.engine.effect_types import Effect
 from respraft.node.interface import BusReceiver, EffectReceiver
 from respraft.raft.message import NOBODY, NodeId
-from respraft.server.runtime.bus import Send
-from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.runtime.bus import Send
+from respraft.runtime.effect_queue import EffectQueue
 
 _KINDS: Final = struct.Struct("<I")
 

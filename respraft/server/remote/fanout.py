@@ -15,9 +15,9 @@ from respraft.engine.catalog.definition import Args
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
 from respraft.resp.replies import Reply
-from respraft.server.remote.wait_replicas import Loop
-from respraft.server.runtime.bus import Send, decoded
-from respraft.server.runtime.deferred import Deferred
+from respraft.runtime.bus import Send, decoded
+from respraft.runtime.deferred import Deferred
+from respraft.services.wait_replicas import Loop
 
 WAIT_S: Final = 1.0
 """How long to wait for the other nodes. A node may hang while its link is up."""

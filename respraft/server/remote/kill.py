@@ -18,9 +18,9 @@ from respraft.replica.answer import Answer
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
+from respraft.runtime.deferred import Deferred
 from respraft.server.remote.fanout import FanOut, Part
-from respraft.server.remote.wait_replicas import Loop
-from respraft.server.runtime.deferred import Deferred
+from respraft.services.wait_replicas import Loop
 
 QUESTION: Final = b"RAFT.KILL"
 """First word of the question to other nodes. The second one is the value of a `Code`, or empty."""

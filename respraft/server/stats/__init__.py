@@ -1,1 +1,1 @@
-"""What a node measures and reports: status, metrics, SLOWLOG, MONITOR, and the event log."""
+"""What clients can ask about the commands of a node: the counters of INFO, SLOWLOG and MONITOR."""

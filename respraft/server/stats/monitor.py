@@ -13,7 +13,7 @@ from respraft.engine.catalog.definition import ADMIN, Args, Definition
 from respraft.engine.catalog.table import CommandTable
 from respraft.net.unix_socket import path_in
 from respraft.resp.quoting import quote
-from respraft.server.runtime.output_limits import OutputLimits, Subscriber
+from respraft.runtime.output_limits import OutputLimits, Subscriber
 
 REDACTED: Final = b"(redacted)"
 """Takes the place of user names and passwords."""

@@ -14,17 +14,14 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.revision_clock import EXACT_MAX
 from respraft.node.node import ConsensusNode
 from respraft.raft.clock import TOLERANCE_MS
-from respraft.server.stats import metrics
-from respraft.server.stats.durations import Duration, RecentRise
-from respraft.server.stats.errorstats import ErrorCounts
-from respraft.server.stats.events import EventLog
-from respraft.server.stats.node_reports import Reports
-from respraft.server.stats.node_view import BackupStatus, FilesStatus, NodeView
-from respraft.server.stats.rates import Rates
-from respraft.server.stats.recent_refusal import RecentRefusal
-from respraft.server.stats.risks import risks_of
 from respraft.server.stats.slowlog import SlowLog
-from respraft.server.stats.status import (
+from respraft.services.node_reports import Reports
+from respraft.sharding.standing import Standing
+from respraft.status import metrics
+from respraft.status.durations import Duration, RecentRise
+from respraft.status.errorstats import ErrorCounts
+from respraft.status.events import EventLog
+from respraft.status.node_status import (
     LONG_COMMANDS_SHOWN,
     Counters,
     DatabaseSize,
@@ -34,7 +31,10 @@ from respraft.server.stats.status import (
     node_view,
     size_of,
 )
-from respraft.sharding.standing import Standing
+from respraft.status.node_view import BackupStatus, FilesStatus, NodeView
+from respraft.status.rates import Rates
+from respraft.status.recent_refusal import RecentRefusal
+from respraft.status.risks import risks_of
 
 
 class Stats:

@@ -10,7 +10,7 @@ import pytest
 
 from respraft.engine.ledger import REPLY_BYTES_MAX
 from respraft.proxy import wire
-from respraft.server.runtime.scheduler import IN_FLIGHT_COMMANDS_MAX
+from respraft.runtime.scheduler import IN_FLIGHT_COMMANDS_MAX
 from tests.integration.eventually import eventually
 from tests.integration.proxy.harness import ProxyProcess
 from tests.integration.proxy.stage import CLOSED, ask

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from respraft.server.saving.sync import CLIENTS_MAX
+from respraft.services.saving.sync import CLIENTS_MAX
 from tests.integration.certificates import Files
 from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address

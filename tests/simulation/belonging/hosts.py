@@ -12,6 +12,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from respraft.backup.new_cluster import GAP_MIN
+from respraft.bootstrap import arrival
+from respraft.bootstrap.guard import ClusterGuard
+from respraft.bootstrap.own import founded_alone
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.node.node import ConsensusNode, _identity_of
 from respraft.peer.callers import Callers
@@ -24,12 +27,9 @@ from respraft.replica.membership.bootstrap import check_peer
 from respraft.replica.membership.conf_change import AddMember, next_id, wanted_members
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
 from respraft.resp.errors import ReplyError
-from respraft.server.belonging import arrival
-from respraft.server.belonging.own import founded_alone
-from respraft.server.belonging.place import Place
 from respraft.storage.interface import StartRefused
 from respraft.storage.rejoin import Rejoin, read_rejoin, read_yielded, write_rejoin
-from tests.unit.server.belonging.fakes import flat
+from tests.unit.bootstrap.fakes import flat
 
 SECRET, PASSWORD = "the secret of the simulated nodes", "the password"
 
@@ -143,7 +143,7 @@ class Process:
         self.removed = self.can_form = self.listens = False
         self.listens_s = math.inf  # Since when.
         self._dialled_s: dict[int, float] = {}
-        self.place = Place(self)
+        self.place = ClusterGuard(self)
         self._tasks = [world.spawn(self._run())]
 
     # -- As in `cli/node/server.py` --------------------------------------------------------------------

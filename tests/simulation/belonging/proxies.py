@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
+from respraft.bootstrap.own import founded_alone
 from respraft.proxy import wire
 from respraft.proxy.nodes import Nodes
-from respraft.server.belonging.own import founded_alone
 from tests.simulation.belonging.hosts import Process
 
 LAG_S: Final = 2.5

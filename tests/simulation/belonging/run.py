@@ -17,15 +17,15 @@ from unittest.mock import patch
 
 import msgspec
 
+from respraft.bootstrap import arrival, client_port, facts, inquiry, joining, running_cluster
+from respraft.bootstrap.client_port import CannotConnect, LoginRefused
+from respraft.bootstrap.decision import Act
+from respraft.bootstrap.facts import is_at_home
 from respraft.config import Config
 from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.proxy import wire
 from respraft.raft.configuration import Configuration, Member
-from respraft.server.belonging import arrival, client_port, facts, inquiry, joining, running_cluster
-from respraft.server.belonging.client_port import CannotConnect, LoginRefused
-from respraft.server.belonging.decision import Act
-from respraft.server.belonging.facts import is_at_home
 from respraft.storage.rejoin import read_rejoin, read_yielded, remove_yielded
 from tests.simulation.belonging import hosts
 from tests.simulation.belonging.hosts import Disk, Host, Process, VirtualLoop, client_of

@@ -1,4 +1,4 @@
-"""An operator whose new nodes take the id that a member offers, as `server/belonging/joining.py` does."""
+"""An operator whose new nodes take the id that a member offers, as `bootstrap/joining.py` does."""
 
 from typing import TYPE_CHECKING
 

@@ -22,8 +22,8 @@ from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
-from respraft.server.backups.archiver import Confirmed
-from respraft.server.stats.node_view import BackupStatus
+from respraft.services.backups.archiver import Confirmed
+from respraft.status.node_view import BackupStatus
 from tests.simulation.clock import Schedule
 from tests.simulation.faults import RIGHT_CLOCKS, WITHOUT_NEWER
 from tests.simulation.log_disk import open_disk_log

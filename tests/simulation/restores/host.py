@@ -15,10 +15,10 @@ from respraft.backup.points import Point, point_of
 from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
-from respraft.server.backups import ownership_check
-from respraft.server.backups.environment import BackupEnvironment
-from respraft.server.backups.schedule import BackupSchedule
-from respraft.server.stats.node_view import BackupStatus
+from respraft.services.backups import ownership_check
+from respraft.services.backups.environment import BackupEnvironment
+from respraft.services.backups.schedule import BackupSchedule
+from respraft.status.node_view import BackupStatus
 from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.machine import Mount
 from tests.simulation.restores.store import MemoryPath

@@ -9,7 +9,7 @@ from respraft.backup.inspection import Inspection
 from respraft.backup.planner import Target
 from respraft.backup.point_in_time import PointInTime, Replayed
 from respraft.backup.reader import Reader
-from respraft.server.stats.node_view import BackupStatus
+from respraft.status.node_view import BackupStatus
 from tests.simulation.restores.audit import loaded, values_of
 from tests.simulation.restores.cluster import Cluster
 from tests.simulation.restores.store import Store

@@ -19,7 +19,7 @@ from respraft.cli.member.actions import Member, quorum_after_removal
 from respraft.cli.progress import counted
 from respraft.monitoring.diagnosis import judge
 from respraft.net.client import PASSWORD_VARIABLE, Server
-from respraft.server.stats.node_view import NodeView
+from respraft.status.node_view import NodeView
 from tests.integration.commands import in_process
 from tests.integration.ports import LOOPBACK
 

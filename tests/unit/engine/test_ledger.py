@@ -13,7 +13,7 @@ from respraft.replica.payload import Body, is_skipped, parse_commands, parse_spa
 from respraft.replica.stamp import RESUME, TRY, WRITES, Stamp
 from respraft.replica.state_machine import CommittedBatch, LongWrite, Verdict
 from respraft.resp.replies import NULL_ARRAY, OK, encode
-from respraft.server.integrity.consistency_check import _add
+from respraft.services.integrity.consistency_check import _add
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 

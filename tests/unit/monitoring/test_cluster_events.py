@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from respraft.monitoring.cluster_events import BUS_MESSAGE_BYTES_MAX, SENT_MAX, ClusterEvents
-from respraft.server.stats.events import EVENTS_MAX, EventLog
+from respraft.status.events import EVENTS_MAX, EventLog
 
 NODES = (1, 2, 3)
 

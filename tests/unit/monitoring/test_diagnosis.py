@@ -10,7 +10,7 @@ from respraft.monitoring.diagnosis import judge
 from respraft.monitoring.link_findings import LinkFindings
 from respraft.peer.failure import Cause
 from respraft.replica.status import SuspectStatus
-from respraft.server.stats.node_view import (
+from respraft.status.node_view import (
     CONNECTED,
     REFUSING,
     SILENT,

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from respraft.monitoring.finding_log import FORGET_S, PASSING_S, QUIET_S, FindingLog
-from respraft.monitoring.findings import Finding, Kind
+from respraft.status.findings import Finding, Kind
 
 FAILING = Finding(Kind.BACKUPS_FAILING, "It fails.", "node 2")
 BEGIN, END = "WARNING It fails. [backups_failing]", "INFO no longer reported for node 2: [backups_failing]"

@@ -18,10 +18,10 @@ from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Vis
 from respraft.resp.replies import OK
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.commands.table import COMMANDS
-from respraft.server.stats import metrics
-from respraft.server.stats.events import EventLog
-from respraft.server.stats.node_reports import Reports
-from respraft.server.stats.status import view_of
+from respraft.services.node_reports import Reports
+from respraft.status import metrics
+from respraft.status.events import EventLog
+from respraft.status.node_status import view_of
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import STATUS, make_accounts, member
 

@@ -7,7 +7,7 @@ import pytest
 from respraft.node.marks import MarkFile, TraceFile
 from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.bad_entries.ruling import Blame, Mark
-from respraft.server.runtime import supervision
+from respraft.services import supervision
 from respraft.storage.interface import StartRefused
 from respraft.watchdog.activity import RECORD_BYTES, Activity
 from tests.unit.commands.keyspace import Keyspace

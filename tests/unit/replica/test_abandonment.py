@@ -22,7 +22,7 @@ from respraft.replica.payload import (
     kind_of,
     parse_commands,
 )
-from respraft.server.integrity.skipping import emptied
+from respraft.services.integrity.skipping import emptied
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
 from tests.unit.replica.bad_entries.test_suspects import Struck

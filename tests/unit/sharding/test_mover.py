@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.groups import Groups
+from respraft.services.groups import Groups
 from respraft.sharding.mover import Mover
 from respraft.sharding.ownership import Ownership
 from tests.unit.commands.test_shards import CARDS, Group

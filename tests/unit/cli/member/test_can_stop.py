@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from respraft.cli.member.can_stop import objection
-from respraft.server.stats.node_view import CONNECTED, STOPPED, UP, NodeView
+from respraft.status.node_view import CONNECTED, STOPPED, UP, NodeView
 
 
 def voters(size: int, **last: Any) -> list[NodeView]:

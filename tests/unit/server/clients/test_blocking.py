@@ -18,6 +18,9 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, PairMap, is_nil
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
+from respraft.runtime.refusals import refusal_error
 from respraft.server.clients.blocked_client import KEY_BYTES
 from respraft.server.clients.blocking import (
     BARRIER_PAUSE_S,
@@ -29,9 +32,6 @@ from respraft.server.clients.blocking import (
     BlockedClients,
 )
 from respraft.server.clients.wait_queues import CHECK_S, PORTION_MAX, SERVE_S_MAX, TRIES_MAX
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.refusals import refusal_error
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import FakeClient, FakeTimers
 

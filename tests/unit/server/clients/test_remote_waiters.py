@@ -18,6 +18,8 @@ from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.replica.stamp import Stamp
 from respraft.resp.replies import NULL_ARRAY
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.remote_waiters import (
     LINES_MAX,
@@ -28,8 +30,6 @@ from respraft.server.clients.remote_waiters import (
 )
 from respraft.server.clients.unlocks import Unlocks
 from respraft.server.clients.wait_queues import WAITERS_MAX
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import FakeClient, FakeTimers
 

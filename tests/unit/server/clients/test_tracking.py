@@ -11,9 +11,9 @@ from respraft.replica.answer import Answer
 from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Push, encode
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients import tracking as module
 from respraft.server.commands.table import COMMANDS
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.commands.fakes import FakeClient, FakeServer
 
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.replies import NULL_ARRAY, OK
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.clients.multi import Watch
 from respraft.server.clients.watch import STEPS_MAX, AbsentKeys, WatchedKeys
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.families import FAMILIES

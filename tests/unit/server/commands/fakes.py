@@ -20,7 +20,12 @@ from respraft.replica.membership.conf_change import Action
 from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, Reply, encode
-from respraft.server.backups.source import BackupSource
+from respraft.runtime.bus import Send
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
+from respraft.runtime.hangs import Hangs
+from respraft.runtime.output_limits import OutputLimits
+from respraft.runtime.scheduler import LongWork, Scheduler
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
@@ -36,7 +41,6 @@ from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.commands.client import run_for_peer
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.table import COMMANDS
@@ -46,21 +50,18 @@ from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.history_fetch import HistoryFetch
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.remote.fanout import FanOut
-from respraft.server.remote.wait_replicas import ReplicaWaits
-from respraft.server.runtime.bus import Send
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.hangs import Hangs
-from respraft.server.runtime.output_limits import OutputLimits
-from respraft.server.runtime.scheduler import LongWork, Scheduler
-from respraft.server.saving.persistence import Persistence
-from respraft.server.saving.sync import Syncs
-from respraft.server.stats.audit import Audit
-from respraft.server.stats.events import EventLog
+from respraft.server.remote.sentinel_ports import SentinelPorts
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.stats import Stats
-from respraft.server.stats.status import (
+from respraft.services.backups.source import BackupSource
+from respraft.services.saving.persistence import Persistence
+from respraft.services.saving.sync import Syncs
+from respraft.services.wait_replicas import ReplicaWaits
+from respraft.sharding.standing import Standing
+from respraft.status.audit import Audit
+from respraft.status.events import EventLog
+from respraft.status.node_status import (
     Counters,
     DatabaseSize,
     MemberStatus,
@@ -68,7 +69,6 @@ from respraft.server.stats.status import (
     NodeStatus,
     SnapshotStatus,
 )
-from respraft.sharding.standing import Standing
 from tests.unit.commands.keyspace import Keyspace
 
 CONFIG = Config(

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Verbatim
-from respraft.server.stats.status import Counters, NodeState
+from respraft.status.node_status import Counters, NodeState
 from tests.unit.server.commands.fakes import STATUS, FakeServer
 
 SECTIONS = [

@@ -3,8 +3,8 @@
 import pytest
 
 from respraft.resp.replies import OK, SimpleString
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands.views import NO_REPLY
-from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.commands.fakes import FakeServer
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.raft.ready import Role
 from respraft.resp.replies import OK, RESP3, encode
-from respraft.server.stats.status import NodeState
+from respraft.status.node_status import NodeState
 from tests.unit.server.commands.fakes import STATUS, FakeServer, member
 
 

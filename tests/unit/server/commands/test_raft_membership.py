@@ -8,7 +8,7 @@ from respraft.raft.configuration import Member
 from respraft.replica.membership.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
-from respraft.server.runtime.deferred import Deferred
+from respraft.runtime.deferred import Deferred
 from tests.unit.server.commands.fakes import STATUS, FakeServer, member
 
 

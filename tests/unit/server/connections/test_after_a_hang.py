@@ -7,7 +7,7 @@ import pytest
 
 from respraft.replica.answer import Answer, Refusal
 from respraft.resp.replies import OK
-from respraft.server.runtime.hangs import BUSY_S_MAX, HANG_S, Hangs
+from respraft.runtime.hangs import BUSY_S_MAX, HANG_S, Hangs
 from tests.unit.server.connections.test_connection import FakeOwner, Peer
 
 

@@ -24,6 +24,13 @@ from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.resp.requests import RequestLimits
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.refusals import refusal_error
+from respraft.runtime.scheduler import (
+    IN_FLIGHT_COMMANDS_MAX,
+    PASS_STEPS_MAX,
+    STEPS_A_SECOND,
+)
 from respraft.server.clients.multi import Transaction
 from respraft.server.clients.tracking import Tracking
 from respraft.server.commands.table import COMMANDS
@@ -36,13 +43,6 @@ from respraft.server.connections.pipeline import (
     QUEUED_BYTES_MAX,
 )
 from respraft.server.connections.socket import DEAF_S_MAX
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.refusals import refusal_error
-from respraft.server.runtime.scheduler import (
-    IN_FLIGHT_COMMANDS_MAX,
-    PASS_STEPS_MAX,
-    STEPS_A_SECOND,
-)
 from tests.unit.server.commands.fakes import (
     CONFIG,
     FakeServer,

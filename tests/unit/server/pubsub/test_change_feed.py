@@ -12,9 +12,9 @@ from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.pubsub import change_feed as module
 from respraft.server.pubsub.change_feed import ChangeFeed
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import FakeClient
 

@@ -12,12 +12,12 @@ from respraft.engine.long.packed_effects import PackedEffects
 from respraft.keyspace.settings import EVENT_LEASE
 from respraft.replica.answer import Answer, Refusal
 from respraft.resp.errors import ReplyError
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.pubsub.event_lease import RENEW_S, UNUSED_S, EventLease
 from respraft.server.pubsub.keyspace_notifications import SETTING, KeyspaceNotifications, to_number
 from respraft.server.pubsub.recent_messages import BYTES_MAX
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN
 from respraft.server.pubsub.subscriptions import Subscriptions
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import ignore, make_output_limits
 

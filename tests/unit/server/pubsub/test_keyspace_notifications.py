@@ -13,6 +13,7 @@ from respraft.engine.effects import (
     SHARD_MESSAGE,
     STRING_EVENT,
 )
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.pubsub.keyspace_notifications import (
     FORMS,
     KINDS,
@@ -23,7 +24,6 @@ from respraft.server.pubsub.keyspace_notifications import (
     to_number,
 )
 from respraft.server.pubsub.subscriptions import Subscriptions
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.support.subscriber import SubscriberOfAll
 from tests.unit.server.commands.fakes import ignore, make_output_limits
 

@@ -11,10 +11,10 @@ from respraft.engine.effects import MESSAGE
 from respraft.keyspace.revision_clock import PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, encode
+from respraft.runtime.deferred import Deferred
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.pubsub import subscriptions as module
 from respraft.server.pubsub.subscriptions import Subscriptions
-from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.commands.fakes import FakeClient, FakeServer, make_output_limits
 
 

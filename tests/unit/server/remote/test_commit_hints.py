@@ -5,9 +5,9 @@ import pytest
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import LIST_EVENT, STRING_EVENT
 from respraft.raft.message import NOBODY, NodeId
+from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.remote.commit_hints import READERS_TICKS, CommitHints
-from respraft.server.runtime.effect_queue import EffectQueue
-from tests.unit.server.runtime.test_effect_queue import Listener
+from tests.unit.runtime.test_effect_queue import Listener
 
 
 class Nodes:

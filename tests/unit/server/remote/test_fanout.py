@@ -5,10 +5,10 @@ import pytest
 from respraft.engine.acl.rules import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
+from respraft.runtime.deferred import Deferred
 from respraft.server.commands import client
 from respraft.server.commands.client import run_for_peer
 from respraft.server.remote.fanout import WAIT_S, FanOut, client_id
-from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.commands.fakes import FakeClient, FakeServer, FakeTimers
 
 

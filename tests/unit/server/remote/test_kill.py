@@ -12,9 +12,9 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.state_machine import Verdict
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
+from respraft.runtime.deferred import Deferred
 from respraft.server.remote.fanout import FanOut
 from respraft.server.remote.kill import LOOK_S, LOOKS_MAX, Kills, LongCommands
-from respraft.server.runtime.deferred import Deferred
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import FakeTimers
 

@@ -1,0 +1,130 @@
+"""Stores the users, the password, the replicated settings and the disabled commands of a redis.conf.
+
+The only member of a cluster does that at each start, as Redis does, before clients can connect. A member of
+several must not undo what the others have stored, and warns of differences.
+"""
+
+import asyncio
+import logging
+from typing import Final
+
+from respraft.daemon.configured_users import ConfiguredUsers
+from respraft.engine.catalog.definition import Args
+from respraft.keyspace.settings import has_setting
+from respraft.logs import printable
+from respraft.resp.errors import ReplyError, quoted
+from respraft.server.server import Server
+
+LOOK_S: Final = 0.02
+RETRY_S: Final = 0.5
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+class ConfiguredState:
+    def __init__(self, server: Server) -> None:
+        """Call this before the node starts."""
+        self._server = server
+        self.opened = asyncio.Event()
+        """Clients may connect. Unless it is set from the start, `store` must come first."""
+        self._users = ConfiguredUsers(server)
+        server.overrides.user_lines_differ = self._users.differs
+        # The log is not replayed yet.
+        may_differ = self.is_alone() and (
+            self._users.may_change or server.disabled.is_pending or self._disabling()
+        )
+        if not (may_differ or self._changes()):
+            self.opened.set()
+
+    @property
+    def unready(self) -> str:
+        return "" if self.opened.is_set() else "stores the users and settings of its redis.conf"
+
+    async def store(self) -> None:
+        """Wait until the node has caught up, and store what differs."""
+        server, logged = self._server, ""
+        while True:
+            awaits_disabled = self.is_alone() and (server.disabled.is_pending or self._disabling())
+            if not server.replica.has_session or awaits_disabled:
+                await asyncio.sleep(LOOK_S)
+                continue
+            try:
+                for command in self._changes():
+                    await server.groups.run(command)
+                    _log.info("applied the redis.conf with %s", b" ".join(command[:2]).decode())
+                    if command[1] == b"DELUSER":
+                        names = printable(", ".join(map(quoted, command[2:])))
+                        _log.warning("removed the users that the configuration no longer has: %s", names)
+            except ReplyError as error:
+                if logged != (logged := str(error)):
+                    _log.warning("cannot store the users and settings yet; trying again: %s", error)
+                await asyncio.sleep(RETRY_S)
+            else:
+                self._note_users()
+                return
+
+    def _note_users(self) -> None:
+        try:
+            self._users.note(is_alone=self.is_alone())
+        except OSError as error:
+            text = f"cannot note the users of the redis.conf, so the next start may miss a change: {error}"
+            self._server.limited_log.warn(text, "users")
+
+    async def run(self) -> None:
+        """Keep the disabled commands and the note of the users in step with the members, until cancelled."""
+        server = self._server
+        while True:
+            if server.replica.has_session:
+                if self.opened.is_set():
+                    self._note_users()
+                try:
+                    for command in self._disabling():
+                        await server.groups.run(command)
+                except ReplyError as error:
+                    server.limited_log.warn(f"cannot store the disabled commands yet: {error}", "DISABLE")
+                    await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(LOOK_S if self.unready or server.disabled.is_pending else RETRY_S)
+
+    def _disabling(self) -> list[Args]:
+        server, node_id = self._server, self._server.node.node_id
+        members = server.replica.membership.newest
+        if members is None or node_id not in members.ids() or not server.replica.compat.disables_commands:
+            return []
+        return server.disabled.changes(node_id, members.ids())
+
+    async def report(self) -> None:
+        """Warn of what does not count. Call this when `opened` is set."""
+        server = self._server
+        if not server.config.redis.replicated:
+            return
+        await self.store()  # The replay of the log may have changed a setting.
+        if names := ", ".join(_differing_settings(server)):
+            _log.warning("ignoring %s: the cluster has other values. CONFIG SET changes them", names)
+
+    def is_alone(self) -> bool:
+        stored, config = self._server.replica.membership.newest, self._server.config
+        if stored is None:
+            return config.cluster.init
+        return [each.id for each in stored.members] == [self._server.node.node_id]
+
+    def _changes(self) -> list[Args]:
+        server, is_alone = self._server, self.is_alone()
+        commands: list[Args] = []
+        if server.slots is not None:  # Group 1 keeps them for all.
+            return commands
+        if self.unready:
+            commands += self._users.changes(is_alone=is_alone)
+        if is_alone and (settings := _differing_settings(server)):
+            pairs = (str(arg).encode() for pair in settings.items() for arg in pair)
+            commands.append([b"CONFIG", b"SET", *pairs])
+        return commands
+
+
+def _differing_settings(server: Server) -> dict[str, int]:
+    """Return the replicated settings of a redis.conf for which the cluster has other values."""
+    wanted, stored = server.config.redis.replicated, server.settings()
+    return {
+        name: value
+        for name, value in wanted.items()
+        if has_setting(name, server.compat) and stored[name] != value
+    }

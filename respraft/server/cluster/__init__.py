@@ -1,1 +1,0 @@
-"""What a node knows of the other members and groups: their addresses, ports and feature levels."""

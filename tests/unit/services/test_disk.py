@@ -1,0 +1,129 @@
+"""A node watches its disk, and tells the others when it has little room."""
+
+from pathlib import Path
+
+import pytest
+
+from respraft.compat import FEATURE_LEVEL, at_level
+from respraft.config import StorageConfig
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.bundle import Bundle
+from respraft.services.disk import GONE_S, RENEW_S, DiskWatch
+
+LEAST = 100 << 20
+
+
+class Node:
+    def __init__(self) -> None:
+        self.free = 10 * LEAST
+        self.write_ms = 1.0
+        self.level = FEATURE_LEVEL
+        self.said: list[bytes] = []
+        self.refusal: Refusal | None = None
+        self.reported: set[int] = set()
+        self.gone: set[int] = set()
+        self.watch = DiskWatch(
+            Path("/data"),
+            StorageConfig(free_bytes_min=LEAST, free_bytes_warn=2 * LEAST),
+            node_id=lambda: 7,
+            compat=lambda: at_level(self.level),
+            reported=lambda: sorted(self.reported),
+            is_gone=self.gone.__contains__,
+            submit=self.submit,
+            write_ms=lambda: self.write_ms,
+            free_bytes=lambda _: self.free,
+        )
+
+    def submit(self, bundle: Bundle) -> Refusal | None:
+        self.said += [b" ".join(command) for command in bundle.writes]
+        [(_, subcommand, node_id)] = bundle.writes
+        (self.reported.discard if subcommand == b"END" else self.reported.add)(int(node_id))
+        return self.refusal
+
+    def check(self, now_s: float, free: int) -> list[bytes]:
+        """Return what the node has said in one check, which is then answered."""
+        self.said, self.free = [], free
+        self.watch.check(now_s)
+        self.watch.answer(Answer(self, 1, ()))
+        return self.said
+
+
+def test_a_node_with_little_room_repeats_it_until_there_is_enough() -> None:
+    node = Node()
+    assert node.check(100, 2 * LEAST) == []
+    assert node.check(101, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(102, LEAST - 1) == []
+    assert node.check(101 + RENEW_S, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(130, LEAST + 1) == [], "it needs some more, so that it does not change its mind at once"
+    assert node.check(131, 2 * LEAST) == [b"SHORTAGE END 7"]
+    assert node.check(132, 2 * LEAST) == []
+
+
+def test_below_half_the_reserve_the_shortage_is_critical_at_once() -> None:
+    node = Node()
+    assert node.check(100, LEAST // 2) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(101, LEAST // 2 - 1) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(102, LEAST // 2 + 1) == []
+    assert node.check(101 + RENEW_S, LEAST // 2 + 1) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(130, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(131, 0) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(132, LEAST + 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(133, 0) == [b"SHORTAGE CRITICAL 7"]
+    assert node.check(134, 2 * LEAST) == [b"SHORTAGE END 7"]
+    assert node.check(135, LEAST + 1) == []
+
+
+def test_below_level_7_a_node_logs_only_what_older_nodes_can_apply() -> None:
+    node = Node()
+    node.level = 6
+    assert node.check(100, 0) == [b"SHORTAGE BEGIN 7"]
+    node.level = 7
+    assert node.check(101, 0) == [b"SHORTAGE CRITICAL 7"]
+
+
+def test_the_leader_ends_the_report_of_a_node_that_stays_away() -> None:
+    node = Node()
+    node.reported.update((2, 3))
+    node.gone.add(2)
+    assert node.check(100, 2 * LEAST) == []
+    node.gone.clear()
+    assert node.check(101, 2 * LEAST) == []
+    node.gone.add(2)
+    assert node.check(110, 2 * LEAST) == []
+    assert node.check(110 + GONE_S, 2 * LEAST) == [b"SHORTAGE END 2"]
+    assert node.check(120, 2 * LEAST) == []
+
+
+def test_a_node_repeats_a_report_that_the_leader_has_ended() -> None:
+    node = Node()
+    assert node.check(100, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    node.reported.clear()
+    assert node.check(101, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+
+
+def test_it_waits_for_the_answer() -> None:
+    node = Node()
+    node.free = LEAST - 1
+    node.watch.check(100)
+    node.watch.check(100 + 10 * RENEW_S)
+    assert node.said == [b"SHORTAGE BEGIN 7"]
+
+
+def test_a_slow_disk_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+    node = Node()
+    for node.write_ms in (1, 80, 90, 40, 80, 20, 5):
+        node.watch.check(100)
+    assert caplog.messages == [
+        "the disk of /data is slow: a write to the log takes 80 ms. Look for programs that use the disk",
+        "the disk of /data is fast again: a write to the log takes 20 ms",
+    ]
+
+
+def test_a_report_that_was_refused_is_repeated_at_once() -> None:
+    node = Node()
+    node.free = LEAST - 1
+    node.watch.check(100)
+    node.watch.answer(Answer(node, 1, (), Refusal.LONG_WRITE))
+    assert node.check(105, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(106, LEAST - 1) == []

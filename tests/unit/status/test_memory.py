@@ -1,0 +1,130 @@
+"""Freed memory is used again, or returns to the kernel. By default, glibc would keep it."""
+
+import os
+import subprocess
+import sys
+from typing import Final
+
+import pytest
+
+from respraft.status.memory import COLLECTED_OBJECTS_MAX, MMAP_BYTES
+
+INHERITED: Final = {
+    name: value for name, value in os.environ.items() if not name.startswith(("MALLOC_", "GLIBC_"))
+}
+
+PIECES: Final = 64
+
+THREADS: Final = 7
+"""glibc allows eight arenas for each core."""
+
+CHILD: Final = """
+import resource, threading
+from respraft.status.memory import limit_allocator
+
+def resident():
+    with open("/proc/self/statm") as file:
+        return int(file.read().split()[1]) * resource.getpagesize()
+
+assert not {limit} or limit_allocator()
+"""
+
+LARGE_BLOCKS: Final = f"""
+size = {2 * MMAP_BYTES}
+for place in range({PIECES}):
+    bytes(size)  # This makes glibc raise its limit for large blocks.
+before = resident()
+large, small = [], []
+for place in range({PIECES}):
+    large.append(b"x" * size)
+    small.append(b"y" * 100_000)  # Small blocks that stay allocated, between the large ones.
+del large
+print(resident() - before)
+"""
+
+ONE_THREAD_AFTER_ANOTHER: Final = f"""
+def work():
+    blocks = [b"x" * {MMAP_BYTES // 2} for _ in range(8)]
+    del blocks
+    done.release()
+    threading.Event().wait()
+
+done, before = threading.Semaphore(0), resident()
+for _ in range({THREADS}):
+    threading.Thread(target=work, daemon=True).start()
+    done.acquire()
+print(resident() - before)
+"""
+
+
+def kept(work: str, *, limit: bool, **environment: str) -> int:
+    """Return the memory of a process after it has freed its blocks."""
+    done = subprocess.run(
+        [sys.executable, "-c", CHILD.format(limit=limit) + work],
+        env={**INHERITED, **environment},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    return int(done.stdout)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_large_blocks_are_returned_to_the_kernel() -> None:
+    total = PIECES * 2 * MMAP_BYTES
+    assert kept(LARGE_BLOCKS, limit=False) > total // 2, (
+        "the allocator gives it back by itself: this module is not needed"
+    )
+    assert kept(LARGE_BLOCKS, limit=True) < total // 10
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_threads_share_their_freed_memory_unless_the_operator_wants_more_arenas() -> None:
+    total = THREADS * 4 * MMAP_BYTES
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True) < total // 2
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, MALLOC_ARENA_MAX="8") > total * 3 // 4
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, MALLOC_ARENA_MAX="") < total // 2
+    tunables = "glibc.malloc.arena_max=8"
+    assert kept(ONE_THREAD_AFTER_ANOTHER, limit=True, GLIBC_TUNABLES=tunables) > total * 3 // 4
+
+
+GARBAGE: Final = """
+import asyncio, gc, weakref
+from respraft.status import memory
+
+class Connection:
+    pass
+
+async def main():
+    memory.RELEASE_S = memory.RELEASE_REST = 0
+    memory.quiet_garbage_collector()
+    kept, closed = [object() for _ in range({objects})], Connection()
+    closed.cycle, alive = closed, weakref.ref(closed)
+    del closed
+    releasing = asyncio.create_task(memory.keep_releasing())
+    for _ in range(3):
+        await asyncio.sleep(0)
+    print(int(alive() is not None))
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_a_few_cycles_are_collected_unless_so_many_objects_live_that_clients_would_wait() -> None:
+    assert kept(GARBAGE.format(objects=0), limit=True) == 0
+    assert kept(GARBAGE.format(objects=COLLECTED_OBJECTS_MAX), limit=True) == 1
+
+
+ONE_RELEASE: Final = """
+import gc
+from respraft.status.memory import release_free_memory
+
+gc.collect()
+release_free_memory()
+print(gc.collect())
+"""
+
+
+def test_a_release_leaves_no_garbage() -> None:
+    assert kept(ONE_RELEASE, limit=False) == 0
