@@ -34,9 +34,9 @@ from respraft.replica.applier import (
     encode_applied,
 )
 from respraft.replica.state_machine import META_PREFIX
-from respraft.storage.directory import new_file
 from respraft.storage.files import File
 from respraft.storage.interface import LogStore
+from respraft.storage.notes import Note
 from respraft.storage.state_interface import StateStore
 
 ENTRIES_PER_SECOND_MAX: Final = 10_000
@@ -54,6 +54,9 @@ class Founder(msgspec.Struct, frozen=True):
     id: int
     peer: str
     client: str
+
+
+NEW_CLUSTER_NOTE: Final = Note(File.NEW_CLUSTER, list[Founder])
 
 
 def founder(config: Config) -> Founder:
@@ -115,18 +118,4 @@ def note_others(data_dir: Path, members: tuple[MemberConfig, ...], node: Founder
     """Note which nodes the founder has to add. Raises OSError."""
     others = [Founder(member.id, member.peer, member.client) for member in members if member.id != node.id]
     if others:
-        with new_file(data_dir / File.NEW_CLUSTER) as file:
-            file.write(msgspec.json.encode(others))
-
-
-def noted(data_dir: Path) -> list[Founder]:
-    """Return the nodes that the founder still has to add."""
-    try:
-        return msgspec.json.decode((data_dir / File.NEW_CLUSTER).read_bytes(), type=list[Founder])
-    except FileNotFoundError:
-        return []
-
-
-def forget_note(data_dir: Path) -> None:
-    """Remove the note, because all nodes are members."""
-    (data_dir / File.NEW_CLUSTER).unlink()
+        NEW_CLUSTER_NOTE.write(data_dir, others)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from respraft.backup.new_cluster import Founder, forget_note
+from respraft.backup.new_cluster import NEW_CLUSTER_NOTE, Founder
 from respraft.bootstrap.decision import Act
 from respraft.bootstrap.joining import Dropped, Joining, NotYet, SelfJoining
 from respraft.bootstrap.members import Cluster, reply_of
@@ -21,7 +21,12 @@ from respraft.replica.membership.conf_change import AddMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.runtime.refusals import UNREACHABLE
-from respraft.storage.rejoin import Rejoin, check_rejoin, mark_removed, read_rejoin, remove_rejoin
+from respraft.storage.rejoin import (
+    REJOIN_NOTE,
+    Rejoin,
+    check_rejoin,
+    mark_removed,
+)
 
 RETRY_S: Final = 0.5
 SLOW_RETRY_S: Final = 1.0
@@ -138,7 +143,7 @@ def configured(config: Config) -> Config:
     Raises:
         StartRefused: The note of the repair cannot be read.
     """
-    note = read_rejoin(config.node.data_dir)
+    note = REJOIN_NOTE.read(config.node.data_dir)
     if note is None:
         return config
     return replace(
@@ -155,7 +160,7 @@ def note_of(node: ConsensusNode[Any]) -> Rejoin | None:
         StartRefused: A repair was interrupted.
     """
     identity, data_dir = node.log_store.identity(), node.config.node.data_dir
-    note = read_rejoin(data_dir)
+    note = REJOIN_NOTE.read(data_dir)
     if note is not None:
         check_rejoin(data_dir, note, identity)
     if identity.replaces and identity.node_id:
@@ -201,7 +206,7 @@ async def rejoin(node: ConsensusNode[Any], note: Rejoin, file: Config) -> None:
                 logged = error.text
                 _log.warning("cannot join the cluster yet; trying again every second: %s", logged)
             await asyncio.sleep(SLOW_RETRY_S)
-    remove_rejoin(node.config.node.data_dir)
+    REJOIN_NOTE.remove(node.config.node.data_dir)
     _log.info("joined the cluster again as node %d", node.node_id)
 
 
@@ -227,7 +232,7 @@ async def regroup(node: ConsensusNode[Any], cluster: Cluster, others: Sequence[F
                     logged = reply.text
                     _log.warning("cannot add node %d yet; trying again every second: %s", other.id, logged)
                 await asyncio.sleep(SLOW_RETRY_S)
-    forget_note(node.config.node.data_dir)
+    NEW_CLUSTER_NOTE.remove(node.config.node.data_dir)
     _log.info("all nodes of cluster.members belong to the new cluster")
 
 

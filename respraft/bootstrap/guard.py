@@ -30,10 +30,10 @@ from respraft.peer.interface import Caller
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
-from respraft.storage.directory import sync_directory
+from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import Yielded, mark_removed, read_rejoin, read_yielded, write_yielded
+from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Yielded, mark_removed
 
 START_S: Final = 2.0
 """How long addresses that do not answer may delay a start."""
@@ -76,7 +76,7 @@ class ClusterGuard:
     async def before_start(self) -> None:
         """Raise StartRefused if another process runs as this node. Call it before the node listens."""
         node = self._node
-        self._yielded = read_yielded(node.config.node.data_dir)
+        self._yielded = YIELDED_NOTE.read(node.config.node.data_dir)
         if self._yielded is None and node.log_store.last_index():
             heard = await self._inquiry.hear(node.config.cluster.join, within_s=START_S)
             decision = self._decide(Heard(heard.answers, is_starting=True))
@@ -100,15 +100,16 @@ class ClusterGuard:
     def _founds_alone(self) -> bool:
         """Tell whether an empty node is about to found a cluster without others."""
         settings = settings_of(self._node)
-        return (settings.init or settings.is_sole_member) and not read_rejoin(self._node.config.node.data_dir)
+        return (settings.init or settings.is_sole_member) and not REJOIN_NOTE.read(
+            self._node.config.node.data_dir
+        )
 
     def found_if_new(self) -> None:
         """Found a cluster, unless the node has one, or joins one. Raises StartRefused and OSError."""
         node = self._node
         if self._is_founding:  # Before the first entry, so that a restart cannot skip the wait.
-            (node.config.node.data_dir / File.FOUNDING).touch()
-            sync_directory(node.config.node.data_dir)
-        disk = disk_of(node, is_repaired=read_rejoin(node.config.node.data_dir) is not None)
+            touch_durably(node.config.node.data_dir / File.FOUNDING)
+        disk = disk_of(node, is_repaired=REJOIN_NOTE.read(node.config.node.data_dir) is not None)
         if decide(Program.SERVER, disk, settings_of(node), Heard()).act is Act.FOUND:
             try:
                 found(node, "")
@@ -281,7 +282,7 @@ class ClusterGuard:
 
     def _store(self, yielded: Yielded) -> bool:
         try:
-            write_yielded(self._node.config.node.data_dir, yielded)
+            YIELDED_NOTE.write(self._node.config.node.data_dir, yielded)
         except OSError as error:
             _log.error("cannot note that this node has yielded, so it would serve after a restart: %s", error)
             return False

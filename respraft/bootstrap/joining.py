@@ -48,7 +48,7 @@ from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.runtime.refusals import ID_USED, UNREACHABLE
-from respraft.storage.directory import sync_directory
+from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
 
 ADD_S: Final = 15.0
@@ -380,8 +380,7 @@ class SelfJoining(Joining):
             return
         self._has_seen = True
         try:
-            self._seen.touch()
-            sync_directory(self._seen.parent)
+            touch_durably(self._seen)
         except OSError as error:
             _log.warning("cannot write %s: %s", self._seen, error)
 

@@ -14,7 +14,7 @@ from respraft.engine.catalog.definition import Args
 from respraft.server.commands.acl import rule_changes
 from respraft.server.overrides import has_users
 from respraft.server.server import Server
-from respraft.storage.users_note import note_for, read_note, write_note
+from respraft.storage.users_note import USERS_NOTE, note_for, read_note
 
 
 class ConfiguredUsers:
@@ -72,7 +72,7 @@ class ConfiguredUsers:
         if now != noted and (
             noted.awaits_start or (self._counts and (now.digest or noted.digest or noted.names))
         ):
-            write_note(self._config, now)
+            USERS_NOTE.write(self._config.node.data_dir, now)
             self._noted = now
 
     def _removed(self) -> list[bytes]:

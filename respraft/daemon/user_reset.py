@@ -28,6 +28,7 @@ from respraft.services.groups import Groups
 from respraft.sharding.directory import AWAITS_REPAIR, SHARED, VERSIONS
 from respraft.storage.directory import sync_directory
 from respraft.storage.files import File
+from respraft.storage.notes import Note
 
 LOOK_S: Final = 0.5
 
@@ -54,6 +55,9 @@ class Reset(msgspec.Struct, frozen=True):
         return changed(User(self.user), self.rules.split(), known_only=False) if self.password_hash else None
 
 
+RESET_NOTE: Final = Note(File.USER_RESET, Reset)
+
+
 class UserReset:
     def __init__(
         self, node: ConsensusNode[Any], groups: Groups, accounts: Accounts, loaded: asyncio.Event
@@ -75,8 +79,8 @@ class UserReset:
         while True:
             if self._node.replica.has_session:
                 try:
-                    if self._path.exists():
-                        await self._carry_out(self._read())
+                    if (reset := RESET_NOTE.read(self._path.parent)) is not None:
+                        await self._carry_out(reset)
                     elif self._provisional is not None:
                         self._end_provisional()
                 except (OSError, ReplyError, msgspec.DecodeError) as error:
@@ -97,7 +101,7 @@ class UserReset:
                     self._begin_provisional(reset)
                 raise
         self._audit(reset, "OK")
-        if self._path.exists() and self._read() == reset:  # The operator may have replaced it meanwhile.
+        if RESET_NOTE.read(self._path.parent) == reset:  # The operator may have replaced it meanwhile.
             self._path.unlink(missing_ok=True)
         self._end_provisional()
         await asyncio.to_thread(sync_directory, self._path.parent)
@@ -120,9 +124,6 @@ class UserReset:
             if error.code == AWAITS_REPAIR:
                 raise
             return 0
-
-    def _read(self) -> Reset:
-        return msgspec.json.decode(self._path.read_bytes(), type=Reset)
 
     def _begin_provisional(self, reset: Reset) -> None:
         self._provisional = reset

@@ -13,14 +13,12 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple, cast
 
-import msgspec
-
 from respraft.config import MIB, Config, ConfigError
 from respraft.migration.export import export, export_libraries
 from respraft.migration.exported import Exported
-from respraft.migration.known_files import KnownFiles, read_note
+from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import RedisDirectory, hand_over, keep, locked, redis_in
-from respraft.migration.redis_files import Instance, RedisFiles, foreign_files
+from respraft.migration.redis_files import INSTANCE_NOTE, Instance, RedisFiles, foreign_files
 from respraft.rdb.versions import REDIS_8_8
 from respraft.storage.directory import new_file, sync_directory
 from respraft.storage.files import File
@@ -85,9 +83,8 @@ class DumpFile:
             self.known.renews.set()
         files, instance = RedisFiles.of(self._config), Instance.of(self._config)
         foreign = foreign_files(self._directory, files, self.known)  # With one, it may be a neighbour.
-        if not foreign and read_note(self._directory / File.INSTANCE, Instance) != instance:
-            with new_file(self._directory / File.INSTANCE) as note:
-                note.write(msgspec.json.encode(instance))
+        if not foreign and INSTANCE_NOTE.read(self._directory) != instance:
+            INSTANCE_NOTE.write(self._directory, instance)
         if not self.known.has_found:
             self.known.note_found({*files.with_data()} - {*foreign})
 

@@ -15,14 +15,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from respraft.backup.new_cluster import founder
 from respraft.backup.restore import restore_state
 from respraft.config import Config, ConfigError
 from respraft.keyspace.rows.record import DATABASES
 from respraft.migration.import_files import Checked, check, hold_files, size_of
 from respraft.migration.known_files import KnownFiles
+from respraft.migration.redis_directory import LOADED_NOTE
 from respraft.migration.redis_files import RedisFiles, decide, refuse_running_redis
 from respraft.migration.replay import build_state
 from respraft.rdb.file_reader import MEMBER_TTL
@@ -30,7 +29,6 @@ from respraft.rdb.primitives import BadValue
 from respraft.storage.directory import (
     DataDirectory,
     make_directory,
-    new_file,
     sync_directory,
     time_in_name,
 )
@@ -96,8 +94,7 @@ def _load(config: Config, source: Path) -> None:
     if RedisFiles.of(config).stamps() != stamps:
         raise StartRefused(f"{source} has changed during the load. Stop Redis first. Nothing was changed")
     restore_state(state, secrets.token_hex(16), replace(config, node=replace(config.node, data_dir=result)))
-    with new_file(result / File.LOADED_FILES) as note:
-        note.write(msgspec.json.encode(stamps))
+    LOADED_NOTE.write(result, stamps)
     known = KnownFiles(data_dir, result)
     known.renews.set()
     known.complete.set()

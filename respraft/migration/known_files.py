@@ -14,7 +14,7 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -22,11 +22,10 @@ from respraft.config import Config
 from respraft.migration.redis_directory import hand_over
 from respraft.storage.directory import make_directory, new_file
 from respraft.storage.files import File
+from respraft.storage.notes import ANY_FAILURE, Note
 
 _TAIL_BYTES: Final = 32
 """The end of an RDB file has its checksum."""
-
-_Note = TypeVar("_Note")
 
 
 class _Stamp(msgspec.Struct):
@@ -50,6 +49,11 @@ class _Stamp(msgspec.Struct):
 class _Export(msgspec.Struct):
     file: _Stamp
     newest: int
+
+
+WRITTEN_NOTE: Final = Note("written.json", list[_Stamp], ignores=ANY_FAILURE)
+FOUND_NOTE: Final = Note("found.json", list[_Stamp], ignores=ANY_FAILURE)
+EXPORTED_NOTE: Final = Note(File.EXPORTED, _Export, ignores=ANY_FAILURE)
 
 
 class Marker:
@@ -78,8 +82,8 @@ class KnownFiles:
         """A load writes the notes into its result, the `future` content of the directory."""
         self._data_dir = data_dir
         self._notes = notes = (future or data_dir) / File.SAVING
-        self._written = read_note(notes / "written.json", list[_Stamp]) or []
-        self._found = read_note(notes / "found.json", list[_Stamp])
+        self._written = WRITTEN_NOTE.read(notes) or []
+        self._found = FOUND_NOTE.read(notes)
         self.renews: Final = Marker(notes / "renews")
         self.complete: Final = Marker(notes / "complete")
         self.unfinished: Final = Marker(notes / "unfinished")
@@ -103,22 +107,22 @@ class KnownFiles:
     def is_foreign(self, path: Path) -> bool:
         return any(
             not each.is_among([*self._written, *(self._found or ())])
-            and not ((export := self._export()) and each.has_content_of(export.file))
+            and not ((export := EXPORTED_NOTE.read(self._data_dir)) and each.has_content_of(export.file))
             for each in self._stamps([path])
         )
 
     def exported_for(self) -> int:
         """Return the newest RDB version that an export since the last save has allowed. 0: there was none."""
-        return export.newest if (export := self._export()) else 0
+        return export.newest if (export := EXPORTED_NOTE.read(self._data_dir)) else 0
 
     def note_found(self, paths: Iterable[Path]) -> None:
         self._found = self._stamps(paths)
-        self._write("found.json", self._found)
+        self._write(FOUND_NOTE, self._found)
 
     def note_written(self, present: Iterable[Path], new: Iterable[Path]) -> None:
         """Call this before the new files replace the present ones, because a kill may come between."""
         written = self._stamps([*filter(self.is_own, present), *new])
-        self._write("written.json", written)
+        self._write(WRITTEN_NOTE, written)
         self._written = written
 
     def note_replaced(self, present: list[Path]) -> None:
@@ -141,15 +145,11 @@ class KnownFiles:
             for stamp in self._stamps([path]):
                 with new_file(self._data_dir / File.EXPORTED) as file:
                     hand_over(file.fileno(), (self._data_dir / File.LOG_MARK).stat(), 0o600)
-                    file.write(msgspec.json.encode(_Export(stamp, newest)))
+                    file.write(EXPORTED_NOTE.encode(_Export(stamp, newest)))
 
-    def _export(self) -> _Export | None:
-        return read_note(self._data_dir / File.EXPORTED, _Export)
-
-    def _write(self, name: str, stamps: list[_Stamp]) -> None:
+    def _write(self, note: Note[list[_Stamp]], stamps: list[_Stamp]) -> None:
         make_directory(self._notes)
-        with new_file(self._notes / name) as file:
-            file.write(msgspec.json.encode(stamps))
+        note.write(self._notes, stamps)
 
     def _stamps(self, paths: Iterable[Path]) -> list[_Stamp]:
         """Return those of the files that exist."""
@@ -163,11 +163,3 @@ class KnownFiles:
                     stamp.tail = file.read(_TAIL_BYTES)
                 stamp.home_ns = (self._data_dir / File.LOCK).stat().st_mtime_ns
         return stamps
-
-
-def read_note(path: Path, kind: type[_Note]) -> _Note | None:
-    """Return the content of a JSON file, unless it is missing or damaged."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except (OSError, msgspec.DecodeError):
-        return None

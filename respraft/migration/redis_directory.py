@@ -14,14 +14,20 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, TypeAlias
 
 from respraft.config import ConfigError
 from respraft.config.schema import StorageConfig
 from respraft.storage.directory import PARTIAL, make_directory, new_file, sync_directory, time_in_name
 from respraft.storage.files import File
+from respraft.storage.notes import DAMAGE, Note
 
 MANIFEST: Final = ".manifest"
+
+Stamps: TypeAlias = dict[str, tuple[int, int]]
+
+LOADED_NOTE: Final = Note(File.LOADED_FILES, Stamps, ignores=DAMAGE)
+"""Shows that a node has shared its directory with a Redis. It has `RedisFiles.stamps` of what was loaded."""
 
 LOCK_S: Final = 2.0
 """How long an export waits for a node that replaces its files, and the reverse."""
@@ -54,7 +60,7 @@ class RedisDirectory:
                 and not self.dump.with_name(File.LOADED_FILES).exists()
             ):
                 with self._new(self.dump.with_name(File.LOADED_FILES)) as note:
-                    note.write(b"{}")
+                    note.write(LOADED_NOTE.encode({}))
             if self._with_aof:
                 self.replace_aof(partial(self._copy, self.dump.with_name(self.dump.name + PARTIAL)))
             if self.dump.exists():

@@ -11,7 +11,7 @@ finds the data of another instance             is refused: instances of Redis ca
 import os
 import re
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -19,14 +19,13 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
 from respraft.config.defaults import DATA_DIR, SAVE_POINTS
 from respraft.config.file import content_of
-from respraft.migration.known_files import KnownFiles, read_note
-from respraft.migration.redis_directory import MANIFEST, redis_in
+from respraft.migration.known_files import KnownFiles
+from respraft.migration.redis_directory import LOADED_NOTE, MANIFEST, Stamps, redis_in
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
 from respraft.storage.files import NODE_DATA, File
 from respraft.storage.interface import StartRefused
-
-Stamps: TypeAlias = dict[str, tuple[int, int]]
+from respraft.storage.notes import ANY_FAILURE, Note
 
 AOF_LAGS: Final = (
     "lacks all writes since the last save, which are in the Raft log. Send BGSAVE before you copy it. After "
@@ -45,6 +44,9 @@ class Instance(msgspec.Struct):
     def of(cls, config: Config) -> "Instance":
         storage, address = config.storage, config.client.listen or config.client.unixsocket
         return cls(storage.rdb_name, f"{storage.appenddirname}/{storage.appendfilename}", address)
+
+
+INSTANCE_NOTE: Final = Note(File.INSTANCE, Instance, ignores=ANY_FAILURE)
 
 
 class RedisFiles(NamedTuple):
@@ -140,7 +142,7 @@ def foreign_files(data_dir: Path, files: RedisFiles, known: KnownFiles) -> list[
     """Return the files that were put back, or that a Redis has written since the load. Raises OSError."""
     if known.has_found:
         return list(filter(known.is_foreign, files.with_data()))
-    return _written_by_redis(files, _noted(data_dir) or {})
+    return _written_by_redis(files, LOADED_NOTE.read(data_dir) or {})
 
 
 def to_adopt(config: Config, *, even_if_older: bool) -> Path | None:
@@ -233,13 +235,6 @@ def lists_other_nodes(path: Path) -> bool:
     return _is_there(path) and len(re.findall(rb"(?m)^[0-9a-f]{40} ", content_of(path))) > 1
 
 
-def _noted(data_dir: Path) -> Stamps | None:
-    try:
-        return msgspec.json.decode((data_dir / File.LOADED_FILES).read_bytes(), type=Stamps)
-    except (FileNotFoundError, msgspec.DecodeError):
-        return None
-
-
 def _written_by_redis(files: RedisFiles, noted: Stamps) -> list[Path]:
     """Return the files that have changed since a note, other than by respraft."""
     stamps = files.stamps()
@@ -251,7 +246,7 @@ def _written_by_redis(files: RedisFiles, noted: Stamps) -> list[Path]:
 
 
 def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None:
-    known, noted = KnownFiles(config.node.data_dir), _noted(config.node.data_dir)
+    known, noted = KnownFiles(config.node.data_dir), LOADED_NOTE.read(config.node.data_dir)
     is_behind = known.renews and not known.complete and any(map(known.is_own, files.with_data()))
     if (noted is not None or is_behind) and not _written_by_redis(files, noted or {}):
         raise ConfigError(
@@ -264,8 +259,8 @@ def _refuse_second_load(config: Config, files: RedisFiles, source: Path) -> None
 def _refuse_neighbour(config: Config, files: RedisFiles) -> None:
     """Other file names mean another instance, if it also has another address, or data under these names."""
     data_dir, own = config.node.data_dir, Instance.of(config)
-    noted = _noted(data_dir) or {}
-    if (last := read_note(data_dir / File.INSTANCE, Instance)) is not None:
+    noted = LOADED_NOTE.read(data_dir) or {}
+    if (last := INSTANCE_NOTE.read(data_dir)) is not None:
         names = [each for each in (last.dump, last.aof) if each not in (own.dump, own.aof)]
         is_other = names and (
             last.address != own.address or foreign_files(data_dir, files, KnownFiles(data_dir))
@@ -292,7 +287,10 @@ def _refuse_neighbour(config: Config, files: RedisFiles) -> None:
 
 def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
     data_dir, known = config.node.data_dir, KnownFiles(config.node.data_dir)
-    noted, takes_turns = _noted(data_dir), known.renews and (known.written_s or config.redis.has_file)
+    noted, takes_turns = (
+        LOADED_NOTE.read(data_dir),
+        known.renews and (known.written_s or config.redis.has_file),
+    )
     if (
         (noted is None and not takes_turns)
         or not (data_dir / File.LOG_MARK).exists()
@@ -344,7 +342,7 @@ def _unloaded(config: Config, files: RedisFiles) -> list[str]:
 
 def _predates_swap(data_dir: Path, files: RedisFiles, path: Path) -> bool:
     """Tell whether the RDB file or the AOF is as the first start has found it."""
-    if not (noted := _noted(data_dir)):
+    if not (noted := LOADED_NOTE.read(data_dir)):
         return False
     stamps, parts = files.stamps(), files.aof_parts() if path == files.aof else [path]
     return all(each.name in noted and stamps.get(each.name) == noted[each.name] for each in parts)

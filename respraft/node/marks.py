@@ -11,13 +11,20 @@ from zlib import crc32
 import msgspec
 
 from respraft.replica.bad_entries.ruling import Blame, Death, Mark
-from respraft.storage.directory import new_file, sync_directory
 from respraft.storage.files import File
-from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.interface import StorageFailed
+from respraft.storage.notes import ANY_FAILURE, Note
 
-_HEAD: Final = struct.Struct(
-    "<II"
-)  # The length and the checksum of the blame. A count of the writes follows that.
+SUSPECTS_NOTE: Final = Note(
+    File.SUSPECTS,
+    list[Mark],
+    refusal="{path} is damaged ({error}), so this node does not know what it has promised to its peers. Run "
+    "`respraft repair --rejoin --even-if-whole`. On a single node, delete the file",
+)
+DEATHS_NOTE: Final = Note(File.DEATHS, list[Death], ignores=ANY_FAILURE)
+
+_HEAD: Final = struct.Struct("<II")
+"""The length and the checksum of the blame. A count of the writes follows that."""
 
 
 class TraceFile:
@@ -60,39 +67,25 @@ class MarkFile:
     """See `MarkStore`. There is no file without a mark."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._path = data_dir / File.SUSPECTS
-        self._deaths = data_dir / File.DEATHS
+        self._data_dir = data_dir
         self.trace: Final = TraceFile(data_dir.absolute() / File.WORKERS / "trace")
 
     def load(self) -> list[Mark]:
         """Raises StartRefused and OSError."""
-        try:
-            return msgspec.json.decode(self._path.read_bytes(), type=list[Mark])
-        except FileNotFoundError:
-            return []
-        except msgspec.DecodeError as error:
-            raise StartRefused(
-                f"{self._path} is damaged ({error}), so this node does not know what it has promised to its "
-                "peers. Run `respraft repair --rejoin --even-if-whole`. On a single node, delete the file"
-            ) from error
+        return SUSPECTS_NOTE.read(self._data_dir) or []
 
     def save(self, marks: Sequence[Mark]) -> None:
         try:
             if marks:
-                with new_file(self._path) as file:
-                    file.write(msgspec.json.encode(marks))
+                SUSPECTS_NOTE.write(self._data_dir, list(marks))
             else:
-                self._path.unlink(missing_ok=True)
-                sync_directory(self._path.parent)
+                SUSPECTS_NOTE.remove(self._data_dir)
         except OSError as error:
-            raise StorageFailed(f"cannot write {self._path}: {error}") from error
+            raise StorageFailed(f"cannot write {self._data_dir / File.SUSPECTS}: {error}") from error
 
     def load_deaths(self) -> list[Death]:
-        try:
-            return msgspec.json.decode(self._deaths.read_bytes(), type=list[Death])
-        except (OSError, ValueError, msgspec.DecodeError):
-            return []
+        return DEATHS_NOTE.read(self._data_dir) or []
 
     def save_deaths(self, deaths: Sequence[Death]) -> None:
-        with contextlib.suppress(OSError), new_file(self._deaths) as file:
-            file.write(msgspec.json.encode(deaths))
+        with contextlib.suppress(OSError):
+            DEATHS_NOTE.write(self._data_dir, list(deaths))

@@ -4,14 +4,17 @@ import logging
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from respraft.raft.message import Rollback
 from respraft.replica.membership.membership import Membership
-from respraft.storage.directory import new_file
 from respraft.storage.files import File
-from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import forget_rollback
+from respraft.storage.notes import Note
+
+ROLLBACK_NOTE: Final = Note(
+    File.ROLLED_BACK,
+    Rollback,
+    refusal="{path} is damaged: {error}. It says that this node has lost log entries. Run "
+    "`respraft repair --rejoin --even-if-whole --config FILE` (or with the node's flags)",
+)
 
 _log: Final = logging.getLogger("respraft.node")
 
@@ -23,17 +26,10 @@ class RollbackNote:
         """Tell the core of a rollback that an earlier process has noted. Raises StartRefused and OSError."""
         self._path = data_dir / File.ROLLED_BACK
         self._membership = membership
-        self._written: Rollback | None = None
-        if not self._path.exists():
-            return
-        try:
-            self._written = membership.rollback = msgspec.json.decode(self._path.read_bytes(), type=Rollback)
-        except msgspec.DecodeError as error:
-            raise StartRefused(
-                f"{self._path} is damaged: {error}. It says that this node has lost log entries. Run "
-                "`respraft repair --rejoin --even-if-whole --config FILE` (or with the node's flags)"
-            ) from error
-        self._announce(self._written)
+        self._written = ROLLBACK_NOTE.read(data_dir)
+        if self._written is not None:
+            membership.rollback = self._written
+            self._announce(self._written)
 
     def update(self) -> None:
         """Write or remove the file if the core's knowledge has changed."""
@@ -49,10 +45,9 @@ class RollbackNote:
             self._announce(now)
         try:
             if now is None:
-                forget_rollback(self._path.parent)
+                ROLLBACK_NOTE.remove(self._path.parent)
             else:
-                with new_file(self._path) as file:
-                    file.write(msgspec.json.encode(now))
+                ROLLBACK_NOTE.write(self._path.parent, now)
         except OSError as error:
             _log.error("cannot update %s: %s. Check the disk before you restart this node", self._path, error)
 

@@ -29,8 +29,8 @@ from respraft.replica.membership.conf_change import MoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.bus import Send, decoded
-from respraft.storage.directory import new_file
 from respraft.storage.files import File
+from respraft.storage.notes import DAMAGE, Note
 
 LOOK_S: Final = 0.05
 RETRY_S: Final = 1.0
@@ -46,6 +46,9 @@ class Addresses(msgspec.Struct, frozen=True):
 
     peer: str = ""
     client: str = ""
+
+
+ANNOUNCED_NOTE: Final = Note(File.ANNOUNCED, Addresses, ignores=DAMAGE)
 
 
 def changed_addresses(config: Config, noted: Addresses | None) -> Addresses:
@@ -71,10 +74,7 @@ class Announcer(BusReceiver):
         self._path = config.node.data_dir / File.ANNOUNCED
         self._listed = config.cluster.members
         self._now = _usable(config)
-        try:
-            self._noted: Addresses | None = msgspec.json.decode(self._path.read_bytes(), type=Addresses)
-        except (FileNotFoundError, msgspec.DecodeError):
-            self._noted = None
+        self._noted = ANNOUNCED_NOTE.read(config.node.data_dir)
         self._changed = changed_addresses(config, self._noted)
         self._attempts = 0
         self._done = self._changed == Addresses()
@@ -165,8 +165,7 @@ class Announcer(BusReceiver):
         if addresses == self._noted:
             return
         try:
-            with new_file(self._path) as file:
-                file.write(msgspec.json.encode(addresses))
+            ANNOUNCED_NOTE.write(self._path.parent, addresses)
         except OSError as error:
             _log.warning("cannot write %s, so the next start may miss a new address: %s", self._path, error)
         self._noted = addresses

@@ -77,13 +77,13 @@ class _SteadyFile(io.FileIO):
 
 
 @contextmanager
-def new_file(path: Path) -> Iterator[BinaryIO]:
-    """Write a file that gets its name when it is complete and durable. Only its owner can read it.
+def new_file(path: Path, mode: int = 0o600) -> Iterator[BinaryIO]:
+    """Write a file that gets its name when it is complete and durable. By default, it is private.
 
     If the caller raises an exception, nothing is left. An existing file is replaced. Raises OSError.
     """
     unnamed = path.with_name(path.name + PARTIAL)
-    descriptor = os.open(unnamed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    descriptor = os.open(unnamed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
     try:
         with io.BufferedWriter(_SteadyFile(descriptor, "wb")) as file:
             yield file
@@ -94,6 +94,18 @@ def new_file(path: Path) -> Iterator[BinaryIO]:
         unnamed.unlink(missing_ok=True)
         raise
     sync_directory(path.absolute().parent)
+
+
+def touch_durably(path: Path, mode: int = 0o666) -> None:
+    """Create an empty file that survives a power failure. Raises OSError."""
+    path.touch(mode)
+    sync_directory(path.parent)
+
+
+def unlink_durably(path: Path) -> None:
+    """Remove a file, if it exists, so that no power failure brings it back. Raises OSError."""
+    path.unlink(missing_ok=True)
+    sync_directory(path.parent)
 
 
 def make_directory(path: Path) -> None:

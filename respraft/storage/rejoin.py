@@ -1,22 +1,29 @@
 """Gives up a node's data, so that the node can come back as a new member.
 
-`set_aside` moves the data of a node into a dated directory beside it. `write_rejoin` leaves instructions for
+`set_aside` moves the data of a node into a dated directory beside it. `REJOIN_NOTE` has instructions for
 the next start.
 
 A crash may interrupt these steps. Then `respraft repair --rejoin` must run again; a start before that is
 refused (`check_rejoin`).
 """
 
-import os
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import DataDirectory, dated_directory, new_file, sync_directory
+from respraft.storage.directory import (
+    DataDirectory,
+    dated_directory,
+    sync_directory,
+    touch_durably,
+    unlink_durably,
+)
 from respraft.storage.files import DATA, File, files_with
 from respraft.storage.interface import NodeIdentity, StartRefused
+from respraft.storage.notes import Note
 
 
 class Rejoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -54,29 +61,19 @@ class Yielded(msgspec.Struct, frozen=True):
         return self.peer if self.peer and announced == self.announced else announced
 
 
-def write_yielded(data_dir: Path, note: Yielded) -> None:
-    """Write `yielded.json`, durably. Raises OSError."""
-    with new_file(data_dir / File.YIELDED) as file:
-        file.write(msgspec.json.format(msgspec.json.encode(note)) + b"\n")
-
-
-def read_yielded(data_dir: Path) -> Yielded | None:
-    """Return the content of `yielded.json`, if there is such a file. Raises StartRefused and OSError."""
-    path = data_dir / File.YIELDED
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=Yielded)
-    except FileNotFoundError:
-        return None
-    except msgspec.DecodeError as error:
-        raise StartRefused(
-            f"{path} is damaged: {error}. Delete it. The node then asks the others again"
-        ) from error
-
-
-def remove_yielded(data_dir: Path) -> None:
-    """Remove `yielded.json`, because the operator or the node has chosen. Raises OSError."""
-    (data_dir / File.YIELDED).unlink(missing_ok=True)
-    sync_directory(data_dir)
+REJOIN_NOTE: Final = Note(
+    File.REJOIN,
+    Rejoin,
+    refusal="{path} is damaged: {error}. Run `respraft repair --rejoin` again, which has written it",
+    is_indented=True,
+    mode=0o666,
+)
+YIELDED_NOTE: Final = Note(
+    File.YIELDED,
+    Yielded,
+    refusal="{path} is damaged: {error}. Delete it. The node then asks the others again",
+    is_indented=True,
+)
 
 
 def give_up_copy(data_dir: Path, text: str) -> None:
@@ -105,12 +102,6 @@ def check_copy(data_dir: Path) -> None:
         )
 
 
-def forget_rollback(data_dir: Path) -> None:
-    """Let the next start of the node vote. Raises OSError."""
-    (data_dir / File.ROLLED_BACK).unlink(missing_ok=True)
-    sync_directory(data_dir)
-
-
 def set_aside(data_dir: Path, also: Sequence[str] = (), into: Path | None = None) -> Path | None:
     """Move the data of the node into a new directory. Return that directory, or None if there was no data.
 
@@ -130,8 +121,7 @@ def set_aside(data_dir: Path, also: Sequence[str] = (), into: Path | None = None
 
 def mark_removed(data_dir: Path) -> None:
     """Note that the next start has to call `set_aside_removed`. Raises OSError."""
-    (data_dir / File.REMOVED).touch()
-    sync_directory(data_dir)
+    touch_durably(data_dir / File.REMOVED)
 
 
 def set_aside_removed(data_dir: Path) -> Path | None:
@@ -145,39 +135,9 @@ def set_aside_removed(data_dir: Path) -> Path | None:
         return None
     with closing(DataDirectory(data_dir)):
         target = set_aside(data_dir)
-        remove_rejoin(data_dir)
-        (data_dir / File.REMOVED).unlink(missing_ok=True)
-        sync_directory(data_dir)
+        REJOIN_NOTE.remove(data_dir)
+        unlink_durably(data_dir / File.REMOVED)
     return target
-
-
-def write_rejoin(data_dir: Path, note: Rejoin) -> None:
-    """Write `rejoin.json`, durably. Raises OSError."""
-    unnamed = data_dir / (File.REJOIN + ".new")
-    with unnamed.open("wb") as file:
-        file.write(msgspec.json.format(msgspec.json.encode(note)) + b"\n")
-        file.flush()
-        os.fsync(file.fileno())
-    unnamed.rename(data_dir / File.REJOIN)
-    sync_directory(data_dir)
-
-
-def read_rejoin(data_dir: Path) -> Rejoin | None:
-    """Return the content of `rejoin.json`, or None if there is no such file.
-
-    Raises:
-        StartRefused: The file is damaged.
-        OSError: The file cannot be read.
-    """
-    path = data_dir / File.REJOIN
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=Rejoin)
-    except FileNotFoundError:
-        return None
-    except msgspec.DecodeError as error:
-        raise StartRefused(
-            f"{path} is damaged: {error}. Run `respraft repair --rejoin` again, which has written it"
-        ) from error
 
 
 def check_rejoin(data_dir: Path, note: Rejoin, identity: NodeIdentity) -> None:
@@ -187,9 +147,3 @@ def check_rejoin(data_dir: Path, note: Rejoin, identity: NodeIdentity) -> None:
             f"`respraft repair --rejoin` was interrupted before it had moved the data in {data_dir} aside. "
             "Run it again"
         )
-
-
-def remove_rejoin(data_dir: Path) -> None:
-    """Remove `rejoin.json`, because the node is a member again. Raises OSError."""
-    (data_dir / File.REJOIN).unlink(missing_ok=True)
-    sync_directory(data_dir)

@@ -8,7 +8,13 @@ but only if the current state is there: otherwise one of them may be the only co
 import shutil
 from pathlib import Path
 
-from respraft.storage.directory import make_directory, sync_directory, sync_file
+from respraft.storage.directory import (
+    make_directory,
+    sync_directory,
+    sync_file,
+    touch_durably,
+    unlink_durably,
+)
 from respraft.storage.files import File
 
 
@@ -72,8 +78,7 @@ class StateDirectories:
 
 def mark_wrong(data_dir: Path) -> None:
     """Note that the current state is wrong, so that a restart does not forget it. Raises OSError."""
-    (data_dir / File.WRONG_STATE).touch(0o600)
-    sync_directory(data_dir)
+    touch_durably(data_dir / File.WRONG_STATE, 0o600)
 
 
 def is_marked_wrong(data_dir: Path) -> bool:
@@ -83,8 +88,7 @@ def is_marked_wrong(data_dir: Path) -> bool:
 
 def unmark_wrong(data_dir: Path) -> None:
     """Note that another state has replaced the wrong one. Raises OSError."""
-    (data_dir / File.WRONG_STATE).unlink(missing_ok=True)
-    sync_directory(data_dir)
+    unlink_durably(data_dir / File.WRONG_STATE)
 
 
 def remove_state(path: Path) -> None:

@@ -1,13 +1,14 @@
 """What a node remembers of the users and the password in its redis.conf (`daemon/configured_state.py`)."""
 
 import hashlib
+from typing import Final
 
 import msgspec
 
 from respraft.config import Config
-from respraft.storage.directory import new_file
 from respraft.storage.files import File
 from respraft.storage.interface import LogStore
+from respraft.storage.notes import DAMAGE, Note
 
 
 class UsersNote(msgspec.Struct, frozen=True):
@@ -23,6 +24,9 @@ class UsersNote(msgspec.Struct, frozen=True):
     """The stored users stand until the digest changes: they are restored, or those of several members."""
     awaits_start: bool = False
     """A tool has written this without the redis.conf, so the next start tells what that has."""
+
+
+USERS_NOTE: Final = Note(File.USERS, UsersNote, ignores=DAMAGE)
 
 
 def note_for(config: Config, log: LogStore, *, keeps_stored: bool = False) -> UsersNote:
@@ -43,20 +47,11 @@ def note_for(config: Config, log: LogStore, *, keeps_stored: bool = False) -> Us
 def read_note(config: Config, log: LogStore) -> UsersNote:
     """Return the note of a node; an empty one if it has none. Raises OSError."""
     empty = UsersNote(log.identity().incarnation)
-    try:
-        note = msgspec.json.decode((config.node.data_dir / File.USERS).read_bytes(), type=UsersNote)
-    except (FileNotFoundError, msgspec.DecodeError):
-        return empty
+    note = USERS_NOTE.read(config.node.data_dir) or empty
     return note if note.incarnation == empty.incarnation else empty
-
-
-def write_note(config: Config, note: UsersNote) -> None:
-    """Raises OSError."""
-    with new_file(config.node.data_dir / File.USERS) as file:
-        file.write(msgspec.json.encode(note))
 
 
 def keep_stored_users(config: Config, log: LogStore) -> None:
     """Let the users of a restored or recovered node stand until its file changes. Raises OSError."""
     note = note_for(config, log, keeps_stored=True)
-    write_note(config, msgspec.structs.replace(note, awaits_start=not note.digest))
+    USERS_NOTE.write(config.node.data_dir, msgspec.structs.replace(note, awaits_start=not note.digest))

@@ -24,13 +24,12 @@ from respraft.engine.acl.users import Users
 from respraft.keyspace.keyspace import Keyspace
 from respraft.migration.export import export_groups
 from respraft.migration.exported import Exported
-from respraft.migration.known_files import KnownFiles, read_note
+from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import MANIFEST, RedisDirectory, aofs_in, redis_in
-from respraft.migration.redis_files import Instance
+from respraft.migration.redis_files import INSTANCE_NOTE
 from respraft.migration.write_counts import WriteCounts
 from respraft.net.client import Server
 from respraft.rdb.versions import REDIS_8_8
-from respraft.storage.files import File
 from respraft.storage.state_directory import StateDirectories
 
 
@@ -171,7 +170,7 @@ def report_gaps(exported: Exported, writes: WriteCounts) -> None:
 def tell_node(arguments: argparse.Namespace, directory: RedisDirectory | None, newest: int) -> None:
     """Keep a node from taking an export in place of its dump for a file that was put back."""
     if (file := directory.dump if directory else _local(arguments.file)) is not None:
-        node = read_note(file.with_name(File.INSTANCE), Instance)
+        node = INSTANCE_NOTE.read(file.parent)
         if node is not None and (directory or node.dump == file.name):
             KnownFiles(file.parent).note_export(file, newest)
 

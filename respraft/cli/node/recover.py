@@ -25,6 +25,7 @@ from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
+from respraft.node.rollback_note import ROLLBACK_NOTE
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
@@ -33,7 +34,7 @@ from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
-from respraft.storage.rejoin import forget_rollback, read_yielded, remove_yielded
+from respraft.storage.rejoin import YIELDED_NOTE
 from respraft.storage.state_files import read_stopped
 from respraft.storage.users_note import keep_stored_users
 
@@ -134,8 +135,8 @@ def recover(config: Config) -> str:
         log.append(
             HardState(term=term, commit=log.hard_state().commit), [entry, *_abandoning(config, log, entry)]
         )
-        forget_rollback(config.node.data_dir)  # No leader is left from which it could regain anything.
-        remove_yielded(config.node.data_dir)
+        ROLLBACK_NOTE.remove(config.node.data_dir)  # No leader is left from which to regain anything.
+        YIELDED_NOTE.remove(config.node.data_dir)
     return (
         f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
         "Next: start it with `respraft server` and the same settings, and look at the data. Then add nodes: "
@@ -166,7 +167,7 @@ def _look(config: Config, log: LogStore) -> Survivor:
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
         configuration=configuration if configuration.members else None,
-        yielded=read_yielded(config.node.data_dir),
+        yielded=YIELDED_NOTE.read(config.node.data_dir),
         has_moves=len(configuration.members) == 1 and bool(logged_moves(config, log).last_index),
     )
     if (decision := decide(Program.RECOVER, disk, Settings(), Heard())).act is Act.REFUSE:

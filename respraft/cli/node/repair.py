@@ -35,16 +35,7 @@ from respraft.storage.log import open_log
 from respraft.storage.log_check import check_log, is_new
 from respraft.storage.log_head import identity_at_start
 from respraft.storage.log_options import log_options
-from respraft.storage.rejoin import (
-    Rejoin,
-    Yielded,
-    is_given_up,
-    read_rejoin,
-    read_yielded,
-    remove_yielded,
-    set_aside,
-    write_rejoin,
-)
+from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Rejoin, Yielded, is_given_up, set_aside
 from respraft.storage.rocksdb import is_damaged
 from respraft.storage.state import RocksStateStore, state_options
 from respraft.storage.state_files import read_stopped
@@ -75,7 +66,7 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         _check(Disk(), _note(config, contacts, None, None), insist)
     directory = DataDirectory(data_dir)
     try:
-        before, yielded = read_rejoin(data_dir), read_yielded(data_dir)
+        before, yielded = REJOIN_NOTE.read(data_dir), YIELDED_NOTE.read(data_dir)
         prepared = before is not None and _is_prepared(directory, config)
         disk = Disk(
             path=str(data_dir),
@@ -85,15 +76,15 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         )
         note = _note(config, contacts, before, yielded)
         _check(disk, note, insist)
-        write_rejoin(data_dir, note)
+        REJOIN_NOTE.write(data_dir, note)
         if not prepared and (moved := set_aside(data_dir)) is not None:
             note = msgspec.structs.replace(note, set_aside=str(moved))
-            write_rejoin(data_dir, note)
+            REJOIN_NOTE.write(data_dir, note)
     finally:
         directory.close()
     if not prepared:
         open_log(data_dir, 0, config.cluster.id, replaces=config.node.id).close()
-    remove_yielded(data_dir)
+    YIELDED_NOTE.remove(data_dir)
     return _report(config, note)
 
 

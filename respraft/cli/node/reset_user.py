@@ -7,12 +7,10 @@ import time
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from respraft.cli.output import say, warn
 from respraft.config import Config, ConfigError
 from respraft.config.secrets import read_password
-from respraft.daemon.user_reset import LOOK_S, Reset
+from respraft.daemon.user_reset import LOOK_S, RESET_NOTE, Reset
 from respraft.engine.acl.rules import has_spaces, hash_of
 from respraft.engine.acl.users import DEFAULT
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
@@ -64,7 +62,7 @@ def _write(path: Path, reset: Reset) -> None:
         if os.geteuid() == 0:
             owner = (path.parent / File.LOG).stat()
             os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
-        file.write(msgspec.json.encode(reset))
+        file.write(RESET_NOTE.encode(reset))
         file.flush()
         os.fsync(file.fileno())
     Path(file.name).rename(path)

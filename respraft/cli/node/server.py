@@ -21,7 +21,7 @@ from typing import Final
 import uvloop
 
 from respraft import output_buffer, version
-from respraft.backup.new_cluster import noted
+from respraft.backup.new_cluster import NEW_CLUSTER_NOTE
 from respraft.bootstrap import arrival
 from respraft.bootstrap.arrival import AutoJoin, regroup
 from respraft.bootstrap.guard import ClusterGuard
@@ -72,7 +72,7 @@ from respraft.status.memory import keep_releasing, limit_allocator, quiet_garbag
 from respraft.status.node_view import BackupStatus
 from respraft.status.pins import Pin, make_room
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.rejoin import Rejoin, read_yielded, set_aside_removed
+from respraft.storage.rejoin import YIELDED_NOTE, Rejoin, set_aside_removed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import Workers
@@ -116,7 +116,7 @@ def _serve(config: Config) -> int:
             vectors.chosen()  # It warns now, and the workers inherit the choice.
         if moved := set_aside_removed(config.node.data_dir):
             _log.warning("this node joins anew, and its data is in %s. Delete that when it has joined", moved)
-        if (yielded := read_yielded(config.node.data_dir)) is not None and yielded.rejoins:
+        if (yielded := YIELDED_NOTE.read(config.node.data_dir)) is not None and yielded.rejoins:
             repair.rejoin(config)
         own = _fit_to_host(arrival.configured(config))
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
@@ -258,7 +258,7 @@ async def _run(
             _in_background(each.run(), undo)
         if note is not None:
             _in_background(arrival.rejoin(node, note, settings), undo)
-        if others := noted(config.node.data_dir):
+        if others := NEW_CLUSTER_NOTE.read(config.node.data_dir):
             _in_background(regroup(node, server.cluster, others), undo)
         _in_background(_watch_place(place, end), undo)
         points, last_save = server.persistence.points, server.persistence.last_save

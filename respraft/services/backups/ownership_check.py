@@ -13,8 +13,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-import msgspec
-
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import Label, Saved
 from respraft.backup.log_archive import BEGINNING, NodeArchive
@@ -29,6 +27,8 @@ from respraft.node.node import ConsensusNode
 from respraft.services.backups.archiver import CHECK_S, Confirmed
 from respraft.services.backups.environment import BackupEnvironment
 from respraft.status.node_view import BackupStatus
+from respraft.storage.files import File
+from respraft.storage.notes import DAMAGE, Note
 
 DIRECTORY_S: Final = 2.0
 BUCKET_S: Final = 20.0
@@ -51,6 +51,9 @@ EXPIRY_S: Final = 86_400
 
 REPORTED_MAX: Final = 32
 """Of the branches in a report."""
+
+OWNERSHIP_NOTE: Final = Note(File.BACKUP_OWNERSHIP, Memory)
+"""Its bytes go through the environment, which the simulator replaces."""
 
 _log: Final = logging.getLogger("respraft.backup")
 
@@ -95,8 +98,8 @@ class OwnershipCheck:
         """Read the memory. A damaged one is like none: the entries in the backups still tell."""
 
         def read() -> Memory | None:
-            with suppress(FileNotFoundError, msgspec.DecodeError, UnicodeError):
-                return msgspec.json.decode(self._environment.memory().read_bytes(), type=Memory)
+            with suppress(FileNotFoundError, *DAMAGE):
+                return OWNERSHIP_NOTE.decode(self._environment.memory().read_bytes())
             return None
 
         self._stored = await self._disk.call(read)
@@ -373,6 +376,6 @@ class OwnershipCheck:
         async with self._one_store:
             if (memory := self._deciding.memory) != self._stored:
                 await self._disk.call(
-                    partial(self._environment.memory().write_bytes, msgspec.json.encode(memory))
+                    partial(self._environment.memory().write_bytes, OWNERSHIP_NOTE.encode(memory))
                 )
                 self._stored = memory

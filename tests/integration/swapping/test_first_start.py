@@ -23,7 +23,7 @@ from respraft.rdb.file_reader import RdbReader
 from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import StartRefused
 from respraft.storage.log import open_log
-from respraft.storage.rejoin import Rejoin, set_aside, write_rejoin
+from respraft.storage.rejoin import REJOIN_NOTE, Rejoin, set_aside
 from tests.compat.moving.contents import differences
 from tests.compat.moving.load import Load
 from tests.integration.cluster import REPOSITORY, Cluster
@@ -212,7 +212,7 @@ def test_a_node_that_has_lost_its_data_does_not_load_the_old_files_again(tmp_pat
     with pytest.raises(ConfigError, match="that node's data is gone"):
         started(tmp_path)
     assert decide(config_for(tmp_path, '[cluster]\njoin = ["127.0.0.1:1"]')).source is None
-    write_rejoin(tmp_path, Rejoin(1, "", "", [], ""))
+    REJOIN_NOTE.write(tmp_path, Rejoin(1, "", "", [], ""))
     assert started(tmp_path) == {}
 
 

@@ -28,7 +28,7 @@ from respraft.replica.membership.conf_change import AddMember, next_id, wanted_m
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
 from respraft.resp.errors import ReplyError
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import Rejoin, read_rejoin, read_yielded, write_rejoin
+from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Rejoin
 from tests.unit.bootstrap.fakes import flat
 
 SECRET, PASSWORD = "the secret of the simulated nodes", "the password"
@@ -153,7 +153,7 @@ class Process:
             await self.place.before_start()
             self.listens, self.listens_s = True, self.world.loop.time()
             self.place.found_if_new()
-            if (note := read_rejoin(self.disk.path)) is not None:
+            if (note := REJOIN_NOTE.read(self.disk.path)) is not None:
                 self._tasks.append(self.world.spawn(arrival.rejoin(self, note, self.config)))
             elif self.host.join:
                 self._tasks.append(self.world.spawn(arrival.AutoJoin(self, self._start_again).run()))
@@ -312,7 +312,7 @@ class Process:
 
     def seeks_former_peers(self) -> bool:
         """Tell whether it comes back after a repair, and knows several nodes that may have the data."""
-        note = read_rejoin(self.disk.path)
+        note = REJOIN_NOTE.read(self.disk.path)
         return note is not None and len({*note.contacts, *self.host.join}) > 1
 
     def commit(self) -> None:
@@ -412,6 +412,6 @@ def config_of(host: Host, *, secret: str, password: str) -> Config:
 
 def repair(host: Host, fresh: Disk) -> None:
     """Do what `respraft repair --rejoin` does to a node that has yielded."""
-    yielded = read_yielded(host.disk.path)
+    yielded = YIELDED_NOTE.read(host.disk.path)
     host.disk = fresh
-    write_rejoin(fresh.path, Rejoin(0, yielded.place_of(host.peer), host.client, yielded.contacts, ""))
+    REJOIN_NOTE.write(fresh.path, Rejoin(0, yielded.place_of(host.peer), host.client, yielded.contacts, ""))

@@ -26,7 +26,7 @@ from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.proxy import wire
 from respraft.raft.configuration import Configuration, Member
-from respraft.storage.rejoin import read_rejoin, read_yielded, remove_yielded
+from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE
 from tests.simulation.belonging import hosts
 from tests.simulation.belonging.hosts import Disk, Host, Process, VirtualLoop, client_of
 from tests.simulation.belonging.proxies import SimulatedProxy
@@ -121,7 +121,7 @@ class BelongingSimulation:
     def start(self, host: Host) -> None:
         if host.process is not None:
             return
-        if (yielded := read_yielded(host.disk.path)) is not None and yielded.rejoins:
+        if (yielded := YIELDED_NOTE.read(host.disk.path)) is not None and yielded.rejoins:
             assert not host.disk.writes, f"h{host.number} gives up its writes"
             self.note("rejoined", f"h{host.number} sets its data aside")
             hosts.repair(host, self._new_disk())
@@ -139,7 +139,7 @@ class BelongingSimulation:
             host.process.kill()
 
     def yielded(self, node: Process) -> None:
-        if read_yielded(node.disk.path) is not None:  # In an earlier life.
+        if YIELDED_NOTE.read(node.disk.path) is not None:  # In an earlier life.
             return
         self.note("yielded", f"h{node.host.number} stops serving")
         others = [each.disk for each in self.hosts if each is not node.host]
@@ -312,7 +312,7 @@ class BelongingSimulation:
             if node.refused and not disk.writes and not disk.is_restored:
                 yield f"{name} has no write, and does not rejoin"
             contacts = (
-                (note.contacts if (note := read_rejoin(disk.path)) else node.host.join)
+                (note.contacts if (note := REJOIN_NOTE.read(disk.path)) else node.host.join)
                 if not node.newest
                 else ()
             )
@@ -566,7 +566,9 @@ class BelongingSimulation:
         disk, before = host.disk, host.disk.configuration
         if before is None:
             return False
-        survivor = facts.Disk(node_id=disk.node_id, configuration=before, yielded=read_yielded(disk.path))
+        survivor = facts.Disk(
+            node_id=disk.node_id, configuration=before, yielded=YIELDED_NOTE.read(disk.path)
+        )
         own = [each for each in before.members if each.id == disk.node_id]
         if not await self._may_found(
             host, before.members * is_at_home((host.peer, host.client), own), survivor
@@ -582,7 +584,7 @@ class BelongingSimulation:
             tuple(own), removed_ids=gone, origin=origin, ancestors=before.lineage()
         )
         disk.changes, disk.is_lone_founder = disk.changes + 1, False
-        remove_yielded(disk.path)
+        YIELDED_NOTE.remove(disk.path)
         self.start(host)
         return True
 
@@ -598,7 +600,7 @@ class BelongingSimulation:
 
     async def _answer_for(self, _host: Host) -> None:
         """The operator does what the nodes say that have yielded."""
-        for host in [each for each in self.hosts if read_yielded(each.disk.path)]:
+        for host in [each for each in self.hosts if YIELDED_NOTE.read(each.disk.path)]:
             self.stop(host)
             if self.rng.random() < 0.5:
                 self.note("repaired", f"h{host.number} is repaired")

@@ -17,7 +17,7 @@ from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import DirectoryInUse, LogDamaged, StartRefused, StorageFailed
 from respraft.storage.log import open_log
 from respraft.storage.log_options import log_options
-from respraft.storage.rejoin import Rejoin, check_rejoin, read_rejoin, set_aside, write_rejoin
+from respraft.storage.rejoin import REJOIN_NOTE, Rejoin, check_rejoin, set_aside
 from respraft.storage.rocksdb import is_damaged, open_database
 from respraft.storage.state import RocksStateStore
 from respraft.testing import entries
@@ -87,7 +87,7 @@ def start_with(path: Path, note: Rejoin) -> None:
 
 
 def assert_prepared(path: Path) -> Rejoin:
-    note = read_rejoin(path)
+    note = REJOIN_NOTE.read(path)
     assert note is not None
     log = open_log(path, 3, "demo")
     identity = log.identity()
@@ -220,14 +220,14 @@ def test_a_second_repair_changes_nothing(tmp_path: Path) -> None:
 
 def test_another_repair_finishes_an_interrupted_one(tmp_path: Path) -> None:
     path = damaged(tmp_path / "data")
-    write_rejoin(path, Rejoin(3, "127.0.0.1:8103", "127.0.0.1:8003", ["127.0.0.1:8001"], ""))
+    REJOIN_NOTE.write(path, Rejoin(3, "127.0.0.1:8103", "127.0.0.1:8003", ["127.0.0.1:8001"], ""))
     shutil.move(path / "state", tmp_path / "moved")
     rejoin(config_of(path))
     assert_prepared(path)
 
     path = filled(tmp_path / "second")
-    write_rejoin(path, Rejoin(3, "127.0.0.1:8103", "127.0.0.1:8003", ["127.0.0.1:8001"], ""))
-    note = read_rejoin(path)
+    REJOIN_NOTE.write(path, Rejoin(3, "127.0.0.1:8103", "127.0.0.1:8003", ["127.0.0.1:8001"], ""))
+    note = REJOIN_NOTE.read(path)
     assert note is not None
     log = open_log(path, 3, "demo")
     with pytest.raises(StartRefused, match="was interrupted .* Run it again"):
@@ -257,7 +257,7 @@ def test_a_repair_is_interrupted_between_two_moves(
         patched.setattr(Path, "rename", rename_some)
         with pytest.raises((OSError, StorageFailed), match="Input/output error"):
             rejoin(config_of(path))
-    note = read_rejoin(path)
+    note = REJOIN_NOTE.read(path)
     assert note is not None
     with pytest.raises(StartRefused):
         start_with(path, note)
@@ -275,7 +275,7 @@ def test_the_directory_of_a_running_node_or_another_node_is_refused(tmp_path: Pa
     log.close()
     with pytest.raises(RepairRefused, match="belongs to node 3"):
         rejoin(config_of(path, node_id=2))
-    assert read_rejoin(path) is None
+    assert REJOIN_NOTE.read(path) is None
 
 
 def test_the_command_refuses_intact_data_unless_the_operator_insists(
@@ -294,4 +294,4 @@ def test_the_command_refuses_intact_data_unless_the_operator_insists(
 def test_a_damaged_rejoin_file_is_refused(tmp_path: Path) -> None:
     (tmp_path / "rejoin.json").write_text("{}")
     with pytest.raises(StartRefused, match=r"rejoin\.json"):
-        read_rejoin(tmp_path)
+        REJOIN_NOTE.read(tmp_path)
