@@ -114,7 +114,8 @@ class Room:
 
     def next_log_time_ms(self) -> int:
         """See `blocked_client.Owner`."""
-        return self._node.replica.next_log_time_ms
+        self._node.driver.catch_up()
+        return self._node.replica.next_log_time_ms + int(self._node.driver.unobserved_ms())
 
     def ready_keys(self) -> ReadyKeys:
         """See `blocked_client.Owner`."""
