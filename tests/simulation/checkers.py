@@ -463,6 +463,7 @@ class LogTime:
         """`drift` is the largest error of a node's clock."""
         self._asked_us: dict[Term, int] = {}
         self._vote_ms: dict[Term, float] = {}
+        self._drifted_ms: dict[Term, float] = {}
         self._speed_max = self.SPEED_MAX * (1 + drift)
         self._drift = drift + SMALL_CORRECTION_MAX * (1 + drift)
         self._steady: tuple[Entry, int] | None = None  # The last entry that a steady clock has stamped.
@@ -475,11 +476,14 @@ class LogTime:
         """A candidate asks for votes."""
         self._asked_us.setdefault(term, now_us)
 
-    def leads(self, term: Term, known_term: Term, now_us: int) -> None:
+    def leads(self, term: Term, known_term: Term, now_us: int, unheard_ms: int) -> None:
         """A node leads `term`. It continues the time of `known_term`, the newest that its voters know.
 
         A vote may wait for the voter's disk, and for a candidate that is paused. What it says about the log's
         time is then this old.
+
+        For `unheard_ms`, the time was counted without the old leader, whose clock may be slow while this one
+        is fast. The promise for TTLs allows for that, and `ttls.py` checks it.
 
         If none of the voters has heard a leader since its start (0), the time begins anew with the voters'
         clocks. Other nodes may follow this new time although no entry of its term is committed. The next
@@ -487,6 +491,7 @@ class LogTime:
         """
         self._known_term[term] = known_term
         self._vote_ms[term] = (now_us - self._asked_us.get(term, now_us)) / 1000
+        self._drifted_ms[term] = 2 * self._drift * unheard_ms
         if not known_term:
             self._fresh_terms.add(term)
 
@@ -531,6 +536,7 @@ class LogTime:
             # Each election may have set the time back. The new leader may know the time of before.
             elections = range(min(before.term, known) + 1, entry.term + 1)
             most_ms += sum(self._vote_ms.get(term, 0.0) for term in elections)
+            most_ms += self._drifted_ms.get(entry.term, 0.0)
             # So may a slow heartbeat. A leader that never heard the later term continues the earlier time,
             # as far as the wall clocks allow. If they are right, `ttls.py` forbids these jumps.
             if known < before.term and known in self._last_stamps:

@@ -736,7 +736,7 @@ class Simulation:
         if core.log.term(entry.index - 1) != entry.term:
             voters = [node.id, *core.clock._readings]  # All nodes whose answers arrived.
             known = [self._time_known.get((voter, node.id, entry.term), 0) for voter in voters]
-            self.log_time.leads(entry.term, max(known), self.schedule.now_us)
+            self.log_time.leads(entry.term, max(known), self.schedule.now_us, core.clock.heard().ago_ms)
         self.log_time.appended(entry, node.observed_us, is_steady=core.clock.is_steady)
         self.ttls_last.appended(node, entry)
         self.configurations.appended(entry)

@@ -35,6 +35,7 @@ SEEDS_THAT_FAILED: Final = (
     192,  # The same, and the receiver's confirmation was lost.
     70927,  # A voter crashed and repeated its vote, but no longer knew the log's time.
     3761,  # The search tried a read that found a faded key last, after all writes.
+    1032,  # A new leader had counted the log's time with a fast clock during a pause.
     1670,  # A resting node gave a blocked client the time of its last turn, unlike a real server.
 )
 
