@@ -24,15 +24,15 @@ SIZES: Final[sizes.Table] = {
     "backup.log_reader.FOLDERS_CACHED": (1, 1024),
     "backup.archive.CHUNK_BYTES": (4096, 16384),
     "replica.wall_offset.STAMP_MS": (200,),
-    "server.backups.archiver.WATCH_S BARRIER_S STOP_S": ((0.15, 0.1, 0.4),),
+    "services.backups.archiver.WATCH_S BARRIER_S STOP_S": ((0.15, 0.1, 0.4),),
     "services.backups.archiver.CHECK_S": (1.0, 3.0),
     "services.backups.archiver.SEGMENT_BYTES": (1, 400, 8 << 20),
     "services.backups.archiver.TURN_ENTRIES": (1, 500),
     "services.backups.archiver.CLOCK_ENTRIES_MAX": (3, 32),
-    "server.backups.schedule.TICK_S RETRY_S RETRY_S_MAX SETTLED_S": ((0.15, 0.2, 0.4, 0.3),),
+    "services.backups.schedule.TICK_S RETRY_S RETRY_S_MAX SETTLED_S": ((0.15, 0.2, 0.4, 0.3),),
     "services.backups.schedule.LOOK_S": (0.7, 3.0),
     "services.backups.ownership_check.BUCKET_S": (0.45,),
-    "server.backups.ownership_check.DIRECTORY_S OBJECTION_S AGREE_S TURN_S": ((0.3, 0.5, 0.4, 0.15),),
+    "services.backups.ownership_check.DIRECTORY_S OBJECTION_S AGREE_S TURN_S": ((0.3, 0.5, 0.4, 0.15),),
 }
 """The times are short, so that a few seconds have several backups and quiet times."""
 
