@@ -86,6 +86,7 @@ MODULES: Final = (
     "respraft/engine/scripts/publishers.py",
     "respraft/engine/scripts/scripting.py",
     "respraft/engine/slot_check.py",
+    "respraft/engine/served_machine.py",
     "respraft/engine/state_machine.py",
     "respraft/keyspace/cache.py",
     "respraft/keyspace/command_clock.py",

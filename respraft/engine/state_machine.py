@@ -36,6 +36,7 @@ from respraft.engine.read_quarantine import ReadQuarantine
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripts.publishers import Publishers
 from respraft.engine.scripts.scripting import ScriptUsage
+from respraft.engine.served_machine import ServedMachine
 from respraft.engine.write_quarantine import WriteQuarantine
 from respraft.keyspace.cache import CACHE_BYTES_MAX
 from respraft.keyspace.connection_records import ConnectionRecords
@@ -82,7 +83,7 @@ Replay: TypeAlias = Callable[[Keyspace, int, int, Sequence[Args], Sequence[int]]
 _log: Final = logging.getLogger("respraft.commands")
 
 
-class KeyspaceMachine(Machine):
+class KeyspaceMachine(ServedMachine):
     """All databases of the keyspace, in one store."""
 
     def __init__(
@@ -111,7 +112,7 @@ class KeyspaceMachine(Machine):
             changed_bytes_max: Memory for changes, until they are in the store.
             vector_bytes: Memory for cached vectors. Beyond it, they take from that for rows.
         """
-        self.meter: Final = Meter(clock_s, lookup)
+        super().__init__(Meter(clock_s, lookup))
         self._lookup = lookup
         self._replay = replay
         self._workers = workers or InlineWorkers()
@@ -127,8 +128,6 @@ class KeyspaceMachine(Machine):
         self._kept_kinds: Callable[[int], int] = no_kinds
         self._long_write: tuple[int, Stopwatch] | None = None  # Of the last one that has begun, by its index.
         self._retired: deque[Iterator[bool]] = deque()  # Each step frees some memory of an earlier keyspace.
-        self.expired_keys = 0
-        """How many keys have gone, or lost fields, because of their TTLs."""
         self._evicted_bytes = 0  # Of earlier states.
         self._tracer: Tracer | None = None  # In the worker of a suspect entry.
         self._read_quarantine: ReadQuarantine | None = None  # It outlasts each state.
@@ -483,6 +482,10 @@ class KeyspaceMachine(Machine):
         """Use a function that returns how many subscribers get a message, for the replies to PUBLISH."""
         self._receivers = self._executor.context.effects.receivers = count
 
+    def tells_time(self) -> bool:
+        """Tell whether it answers TIME in a transaction."""
+        return True
+
     def only_reads(self, args: list[bytes]) -> bool:
         """Tell whether the script or the function of a command says that it only reads."""
         return self._executor.scripting.only_reads(args)
@@ -515,10 +518,25 @@ class KeyspaceMachine(Machine):
         """Return the users of the state, with their ACL rules."""
         return self._executor.resolver.users
 
+    def stores_users(self) -> bool:
+        return True
+
     @property
     def revisions(self) -> RevisionClock:
         """Return what knows the revisions of entries. A snapshot or a long write replaces it."""
         return self._keyspace.revisions
+
+    def first_revision(self, index: int) -> int:
+        return self.revisions.first_of(index)
+
+    def newest_revision(self, applied_index: int) -> int:
+        return self.revisions.newest(applied_index)
+
+    def last_revision(self) -> int:
+        return self.revisions.last
+
+    def revisions_for_repair(self, log_time_ms: int) -> tuple[int, int] | None:
+        return self.revisions.for_repair(log_time_ms)
 
     @property
     def latest_time_us(self) -> int:
@@ -528,6 +546,15 @@ class KeyspaceMachine(Machine):
     @property
     def connections(self) -> ConnectionRecords:
         return self._keyspace.connections
+
+    def proxy_obstacle(self) -> str:
+        return ""
+
+    def connection_record(self, connection: bytes) -> bytes | None:
+        return self.connections.get(connection)
+
+    def count_connection_records(self) -> int:
+        return len(self.connections)
 
     @property
     def slots(self) -> Slots | None:

@@ -24,7 +24,12 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from respraft.commands.registry import lookup
+from respraft.compat import CURRENT
+from respraft.engine.acl.users import Users
 from respraft.engine.catalog.definition import Kind
+from respraft.engine.command_stats import Meter
+from respraft.engine.served_machine import ServedMachine
+from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.record import DATABASES
 from respraft.library.attributes import ClassWatch, take_defaults, without_unchanged_defaults
 from respraft.library.commands import OwnCommand
@@ -40,11 +45,11 @@ from respraft.replica.state_machine import (
     CommittedBatch,
     DatabaseCommand,
     Effect,
-    Machine,
     Reply,
 )
 from respraft.resp.errors import ReplyError, unknown_command
 from respraft.storage.state_interface import StateStore
+from respraft.storage.state_memory import MemoryStateStore
 from respraft.watchdog.activity import Activity
 
 NO_NAME: Final = b""
@@ -70,7 +75,7 @@ class NotDeterministic(Exception):
     """A command had another result when it was applied again. The node stops."""
 
 
-class UserMachine(Machine):
+class UserMachine(ServedMachine):
     """Applies log entries to a user's state machine, and stores its state."""
 
     def __init__(
@@ -94,8 +99,11 @@ class UserMachine(Machine):
         Raises:
             Exception: `restore` of the state machine raised it.
         """
+        super().__init__(Meter(time.perf_counter))
         self._machine = machine
         self._activity = Activity()
+        self._users = Users(Keyspace(MemoryStateStore()).users)
+        self._users.compat = CURRENT
         self._fresh = fresh
         self._has_callers = has_callers
         self._class_watch = ClassWatch(type(machine))
@@ -150,6 +158,11 @@ class UserMachine(Machine):
         if self._journal_bytes > self._journal_bytes_max and not self._try_snapshot():
             self._journal_bytes_max = 2 * self._journal_bytes
         return ()
+
+    @property
+    def users(self) -> Users:
+        """Return a table that stays empty, so there is only the user `default` of the configuration."""
+        return self._users
 
     def is_disk_full(self, _node_id: int) -> bool:
         """Return False: a user's state machine does not know how full the disks are."""
