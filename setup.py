@@ -231,7 +231,7 @@ MODULES: Final = (
     "respraft/runtime/effect_queue.py",
     "respraft/runtime/hangs.py",
     "respraft/runtime/scheduler.py",
-    "respraft/server/server.py",
+    "respraft/server/gateway.py",
     "respraft/status/errorstats.py",
     "respraft/server/stats/slowlog.py",
     "respraft/storage/disk_waits.py",

@@ -1,5 +1,7 @@
-"""A node finds its place in a cluster without an operator: with `cluster.join`, after a repair, and after a
-restore. `decision.py` says when it may, and `joining.py` has the steps."""
+"""A node joins its cluster without an operator: with `cluster.join`, after a repair, and after a restore.
+
+`decision.py` says when it may, and `joining.py` has the steps.
+"""
 
 import asyncio
 import logging
@@ -20,7 +22,9 @@ from respraft.raft.message import NOBODY
 from respraft.replica.membership.conf_change import AddMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
+from respraft.runtime.jobs import Jobs
 from respraft.runtime.refusals import UNREACHABLE
+from respraft.runtime.services import Service
 from respraft.storage.rejoin import (
     REJOIN_NOTE,
     Rejoin,
@@ -37,7 +41,9 @@ REMIND_S: Final = 60.0
 _log: Final = logging.getLogger("respraft.server")
 
 
-class AutoJoin:
+class AutoJoin(Service):
+    name = "joining"
+
     def __init__(self, node: ConsensusNode[Any], start_again: Callable[[], None]) -> None:
         """Prepare, before the node takes part in anything. `start_again` begins to restart the process."""
         self._node = node
@@ -50,13 +56,15 @@ class AutoJoin:
 
     @property
     def unready(self) -> str:
-        """Why clients should not use this node yet; "" if they can."""
         if not self._joins or self._node.replica.membership.removed:
             return ""
         return f"cannot join the cluster yet: {self._problem}" if self._problem else "joins the cluster"
 
+    def start(self, jobs: Jobs) -> None:
+        jobs.run(self.run)
+
     async def run(self) -> None:
-        """Return when this node is a member, or stays out. Run this as a task."""
+        """Return when this node is a member, or stays out."""
         watching = asyncio.create_task(self._was_removed_before())
         try:
             if not self._is_new:
@@ -174,7 +182,7 @@ def note_of(node: ConsensusNode[Any]) -> Rejoin | None:
 
 
 async def rejoin(node: ConsensusNode[Any], note: Rejoin, file: Config) -> None:
-    """Join the cluster again. Run this as a task, and cancel it when the node stops.
+    """Join the cluster again.
 
     Args:
         node: This node, with the addresses in the note.
@@ -216,7 +224,7 @@ async def rejoin(node: ConsensusNode[Any], note: Rejoin, file: Config) -> None:
 async def regroup(node: ConsensusNode[Any], cluster: Cluster, others: Sequence[Founder]) -> None:
     """Add the other nodes of `cluster.members`, which wait with empty directories for the cluster to form.
 
-    Then remove the note about them (`backup/new_cluster.py`). Run this as a task.
+    Then remove the note about them (`backup/new_cluster.py`).
     """
     _log.info(
         "this node has founded a new cluster from a backup. It adds %s when they run with an empty directory",

@@ -1,4 +1,4 @@
-"""Carries out the decisions of a server that has a cluster, or founds one.
+"""Keeps a node from serving as a second cluster beside its own, by the rules of `decision.py`.
 
 A node cannot know that it has lost its disk, or runs on a copy. So it asks whoever may know: the nodes that
 dial it although it does not know them, the members at whose addresses it is refused and, while it is the only
@@ -14,6 +14,7 @@ import contextlib
 import logging
 import math
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
@@ -30,6 +31,9 @@ from respraft.peer.interface import Caller
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
+from respraft.runtime.services import Service
+from respraft.status.node_status import NodeStatus
+from respraft.status.node_view import NodeView
 from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
 from respraft.storage.interface import StartRefused
@@ -52,7 +56,9 @@ _REFUSALS: Final = (Cause.CLUSTER_ID, Cause.NODE_ID, Cause.REFUSED)
 _log: Final = logging.getLogger("respraft.server")
 
 
-class ClusterGuard:
+class ClusterGuard(Service):
+    name = "cluster guard"
+
     def __init__(self, node: ConsensusNode[Any]) -> None:
         """Touch nothing yet."""
         self.doubt = ""
@@ -124,13 +130,21 @@ class ClusterGuard:
         """Tell whether clients should wait beyond their usual limit."""
         return self.doubt == YOUNG
 
-    def unjoined(self) -> str:
-        """See `Decision.unjoined`."""
-        return self._decide(self._heard()).unjoined if self._yielded is None else ""
+    def is_in_doubt(self) -> bool:
+        return bool(self.doubt) and not self._node.replica.membership.closed
 
-    def rivals(self) -> tuple[NodeId, ...]:
-        """See `Decision.rivals`."""
-        return self._decide(self._heard()).rivals if self._yielded is None else ()
+    @property
+    def unready(self) -> str:
+        return self.doubt if self.is_in_doubt() else ""
+
+    def in_status(self, status: NodeStatus) -> NodeStatus:
+        return replace(status, is_lone_founder=True) if founded_alone(self._node) else status
+
+    def in_view(self, view: NodeView) -> NodeView:
+        if self._yielded is not None:
+            return view
+        decision = self._decide(self._heard())
+        return replace(view, rivals=decision.rivals, unjoined=decision.unjoined)
 
     def claim(self, client: str, listed_as: NodeId) -> None:
         """Take RAFT.CLUSTER CLAIM: the member at a client address has a node with that id at this address."""
@@ -140,7 +154,7 @@ class ClusterGuard:
         """Look for other clusters until this node yields. Raises StartRefused beside a twin."""
         self._node.callers.when_new = self._news.set
         self._node.when_refused = lambda peer: None if peer in self._refusing else self._news.set()
-        self._listens_s = asyncio.get_running_loop().time()
+        self._listens_s = min(self._listens_s, asyncio.get_running_loop().time())
         while self._yielded is None:
             self._news.clear()
             if self._node.replica.membership.newest is not None and not self._node.replica.membership.removed:

@@ -26,6 +26,7 @@ from respraft.replica.membership.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.runtime.deferred import Deferred
+from respraft.runtime.jobs import Tasks
 from respraft.runtime.refusals import NO_CLUSTER, change_error, refusal_error
 
 CHANGE_TIMEOUT_MS: Final = 15_000.0
@@ -103,7 +104,7 @@ class Cluster:
         self._is_young = is_young
         self._farewell = farewell
         self._login = partial(login_of, node)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._joining = False
         self.is_announcing: Callable[[], bool] = lambda: False
         """Whether this node's new addresses are about to be stored (`announce.py`)."""
@@ -181,10 +182,8 @@ class Cluster:
 
     async def close(self) -> None:
         """Cancel all requests that are in progress."""
-        for task in list(self._tasks):
-            task.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
+        self._tasks.cancel()
+        await asyncio.gather(*self._tasks.running, return_exceptions=True)
 
     def _change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
         client = ChangeClient(then)
@@ -278,9 +277,7 @@ class Cluster:
                 _log.exception("a request to change the members failed")
                 reply.resolve(ReplyError("ERR", "internal error; see the log of this node"))
 
-        task = asyncio.get_running_loop().create_task(run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(run())
         return reply
 
 

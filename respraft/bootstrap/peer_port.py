@@ -3,7 +3,6 @@
 A connection carries one `Request`, and the reply in RESP2. The commands are those of the client port.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
@@ -16,6 +15,7 @@ from respraft.peer.group_link import GroupLink
 from respraft.peer.task_link import LinkLost
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply, encode
+from respraft.runtime.jobs import Tasks
 
 REQUEST_S: Final = 5.0
 """How long the other side may take to send its request, and to close after the reply."""
@@ -46,21 +46,17 @@ class PeerPort:
 
     def __init__(self, answer: Callable[[Request], Awaitable[Reply]]) -> None:
         self._answer = answer
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     def accept(self, link: GroupLink) -> None:
         """Serve a link whose dialer has proved the secret."""
-        if len(self._tasks) >= REQUESTS_MAX:
+        if len(self._tasks.running) >= REQUESTS_MAX:
             link.end(f"{REQUESTS_MAX} requests of other nodes are under way")
             return
-        task = asyncio.get_running_loop().create_task(self._serve(link))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(lambda _task: link.end("no more requests"))
+        self._tasks.spawn(self._serve(link)).add_done_callback(lambda _task: link.end("no more requests"))
 
     def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def _serve(self, link: GroupLink) -> None:
         with contextlib.suppress(LinkLost, msgspec.DecodeError):

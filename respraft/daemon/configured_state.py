@@ -8,11 +8,17 @@ import asyncio
 import logging
 from typing import Final
 
+from respraft import version
+from respraft.config import ConfigError
+from respraft.daemon import systemd
 from respraft.daemon.configured_users import ConfiguredUsers
+from respraft.daemon.lifecycle import Lifecycle
 from respraft.engine.catalog.definition import Args
 from respraft.keyspace.settings import has_setting
 from respraft.logs import printable
 from respraft.resp.errors import ReplyError, quoted
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.server.server import Server
 
 LOOK_S: Final = 0.02
@@ -21,24 +27,54 @@ RETRY_S: Final = 0.5
 _log: Final = logging.getLogger("respraft.server")
 
 
-class ConfiguredState:
-    def __init__(self, server: Server) -> None:
+class ConfiguredState(Service):
+    name = "redis.conf"
+
+    def __init__(self, server: Server, lifecycle: Lifecycle) -> None:
         """Call this before the node starts."""
         self._server = server
+        self._lifecycle = lifecycle
+        self.applied = asyncio.Event()
+        """All is stored that this start stores."""
         self.opened = asyncio.Event()
         """Clients may connect. Unless it is set from the start, `store` must come first."""
-        self._users = ConfiguredUsers(server)
-        server.overrides.user_lines_differ = self._users.differs
+        self.users = ConfiguredUsers(server)
         # The log is not replayed yet.
         may_differ = self.is_alone() and (
-            self._users.may_change or server.disabled.is_pending or self._disabling()
+            self.users.may_change or server.disabled.is_pending or self._disabling()
         )
         if not (may_differ or self._changes()):
             self.opened.set()
+        lifecycle.ports.opens_later = not self.opened.is_set()
+
+    def start(self, jobs: Jobs) -> None:
+        jobs.run(self._follow_members)
+        jobs.run(self._let_clients_in)
 
     @property
     def unready(self) -> str:
         return "" if self.opened.is_set() else "stores the users and settings of its redis.conf"
+
+    async def _let_clients_in(self) -> None:
+        node = self._server.node
+        if self.unready:
+            _log.info("clients can connect when the users and settings of the redis.conf are stored")
+            if not self.is_alone():  # It may wait for nodes that start after it.
+                systemd.notify_started()
+            await self.store()
+            try:
+                await self._lifecycle.ports.listen()
+            except ConfigError as error:
+                self._lifecycle.refuse(error)
+                return
+            self.opened.set()
+        address = node.config.client.listen or node.config.client.unixsocket
+        name = f"node {node.node_id}" if node.node_id else "a new node"
+        name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
+        _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, address)
+        systemd.notify_started()
+        await self._report()
+        self.applied.set()
 
     async def store(self) -> None:
         """Wait until the node has caught up, and store what differs."""
@@ -65,12 +101,12 @@ class ConfiguredState:
 
     def _note_users(self) -> None:
         try:
-            self._users.note(is_alone=self.is_alone())
+            self.users.note(is_alone=self.is_alone())
         except OSError as error:
             text = f"cannot note the users of the redis.conf, so the next start may miss a change: {error}"
             self._server.limited_log.warn(text, "users")
 
-    async def run(self) -> None:
+    async def _follow_members(self) -> None:
         """Keep the disabled commands and the note of the users in step with the members, until cancelled."""
         server = self._server
         while True:
@@ -92,7 +128,7 @@ class ConfiguredState:
             return []
         return server.disabled.changes(node_id, members.ids())
 
-    async def report(self) -> None:
+    async def _report(self) -> None:
         """Warn of what does not count. Call this when `opened` is set."""
         server = self._server
         if not server.config.redis.replicated:
@@ -113,7 +149,7 @@ class ConfiguredState:
         if server.slots is not None:  # Group 1 keeps them for all.
             return commands
         if self.unready:
-            commands += self._users.changes(is_alone=is_alone)
+            commands += self.users.changes(is_alone=is_alone)
         if is_alone and (settings := _differing_settings(server)):
             pairs = (str(arg).encode() for pair in settings.items() for arg in pair)
             commands.append([b"CONFIG", b"SET", *pairs])
@@ -122,7 +158,7 @@ class ConfiguredState:
 
 def _differing_settings(server: Server) -> dict[str, int]:
     """Return the replicated settings of a redis.conf for which the cluster has other values."""
-    wanted, stored = server.config.redis.replicated, server.settings()
+    wanted, stored = server.config.redis.replicated, server.machine.settings()
     return {
         name: value
         for name, value in wanted.items()

@@ -12,7 +12,6 @@ from respraft.engine.acl.rules import User, changed, stored_form
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import Args
 from respraft.server.commands.acl import rule_changes
-from respraft.server.overrides import has_users
 from respraft.server.server import Server
 from respraft.storage.users_note import USERS_NOTE, note_for, read_note
 
@@ -108,3 +107,9 @@ class ConfiguredUsers:
             name: stored_form(changed(User(name, compat=compat), rules, known_only=False))
             for name, rules in users.items()
         }
+
+
+def has_users(server: Server, wanted: dict[bytes, bytes]) -> bool:
+    """Tell whether the cluster has exactly these users, and perhaps `default`."""
+    stored = {user.name: user.text() for user in server.accounts.all()}
+    return stored == {DEFAULT: stored[DEFAULT]} | wanted

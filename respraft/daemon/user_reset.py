@@ -23,6 +23,8 @@ from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.node.node import ConsensusNode
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import quote
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.server.clients.auth import Accounts
 from respraft.services.groups import Groups
 from respraft.sharding.directory import AWAITS_REPAIR, SHARED, VERSIONS
@@ -58,7 +60,9 @@ class Reset(msgspec.Struct, frozen=True):
 RESET_NOTE: Final = Note(File.USER_RESET, Reset)
 
 
-class UserReset:
+class UserReset(Service):
+    name = "reset of users"
+
     def __init__(
         self, node: ConsensusNode[Any], groups: Groups, accounts: Accounts, loaded: asyncio.Event
     ) -> None:
@@ -69,25 +73,31 @@ class UserReset:
         self._accounts = accounts
         self._provisional: Reset | None = None
         self._path: Path = node.config.node.data_dir / File.USER_RESET
-        self.unready = "resets a user (`respraft reset-user`)" if self._path.exists() else ""
-        """A node that starts with a request is ready after its first try."""
+        self._awaits_first_try = self._path.exists()
+        self._logged = ""
 
-    async def run(self) -> None:
-        """Carry out each request, until the task is cancelled."""
-        logged = ""
+    def start(self, jobs: Jobs) -> None:
+        jobs.repeat(LOOK_S, self._look)
+
+    @property
+    def unready(self) -> str:
+        is_busy = self._awaits_first_try and self._node.replica.leader
+        return "resets a user (`respraft reset-user`)" if is_busy else ""
+
+    async def _look(self) -> None:
         await self._loaded.wait()
-        while True:
-            if self._node.replica.has_session:
-                try:
-                    if (reset := RESET_NOTE.read(self._path.parent)) is not None:
-                        await self._carry_out(reset)
-                    elif self._provisional is not None:
-                        self._end_provisional()
-                except (OSError, ReplyError, msgspec.DecodeError) as error:
-                    if logged != (logged := str(error)):
-                        _log.error("cannot carry out %s yet. Delete it to give up: %s", self._path, error)
-                self.unready = ""
-            await asyncio.sleep(LOOK_S)
+        if self._node.replica.has_session:
+            try:
+                if (reset := RESET_NOTE.read(self._path.parent)) is not None:
+                    await self._carry_out(reset)
+                elif self._provisional is not None:
+                    self._end_provisional()
+            except (OSError, ReplyError, msgspec.DecodeError) as error:
+                if self._logged != str(error):
+                    self._logged = str(error)
+                    _log.error("cannot carry out %s yet. Delete it to give up: %s", self._path, error)
+            finally:
+                self._awaits_first_try = False
 
     async def _carry_out(self, reset: Reset) -> None:
         groups = self._groups

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
+from respraft import assembly
 from respraft.config import Config
 from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
@@ -35,7 +36,6 @@ from respraft.library.errors import (
 )
 from respraft.library.inspection import Entry, Status, entry_of, status_of
 from respraft.library.machine import Machine
-from respraft.monitoring import node_findings
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import exposures
 from respraft.raft import ready as raft
@@ -43,8 +43,9 @@ from respraft.raft.configuration import Member as RaftMember
 from respraft.raft.message import NOBODY, Index, NodeId
 from respraft.replica.membership.conf_change import SetMembers
 from respraft.replica.membership.reconfiguration import ChangeDone
+from respraft.runtime.services import Services
 from respraft.server.commands.table import EVERY_SERVER
-from respraft.server.server import Server
+from respraft.server.ports import ClientPorts
 from respraft.storage.interface import LogStore
 
 COMMAND_BYTES_MAX: Final = 64 << 20
@@ -97,8 +98,8 @@ class AsyncNode:
         self._config = _within_open_files(fitted(configuration.to_config(), host_bytes()))
         self._log_store = log_store
         self._node: ConsensusNode[UserMachine] | None = None
-        self._server: Server | None = None
-        self._findings: asyncio.Task[None] | None = None
+        self._services: Services
+        self._ports: ClientPorts | None = None
         self._calls: set[Call] = set()
         self._ended = "the node has not been started"  # Why it is not running.
 
@@ -134,22 +135,18 @@ class AsyncNode:
             raise
         for exposure in exposures(self._config):
             _log.warning("%s", exposure)
+        self._services = services = Services(node)
         try:
             await node.listen()
-            client = self._config.client
-            if client.listen or client.unixsocket:
-                self._server = Server(node, table=self._table)
-                if client.listen:
-                    await self._server.listen(client.listen)
-                if client.unixsocket:
-                    await self._server.listen_on_unix_socket()
+            listed, self._ports = assembly.of_library(services, self._table)
+            services.add(listed)
+            await services.open()
+            if node.replica.membership.joining:
+                node.contact({each.id: each.peer for each in self._configuration.join})
+            services.start()
         except BaseException:
             await self._close(node)
             raise
-        if node.replica.membership.joining:
-            node.contact({each.id: each.peer for each in self._configuration.join})
-        node.start()
-        self._findings = asyncio.create_task(node_findings.of_library(node, self._server).run())
         self._node = node
 
     async def stop(self) -> None:
@@ -164,7 +161,6 @@ class AsyncNode:
         if node is None:
             return
         self._ended = "the node has been stopped"
-        self._end_findings()
         if node.failure is None:
             await self._drain(node)
         for call in list(self._calls):
@@ -356,16 +352,11 @@ class AsyncNode:
 
     def _failed(self, error: BaseException) -> None:
         """End all calls, because the node has failed."""
-        self._end_findings()
+        self._services.cancel_jobs()
         for call in list(self._calls):
             call.fail(node_failed(error))
-        if self._server is not None:
-            self._server.abort()
-
-    def _end_findings(self) -> None:
-        if self._findings is not None:
-            self._findings.cancel()
-            self._findings = None
+        if self._ports is not None:
+            self._ports.abort()
 
     async def _drain(self, node: ConsensusNode[UserMachine]) -> None:
         with contextlib.suppress(TimeoutError):
@@ -373,14 +364,15 @@ class AsyncNode:
         in_flight = [call.future for call in self._calls]
         if in_flight:
             await asyncio.wait(in_flight, timeout=DRAIN_S)
-        if self._server is not None:
-            await self._server.drain(DRAIN_S)
+        if self._ports is not None:
+            await self._ports.drain(DRAIN_S)
 
     async def _close(self, node: ConsensusNode[UserMachine]) -> None:
-        if self._server is not None:
-            await self._server.drain(0)
-            self._server = None
+        if self._ports is not None:
+            await self._ports.drain(0)
+            self._ports = None
         try:
+            await self._services.stop()
             await node.stop()
         except SnapshotFailed as error:
             _log.error("%s. The next start replays the log instead", error, exc_info=error.__cause__)

@@ -39,6 +39,8 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=
 
 
 class ClusterEvents(BusReceiver):
+    topic = b"e"
+
     def __init__(self, own: EventLog, send: Send) -> None:
         """Begin without events of other nodes.
 

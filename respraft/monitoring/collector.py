@@ -190,6 +190,7 @@ class Collector:
         metrics.FEATURE_LEVEL.labels("supported").set(view.level_max)
         metrics.WRITES_BLOCKED.labels("disk_full").set(view.takes_part and bool(view.full_disks))
         metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
+        metrics.UNLOADABLE_ITEMS.set(view.unloadable_items)
         metrics.FAILED_INDEXES.set(view.failed_indexes)
         if (backups := view.backups) is not None:
             kind = "archive" if backups.archives else "backups"
@@ -247,7 +248,6 @@ class Collector:
         server = self._server
         self._raise(metrics.LOG_WRITTEN_BYTES, server.node.log_store.status().written_bytes)
         metrics.STATE_KEYS.set(sum(size.keys for size in server.stats.database_sizes().values()))
-        metrics.UNLOADABLE_ITEMS.set(server.stats.unloadable_items())
         metrics.LARGE_COLLECTIONS.set(self._large.count)
         metrics.LARGEST_COLLECTION_ELEMENTS.set(self._large.elements)
         data_dir = server.config.node.data_dir

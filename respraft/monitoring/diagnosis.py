@@ -752,6 +752,20 @@ def _lagging_nodes(cluster: Cluster) -> Iterator[Finding]:
             )
 
 
+def _services(cluster: Cluster) -> Iterator[Finding]:
+    for node in cluster.nodes:
+        if node.failed_jobs:
+            yield Finding(
+                Kind.JOB_FAILED,
+                f"Within the last ten minutes, background work has failed on {node.name}: "
+                f"{', '.join(node.failed_jobs)}. The node starts it again. Report the traceback in its log.",
+                node.name,
+            )
+        for label, text in node.findings:
+            if kind := Kind.__members__.get(label.upper()):  # Others come from a newer release.
+                yield Finding(kind, text, node.name)
+
+
 _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _split_brain,
     _stuck_nodes,
@@ -779,6 +793,7 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _long_reads,
     _upgrade,
     _way_back,
+    _services,
     lambda cluster: cluster.links,
     lambda cluster: host_findings(cluster.nodes),
     lambda cluster: setting_findings(cluster.nodes),

@@ -1,15 +1,16 @@
-"""Logs a line when a finding begins, and one when it ends."""
+"""Lets a node judge the health of its cluster, and log when a finding begins and when it ends."""
 
-import asyncio
 import logging
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from respraft.monitoring.diagnosis import judge_on_node
+from respraft.runtime.jobs import TICK_S, Jobs
+from respraft.runtime.services import Service, Services
+from respraft.services.node_reports import Views
 from respraft.status.findings import Finding, Kind, Onset
-
-LOOK_S: Final = 1.0
 
 PASSING_S: Final = 15.0
 """A finding that a restart or an election also causes is logged when it has lasted so long."""
@@ -35,7 +36,9 @@ class _Course:
     is_logged: bool = False
 
 
-class FindingLog:
+class FindingLog(Service):
+    name = "findings"
+
     def __init__(
         self,
         find: Callable[[], Sequence[Finding]],
@@ -54,15 +57,8 @@ class FindingLog:
         self._monotonic_s = monotonic_s
         self._courses: dict[tuple[Kind, str], _Course] = {}
 
-    async def run(self) -> None:
-        """Keep looking, until the task is cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_S)
-            try:
-                self.look()
-            except Exception:  # All nodes judge the same reports, so a defect would end all of them at once.
-                _log.exception("cannot judge the cluster. Report this defect of respraft")
-                await asyncio.sleep(QUIET_S_MAX)
+    def start(self, jobs: Jobs) -> None:
+        jobs.every(TICK_S, self.look)
 
     def look(self) -> Sequence[Finding]:
         """Log what has changed, and return the present findings."""
@@ -93,3 +89,16 @@ class FindingLog:
             _log.info("no longer reported%s: [%s]", about and f" for {about}", kind.label)
         elif now_s - course.seen_s >= FORGET_S:
             del self._courses[kind, about]
+
+
+def findings_of(services: Services, views: Views) -> FindingLog:
+    """Return the findings of a node. `views` adds what it knows of the other members."""
+    node = services.node
+
+    def find() -> Sequence[Finding]:
+        status = services.status()
+        return judge_on_node(
+            views(services.view(status), status.members, node.network.status()), status
+        ).found
+
+    return FindingLog(find, lambda: node.replica.readiness.draining or node.replica.membership.removed)

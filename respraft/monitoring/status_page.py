@@ -6,7 +6,6 @@ Addresses and events are only for visitors who may run RAFT.EVENTS. They log in 
 unless the node needs no password. Other visitors see only what /metrics shows them, too.
 """
 
-import asyncio
 import base64
 import binascii
 import re
@@ -31,7 +30,8 @@ from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge_on_node, level_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
-from respraft.runtime.bus import Topic
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service, Services
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.login_check import LoginCheck, host_of
 from respraft.server.commands.table import COMMANDS
@@ -147,8 +147,10 @@ class Figures(msgspec.Struct):
     moves: Moves | None = None
 
 
-class StatusPage:
+class StatusPage(Service):
     """Collects the figures of the page."""
+
+    name = "status page"
 
     def __init__(
         self,
@@ -193,11 +195,8 @@ class StatusPage:
         self._last = monotonic_s(), writes(), *_write_times()
         self._made: dict[bool, bytes] = {}  # The reply by whether the visitor is authenticated.
 
-    async def run(self) -> None:
-        """Call `tick` in each period, until the task is cancelled."""
-        while True:
-            await asyncio.sleep(PERIOD_S)
-            self.tick()
+    def start(self, jobs: Jobs) -> None:
+        jobs.every(PERIOD_S, self.tick)
 
     def tick(self) -> None:
         """Send the status of this node to the other nodes, and note the load since the last call."""
@@ -401,15 +400,15 @@ def _login_of(authorization: str) -> tuple[bytes, bytes]:
     return name, password
 
 
-def page_of(server: Server) -> StatusPage:
+def page_of(services: Services, server: Server, reports: Reports) -> StatusPage:
     """Return the page of a node. From now on, the node takes the events of others."""
-    events = ClusterEvents(server.stats.events, server.bus.sender(Topic.EVENTS))
-    server.bus.receive(Topic.EVENTS, events)
+    events = ClusterEvents(server.stats.events, services.bus.sender(ClusterEvents))
+    services.bus.receive(events)
     return StatusPage(
-        server.reports,
+        reports,
         events,
-        status=server.stats.raft_status,
-        view=server.stats.view,
+        status=services.status,
+        view=services.view,
         peers=server.node.network.status,
         writes=lambda: server.replica.counters.commands_applied,
         admits=Visitors(server.accounts, server.login_check, server.limited_log.warn).admits,

@@ -126,6 +126,8 @@ class Driver:
         self._states = states
         self._installing: InstallSnapshot | None = None  # Part of the log write in progress.
         self.deliver = deliver
+        self.after_apply: Callable[[], None] | None = None
+        """Is called after each turn that may have applied entries."""
         self._report = report
         self._die = die
         self.turns = 0
@@ -316,6 +318,8 @@ class Driver:
         if outcome.answers or outcome.applied or outcome.effects_missed or self._replica.gate.is_closed:
             self._worked_ms = self._now_ms
             self.deliver(outcome.answers)
+            if self.after_apply is not None:
+                self.after_apply()
         if outcome.effects or outcome.effects_missed:  # After the answers: an effect must not overtake them.
             self._report(outcome.effects, outcome.effects_missed)
         if outcome.flush is not None:

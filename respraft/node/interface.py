@@ -5,7 +5,7 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import ClassVar, Protocol
 
 from respraft.raft.message import Index, InstallSnapshot, NodeId
 from respraft.raft.ready import LogWrite
@@ -161,20 +161,20 @@ class NodeClient(Protocol):
         ...
 
 
-class BusReceiver(Protocol):
-    """Receives the bus messages of other nodes."""
+class BusReceiver:
+    """Receives the bus messages of other nodes (`runtime/bus.py`)."""
+
+    topic: ClassVar[bytes] = b""
+    """One byte. Other releases send it too, so it never changes, and is never used for something else."""
 
     def link_up(self, peer: NodeId) -> None:
         """Bus messages can be sent to `peer` now."""
-        ...
 
     def link_down(self, peer: NodeId) -> None:
         """The link has ended. Bus messages may be lost."""
-        ...
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take a bus message. Raises ValueError if it is malformed."""
-        ...
 
 
 class EffectReceiver(Protocol):

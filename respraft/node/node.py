@@ -3,7 +3,7 @@
     node = ConsensusNode(config, machine)    open the data directory and check it; nothing runs yet
     await node.listen()                      listen on the peer port
     node.start()                             begin to handle input and to connect to the peers
-    ...
+    node.look()                              a few times a second (`services/consensus.py`)
     await node.stop()                        end all that, and flush the state
     node.close()                             close the files
 
@@ -75,12 +75,6 @@ from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_interface import StateStore, StoreSize
 from respraft.storage.state_thread import ThreadedStateStore
 
-WATCH_S: Final = 0.2
-"""How often metrics are collected and changes are logged."""
-
-IDLE_WATCH_S: Final = 1.0
-"""The same for a node that has been idle for so long."""
-
 SILENT_TICKS: Final = 300
 """A follower that has not answered for so long is away, although it is connected."""
 
@@ -128,20 +122,21 @@ class ConsensusNode(Generic[M]):
         self.certificates = certificates_of(config)
         """For all ports of the node."""
         self._effects: EffectReceiver | None = None
-        self._bus: BusReceiver | None = None
-        self._serve_group: Callable[[GroupLink], None] = refuse_group
+        self.bus: BusReceiver | None = None
+        self.serve_group: Callable[[GroupLink], None] = refuse_group
+        """Gets the links that other groups of a sharded cluster have dialled, and inquiries."""
         self._arithmetic = arithmetic
         self.failure: BaseException | None = None
         """The error that has stopped the node."""
         self._failed = failed
         self._refusal_logged_s = 0.0
         self._has_driver = False  # `listen` has created driver, network and states.
-        self._watching: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
         self.callers: Final = Callers(time.monotonic)
         self.when_refused: Callable[[NodeId], None] = lambda _peer: None
         """Is called whenever the node at a peer's address refuses this one."""
-        self._needs_login: Callable[[], bool] = lambda: False
+        self.needs_login: Callable[[], bool] = lambda: False
+        """Tells whether clients need a password."""
         self._announcer = StatusLog(config, clock=time.monotonic)
         self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
         self._retention_log = RetentionLog(config.raft)
@@ -170,6 +165,7 @@ class ConsensusNode(Generic[M]):
             self.machine = machine(self._store)
             self._buffered = as_buffered(self.machine)
             self.replica = start_replica(config, self.log_store, self.machine)
+            self.replica.membership.needs_names = self.needs_names
             stored = self.replica.status().applied_configuration
             self._known_ids = {each.id for each in config.cluster.members} | (
                 stored.ids() if stored else set()
@@ -217,39 +213,13 @@ class ConsensusNode(Generic[M]):
         if self.config.peer.listen:
             await self.network.start(self.config.peer.listen)
 
-    def attach(
-        self,
-        *,
-        give: Callable[[Iterable[Answer]], None],
-        effects: EffectReceiver,
-        bus: BusReceiver,
-        serve_group: Callable[[GroupLink], None],
-        unready: Callable[[], str],
-        needs_login: Callable[[], bool],
-    ) -> None:
-        """Take the server that was built on this node, and begin to check whether it can serve.
-
-        Args:
-            give: Gives the answers of a turn to the clients.
-            effects: Gets the effects of applied commands.
-            bus: Gets the bus messages of other nodes.
-            serve_group: Gets the links that other groups of a sharded cluster have dialled, and inquiries.
-            unready: See `Readiness.start`.
-            needs_login: Tells whether clients need a password.
-        """
+    def attach(self, give: Callable[[Iterable[Answer]], None], effects: EffectReceiver) -> None:
+        """Let a server have the answers of each turn, and the effects of applied commands."""
         self.driver.deliver = give
         self._effects = effects
-        self._bus = bus
-        self._serve_group = serve_group
-        self._needs_login = needs_login
-        self.replica.membership.needs_names = self.needs_names
-        self.replica.readiness.start(unready)
 
-    def start(self, collect: Callable[[], None] | None = None) -> None:
-        """Begin to handle input and to connect to the peers. Call it after `listen`.
-
-        `collect` is called every `WATCH_S`, and takes the samples of replica and driver. None drops them.
-        """
+    def start(self) -> None:
+        """Begin to handle input and to connect to the peers. Call it after `listen`."""
         if self.lacks_hard_links:
             _log.warning(
                 "the file system of %s has no hard links, so backups, snapshots for other nodes and long "
@@ -259,7 +229,23 @@ class ConsensusNode(Generic[M]):
         self.driver.start()
         self._observe_disk()
         self._probes.start()
-        self._watching = self._loop.create_task(self._watch(collect))
+
+    def look(self) -> None:
+        """Log changes of leader and members, and flush and compact what is due. Call this regularly."""
+        self.read_credentials()
+        connected = [peer.peer for peer in self.network.status().values() if peer.connected]
+        status = self.replica.status()
+        self._announcer.log_changes(status, connected)
+        self._observe_disk()
+        self._keep_house(status, connected)
+        self._follow_level()
+        self._rollback_note.update()
+
+    def fail_of_storage(self) -> None:
+        """Stop because of the storage error that is being handled. Any thread may call this."""
+        if self._failed is None:
+            die_of_state()
+        self._fail_on_thread()
 
     async def stop(self) -> None:
         """Stop the node and flush the state. May be called at any point after the constructor.
@@ -267,8 +253,6 @@ class ConsensusNode(Generic[M]):
         Commands in progress get no answer, so the caller waits for them first. A node that has failed does
         not flush: its state may be wrong, and the next start creates it again from the log.
         """
-        if self._watching is not None:
-            self._watching.cancel()
         if self._closing is not None:
             await self._closing
             return
@@ -350,7 +334,7 @@ class ConsensusNode(Generic[M]):
     def needs_names(self) -> bool:
         """Tell whether anybody who lacks the clients' password can pass a handshake on the peer port."""
         cluster = self.config.cluster
-        return (not cluster.secret or cluster.secret_optional) and self._needs_login()
+        return (not cluster.secret or cluster.secret_optional) and self.needs_login()
 
     def adopt(self, node_id: NodeId, cluster_id: str, *, replaces: NodeId = NOBODY) -> None:
         """Set id and cluster of this node, durably. Only for a node that was never in a cluster."""
@@ -431,15 +415,15 @@ class ConsensusNode(Generic[M]):
         self.replica.link_up(_identity_of(peer))
         self.callers.forget(peer.node_id, peer.origin)
         self._announcer.compare_arithmetic(self._arithmetic, peer)
-        if self._bus is not None:
-            self._bus.link_up(peer.node_id)
+        if self.bus is not None:
+            self.bus.link_up(peer.node_id)
 
     def on_link_down(self, peer: NodeId, *, by_peer: bool) -> None:
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_down(peer)
-        if self._bus is not None:
-            self._bus.link_down(peer)
+        if self.bus is not None:
+            self.bus.link_down(peer)
 
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
@@ -467,10 +451,10 @@ class ConsensusNode(Generic[M]):
     # -- Private -------------------------------------------------------------------------------------
 
     def _take_bus_message(self, sender: NodeId, incarnation: int, message: BusMessage) -> None:
-        if self._bus is None or not self.replica.membership.heeds(sender, incarnation, message):
+        if self.bus is None or not self.replica.membership.heeds(sender, incarnation, message):
             return
         try:
-            self._bus.on_bus_message(sender, message.data)
+            self.bus.on_bus_message(sender, message.data)
         except ValueError as error:
             raise PeerProtocolError(f"node {sender} has sent an invalid bus message: {error}") from error
 
@@ -537,7 +521,7 @@ class ConsensusNode(Generic[M]):
             network=lambda: self.network,
             open_store=self._open_state,
             replaced=self._state_replaced,
-            die=die_of_state if self._failed is None else self._fail_on_thread,
+            die=self.fail_of_storage,
         )
 
     def _close_state(self) -> None:
@@ -551,7 +535,7 @@ class ConsensusNode(Generic[M]):
         self._store = store
 
     def _take_group_link(self, link: GroupLink) -> None:
-        self._serve_group(link)
+        self.serve_group(link)
 
     def _note_caller(self, caller: Caller) -> None:
         self.callers.note(caller if self.needs_names() else replace(caller, is_trusted=True))
@@ -582,8 +566,6 @@ class ConsensusNode(Generic[M]):
             self.failure = error
             _log.critical("the node stops because of an error: %s", error, exc_info=error)
             self.driver.stop()
-            if self._watching is not None:
-                self._watching.cancel()
             self._closing = self._loop.create_task(self._close_ends())
             self._failed(error)
 
@@ -633,29 +615,6 @@ class ConsensusNode(Generic[M]):
         if index := housekeeping.unneeded_index(applied, log_bytes, now_s, all_there=all_there):
             self.driver.wake()
             snapshots.drop_margin(index)
-
-    async def _watch(self, collect: Callable[[], None] | None) -> None:
-        """Collect metrics, and log changes of leader and members."""
-        watched_s = 0.0
-        while True:
-            await asyncio.sleep(WATCH_S)
-            now_s = time.monotonic()
-            if now_s - watched_s < IDLE_WATCH_S <= self.driver.idle_ms / 1000:
-                continue
-            watched_s = now_s
-            if collect is not None:
-                collect()
-            else:
-                self.replica.take_samples()
-                self.driver.take_timings()
-            self.read_credentials()
-            connected = [peer.peer for peer in self.network.status().values() if peer.connected]
-            status = self.replica.status()
-            self._announcer.log_changes(status, connected)
-            self._observe_disk()
-            self._keep_house(status, connected)
-            self._follow_level()
-            self._rollback_note.update()
 
     def read_credentials(self, *, forced: bool = False) -> None:
         """Begin to read the TLS files and the cluster secret again if they have changed, or if `forced`."""

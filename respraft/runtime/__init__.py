@@ -1,1 +1,1 @@
-"""What the parts of the server share: deferred replies, the scheduler, the effect queue, the bus, flushes."""
+"""What all services of a node use: the runner of jobs, the bus, deferred replies and the effect queue."""

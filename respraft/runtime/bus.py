@@ -1,10 +1,9 @@
-"""The bus: messages between the servers of the nodes. They bypass the log, and may be lost.
+"""The bus carries messages between the services of different nodes. They bypass the log, and may be lost.
 
-The first byte of a message is its topic, which says which part of the server gets it.
+The first byte of a message is its topic, which says which service gets it.
 """
 
 from collections.abc import Callable
-from enum import Enum
 from functools import partial
 from typing import TypeAlias, TypeVar
 
@@ -14,29 +13,10 @@ from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 
 Send: TypeAlias = Callable[[NodeId, bytes], None]
-"""Sends a bus message to the same part of another node's server."""
+"""Sends a bus message to the same service of another node."""
 
 
 T = TypeVar("T")
-
-
-class Topic(bytes, Enum):
-    SUBSCRIBERS = b"s"
-    APPLIED_INDEX = b"p"
-    DIGESTS = b"D"  # Older releases send digests of whole states, with "d".
-    FINGERPRINTS = b"f"
-    FANOUT = b"q"
-    COMMIT_HINTS = b"i"
-    REPORTS = b"r"
-    EVENTS = b"e"
-    SENTINEL_PORTS = b"n"
-    ADDRESSES = b"a"
-    BAD_READS = b"b"
-    UPGRADE = b"u"
-    WATCH_HISTORY = b"w"
-    SWITCHOVER = b"o"
-    WAITERS = b"l"
-    FAREWELL = b"x"
 
 
 class Bus(BusReceiver):
@@ -44,13 +24,16 @@ class Bus(BusReceiver):
         self._send = send
         self._receivers: dict[bytes, BusReceiver] = {}
 
-    def sender(self, topic: Topic) -> Send:
-        """Return a function that sends messages of a topic."""
-        return partial(self._send_with, topic.value)
+    def sender(self, receiver: type[BusReceiver]) -> Send:
+        """Return a function that sends messages with the topic of a class."""
+        return partial(self._send_with, receiver.topic)
 
-    def receive(self, topic: Topic, receiver: BusReceiver) -> None:
-        """Give the messages of a topic to `receiver`."""
-        self._receivers[topic.value] = receiver
+    def receive(self, *receivers: BusReceiver) -> None:
+        """Give each one the messages of its topic."""
+        for each in receivers:
+            assert len(each.topic) == 1, "a topic is one byte"
+            assert each.topic not in self._receivers, f"{self._receivers[each.topic]} has that topic"
+            self._receivers[each.topic] = each
 
     def link_up(self, peer: NodeId) -> None:
         for receiver in self._receivers.values():

@@ -8,6 +8,7 @@ Clients that are still connected do not wait, unless they have sent so much that
 behind it. Commands that the replica has got already still run.
 """
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -56,7 +57,7 @@ class Hangs:
         self._applied_index = applied_index
         self._leads = leads
         self._submit = submit
-        self._beat_s = clock_s()
+        self._beat_s = math.inf  # A slow start is no hang.
         self._beat_cpu_s = cpu_s()
         self._count = 0
         self._woke_s = 0.0

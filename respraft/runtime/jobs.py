@@ -8,6 +8,7 @@ Work that ends with one request or connection is no job. It runs in `Tasks`.
 """
 
 import asyncio
+import inspect
 import logging
 import math
 from collections.abc import Awaitable, Callable, Coroutine
@@ -16,6 +17,9 @@ from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from respraft.storage.interface import StorageFailed
+
+TICK_S: Final = 1.0
+"""The period of most jobs."""
 
 PAUSE_S: Final = 1.0
 PAUSE_S_MAX: Final = 60.0
@@ -26,6 +30,7 @@ REPORTED_S: Final = 600.0
 
 Work: TypeAlias = Callable[[], Awaitable[object]]
 
+T = TypeVar("T")
 E = TypeVar("E", bound=Exception)
 
 _log: Final = logging.getLogger("respraft.server")
@@ -53,13 +58,14 @@ class Runner:
         """Return the names of the jobs that have raised an exception within `REPORTED_S`."""
         return [name for name, at_s in self._failed_s.items() if self._loop.time() - at_s < REPORTED_S]
 
-    def attempt(self, job: Job, work: Callable[[], object]) -> None:
-        """Call `work`, unless the job pauses."""
+    def attempt(self, job: Job, work: Callable[[], T]) -> T | None:
+        """Return the result of `work`. None: it has raised an exception, or the job pauses after one."""
         if self._loop.time() >= job.resumes_s:
             try:
-                work()
+                return work()
             except Exception as error:
                 self._note(job, error)
+        return None
 
     async def complete(self, job: Job, work: Work) -> None:
         """Await `work` until it returns without an exception."""
@@ -114,9 +120,12 @@ class Jobs:
         self._name = name
         self._ends: list[Callable[[], object]] = []
 
-    def every(self, period_s: float, work: Callable[[], None]) -> None:
+    def every(self, period_s: float, work: Callable[[], object], *, at_once: bool = False) -> None:
         """Call a function in each period. All jobs with the same period wake the node only once."""
-        self._ends.append(self._runner.schedule(Job(self._name), period_s, work))
+        assert not inspect.iscoroutinefunction(work), "`repeat` takes those"
+        self._ends.append(self._runner.schedule(job := Job(self._name), period_s, work))
+        if at_once:
+            self._runner.attempt(job, work)
 
     def repeat(self, pause_s: float, work: Work) -> None:
         """Await `work` now, and again after each pause."""

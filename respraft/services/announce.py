@@ -21,7 +21,6 @@ from respraft.bootstrap.joining import PASSING
 from respraft.bootstrap.members import Cluster, reply_of
 from respraft.compat import at_level
 from respraft.config import Config, ConfigError, is_wildcard, parse_address
-from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
@@ -29,6 +28,8 @@ from respraft.replica.membership.conf_change import MoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.bus import Send, decoded
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.storage.files import File
 from respraft.storage.notes import DAMAGE, Note
 
@@ -65,7 +66,10 @@ def _usable(config: Config) -> Addresses:
     return Addresses(*["" if not each or is_wildcard(each) else each for each in config.announced])
 
 
-class Announcer(BusReceiver):
+class Announcer(Service):
+    name = "announced addresses"
+    topic = b"a"
+
     def __init__(self, node: ConsensusNode[Any], config: Config, cluster: Cluster, send: Send) -> None:
         """Compare the settings in `config` with the note. `send` sends a bus message."""
         self._node = node
@@ -84,13 +88,18 @@ class Announcer(BusReceiver):
 
     @property
     def unready(self) -> str:
-        """Why clients should not use this node yet; "" if they can."""
-        if self._done or self._attempts >= QUICK_ATTEMPTS or self._is_stored():
+        if not (self._node.replica.leader and self._awaits_change()):
             return ""
         return "waits until the cluster has stored its announced addresses"
 
-    async def run(self) -> None:
-        """Have the changed addresses stored, and note them. Run this as a task."""
+    def _awaits_change(self) -> bool:
+        return not (self._done or self._attempts >= QUICK_ATTEMPTS or self._is_stored())
+
+    def start(self, jobs: Jobs) -> None:
+        jobs.run(self._announce)
+
+    async def _announce(self) -> None:
+        """Have the changed addresses stored, and note them."""
         now, changed = self._now, self._changed
         if not self._done:
             # From here on the cluster may have either address, so the next start must tell its own.
@@ -114,7 +123,7 @@ class Announcer(BusReceiver):
         )
 
     def _is_announcing(self) -> bool:
-        return bool(self.unready) and self._differs(self._node.replica.status().raft.configuration)
+        return self._awaits_change() and self._differs(self._node.replica.status().raft.configuration)
 
     def _is_stored(self) -> bool:
         applied = self._node.replica.status().applied_configuration
@@ -171,12 +180,6 @@ class Announcer(BusReceiver):
         self._noted = addresses
 
     # -- BusReceiver ---------------------------------------------------------------------------------
-
-    def link_up(self, peer: NodeId) -> None:
-        """Do nothing: `run` looks at the links."""
-
-    def link_down(self, peer: NodeId) -> None:
-        """Do nothing: `run` looks at the links."""
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the new addresses of a peer. Ask for the change if this node leads."""

@@ -3,27 +3,32 @@
 Below `storage.free_bytes_warn`, the log has a warning. Below `storage.free_bytes_min`, the node tells all
 nodes that they must execute no more commands that add data (`engine/disk_full.py`). Below half of that, it
 reports that the shortage is critical. If the disk becomes slow or fast again, the log has a line. Backups and
-transfers give up the space that they pin first (`pins.py`).
+transfers give up the space that they pin first (`status/pins.py`).
 
 The leader ends the report of a node that has been gone for `GONE_S`. If that node returns with a full disk,
 it finds its report missing, and repeats it.
 """
 
-import asyncio
 import logging
+import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from respraft.compat import Compat
 from respraft.config import StorageConfig
 from respraft.engine.disk_full import LASTS_MS
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.node.node import ConsensusNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.health import LOG, SILENT
 from respraft.replica.replica import Replica
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.status.node_view import SLOW_FSYNC_MS
-from respraft.status.pins import free_bytes_of
+from respraft.status.pins import Pin, free_bytes_of, make_room
 
 CHECK_S: Final = 1.0
 
@@ -40,7 +45,9 @@ half of that."""
 _log: Final = logging.getLogger("respraft.storage")
 
 
-class DiskWatch:
+class DiskWatch(Service):
+    name = "disk watch"
+
     def __init__(
         self,
         path: Path,
@@ -87,12 +94,8 @@ class DiskWatch:
         self._told_s = 0.0  # When this node last reported that its disk is full; 0: it has room.
         self._told_critical = False
 
-    async def run(self) -> None:
-        """Watch until the task is cancelled."""
-        loop = asyncio.get_running_loop()
-        while True:
-            self.check(loop.time())
-            await asyncio.sleep(CHECK_S)
+    def start(self, jobs: Jobs) -> None:
+        jobs.every(CHECK_S, lambda: self.check(time.monotonic()), at_once=True)
 
     def check(self, now_s: float) -> None:
         """Compare the free space and the time for writes with the limits."""
@@ -173,6 +176,20 @@ class DiskWatch:
     def _tell(self, subcommand: bytes, node_id: int) -> None:
         command = [b"SHORTAGE", subcommand, b"%d" % node_id]
         self._waits = self._submit(Bundle(self, 0, [command], [], 0)) is None
+
+
+def disk_watch_of(node: ConsensusNode[KeyspaceMachine], pins: Callable[[], Sequence[Pin]]) -> DiskWatch:
+    return DiskWatch(
+        node.config.node.data_dir,
+        node.config.storage,
+        node_id=lambda: node.node_id,
+        submit=node.submit,
+        compat=lambda: node.replica.compat,
+        reported=node.machine.reported_disks,
+        is_gone=partial(is_gone, node.replica),
+        write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
+        make_room=lambda room: make_room(pins(), node.states.path, room),
+    )
 
 
 def is_gone(replica: Replica, node_id: int) -> bool:

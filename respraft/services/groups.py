@@ -6,9 +6,11 @@ request names the cluster and the group, so a wrong address changes no data.
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -35,7 +37,9 @@ from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
+from respraft.runtime.jobs import Jobs, Tasks
 from respraft.runtime.refusals import refusal_error
+from respraft.runtime.services import Service
 from respraft.services.wait_replicas import ReplicaWaits
 from respraft.sharding.description import CALLER_S
 from respraft.sharding.directory import AWAITS_REPAIR, CARD_S, MOVER, SHARED, VERSIONS, Directory, Task
@@ -44,6 +48,7 @@ from respraft.sharding.ownership import Ownership, is_trusted
 from respraft.sharding.standing import Standing
 from respraft.status import metrics
 from respraft.status.node_status import NodeStatus
+from respraft.status.node_view import NodeView
 
 REPLY_S: Final = 3.0
 BYTES_A_SECOND: Final = 4 * MIB
@@ -112,8 +117,10 @@ def card_of(status: NodeStatus, group: int) -> Card:
     return Card(group, status.origin, status.term, status.leader_id, tuple(nodes))
 
 
-class Groups(EffectReceiver):
+class Groups(Service, EffectReceiver):
     """Implements `GroupNode` of `directory.py`. In a cluster that is not sharded, it waits for a map."""
+
+    name = "sharding"
 
     def __init__(
         self,
@@ -124,49 +131,59 @@ class Groups(EffectReceiver):
         ownership: Ownership,
         slots: Callable[[], Slots | None],
         status: Callable[[], NodeStatus],
-        branch: Callable[[], str],
-        when_changed: Callable[[], None],
     ) -> None:
-        """Begin without links. `when_changed` is called when the group has other slots, or must stop.
-
-        `branch` returns that of the group's backups, if a running member reports one.
-        """
+        self.when_changed: Callable[[], None] = lambda: None
+        """Is called when the group has other slots, or must stop."""
+        self.branch: Callable[[], str] = str
+        """Returns that of the group's backups, if a running member reports one."""
         self.ownership = ownership
         self._node = node
         self._effects = effects
         self._waits = waits
         self._slots = slots
         self._status = status
-        self._branch = branch
-        self._when_changed = when_changed
         self._ranges: object = None
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
         self._wanted: defaultdict[Task | int, asyncio.Event] = defaultdict(asyncio.Event)
         self._obstacle = ""  # The last one that was logged.
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._refused_s: dict[int, float] = {}  # When a group has last asked, while this one was replaced.
-        self._is_running = False
+        self._jobs: Jobs | None = None  # While it runs.
         self.directory: Directory | None = None
 
-    def start(self) -> None:
+    def start(self, jobs: Jobs) -> None:
         """Follow the map, and serve other groups."""
-        self._is_running = True
+        self._jobs = jobs
         self._effects.listen(self, MAP_CHANGED)
         self.on_effects_missed()
 
-    def close(self) -> None:
+    async def stop(self) -> None:
         """End all tasks and links."""
-        self._is_running = False
+        self._jobs = None
         self._effects.listen(self, 0)
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
         for route in self._routes.values():
             if route.link is not None:
                 route.link.end("this node is stopping")
 
+    @property
+    def unready(self) -> str:
+        standing = self.standing()
+        return standing.value if standing is not Standing.SERVING and standing.has_left else ""
+
+    def in_status(self, status: NodeStatus) -> NodeStatus:
+        return dataclasses.replace(status, standing=self.standing().name.lower())
+
+    def in_view(self, view: NodeView) -> NodeView:
+        slots = self._slots()
+        if slots is None or not self.standing().has_slots:  # Otherwise its leader does not ask the others.
+            return view
+        silent = tuple((group, slots.map.count_slots(group)) for group in slots.map.silent)
+        return dataclasses.replace(view, silent_groups=silent)
+
     def accept(self, link: GroupLink) -> None:
         """Serve a link that another group has dialled."""
-        if self._is_running:
+        if self._jobs is not None:
             self._spawn(self._serve(link))
         else:
             refuse_group(link)
@@ -200,20 +217,20 @@ class Groups(EffectReceiver):
     def on_effects_missed(self) -> None:
         """Look at the map."""
         slots = self._slots()
-        if slots is None:
+        if slots is None or self._jobs is None:
             return
         if self.directory is None:
             self.directory = Directory(self)
             self._effects.listen(self, MAP_CHANGED | FOR_ALL_GROUPS)
-            self._spawn(self.directory.confirm())
-            self._spawn(self.directory.keep_card())
-            self._spawn(Mover(self).run())
+            self._jobs.run(self.directory.confirm)
+            self._jobs.run(self.directory.keep_card)
+            self._jobs.run(lambda: Mover(self).run())  # After an exception, it acts like a new leader.
         for group in self.directory.map_changed():
-            self._spawn(self.directory.inform(group))
+            self._jobs.run(partial(self.directory.inform, group))
         self.wake(MOVER)
         ranges, self._ranges = self._ranges, slots.map.ranges_of(slots.group)
         if ranges != self._ranges:
-            self._when_changed()
+            self.when_changed()
         self._report_standing()
 
     # -- GroupNode -----------------------------------------------------------------------------------
@@ -243,7 +260,7 @@ class Groups(EffectReceiver):
         is_member = status.node_id in [member.id for member in status.members]
         if not is_member or not self.speaks_for_group():
             return None
-        present, branch = self.shard_map(), self._branch()
+        present, branch = self.shard_map(), self.branch()
         is_known = branch and self._node.replica.compat.names_branches
         stored = present.cards[present.group].branch
         return replace(card_of(status, present.group), branch=branch if is_known else stored)
@@ -351,14 +368,7 @@ class Groups(EffectReceiver):
     # -- Private -------------------------------------------------------------------------------------
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
-        def ended(task: asyncio.Task[None]) -> None:
-            self._tasks.discard(task)
-            if not task.cancelled():
-                task.result()
-
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(ended)
+        self._tasks.spawn(work)
 
     async def _send(self, group: int, command: Args) -> Any:
         """Do what `call` does, with a command that may run twice: try each node of the group."""
@@ -382,7 +392,7 @@ class Groups(EffectReceiver):
         before, self._obstacle = self._obstacle, "" if standing.has_slots else standing.value
         if self._obstacle not in ("", before):
             _log.warning("%s", self._obstacle)
-            self._when_changed()
+            self.when_changed()
 
     async def _ask_peer(self, peer: str, request: _Request) -> bool:
         """Send a request to a node of this group. Tell whether it agrees."""

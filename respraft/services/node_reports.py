@@ -8,15 +8,15 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
 from respraft.compat import VERSION_OF_LEVEL
-from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.runtime.bus import Send
+from respraft.runtime.services import Service
 from respraft.status.node_status import MemberStatus
 from respraft.status.node_view import CONNECTED, FRESH_S, SILENT, STOPPED, BackupStatus, NodeView
 
@@ -29,6 +29,10 @@ REPORTS_BYTES_MAX: Final = 64 << 10
 
 NODES_MAX: Final = 100
 """A node keeps the reports of so many others. A cluster has fewer members."""
+
+
+Views: TypeAlias = Callable[[NodeView, Sequence[MemberStatus], Mapping[NodeId, PeerStatus]], list[NodeView]]
+"""Returns what a node knows of all members, given its own report and its links."""
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -55,8 +59,11 @@ class _Known:
         self.clocks_ms: deque[int] = deque(maxlen=CLOCK_SAMPLES)  # Differences to the clock of this node.
 
 
-class Reports(BusReceiver):
+class Reports(Service):
     """Sends the reports of one node, and keeps those of the others."""
+
+    name = "reports"
+    topic = b"r"
 
     def __init__(
         self,
@@ -126,6 +133,11 @@ class Reports(BusReceiver):
         if any(peer not in self._known for peer in self._linked):
             return None
         return [each.report.node.backups for each in self._known.values() if each.report.node.backups]
+
+    def branch(self, own: BackupStatus | None) -> str:
+        """Return the branch in which the members save their backups, or ""."""
+        known = filter(None, [*(self.backups() or ()), own])
+        return max([(each.branchings, each.history) for each in known if each.branchings], default=(0, ""))[1]
 
     # -- BusReceiver ---------------------------------------------------------------------------------
 

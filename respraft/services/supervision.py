@@ -1,7 +1,5 @@
-"""The node's side of the watchdog (`watchdog/process.py`): it shares the activity record, and starts the
-process."""
+"""Runs the watchdog, a second process that kills a stuck node, and shows it what the node is doing."""
 
-import asyncio
 import contextlib
 import ctypes
 import faulthandler
@@ -11,18 +9,24 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
 
 from respraft.config import Config, parse_address
 from respraft.engine.read_quarantine import ReadQuarantine
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.logs import LINES
+from respraft.net.resolver import RESOLVER
 from respraft.node.marks import MarkFile
+from respraft.node.node import ConsensusNode
+from respraft.node.preflight import naming_address
 from respraft.raft.message import NOBODY
 from respraft.replica.bad_entries.deaths import Deaths
 from respraft.replica.bad_entries.suspects import Suspects
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.storage.files import File
 from respraft.watchdog import process as watchdog
 from respraft.watchdog.activity import MAPPED_BYTES, RECORD_BYTES, SHOWN, Activity, step_in
@@ -42,6 +46,35 @@ _BOOT_BYTES: Final = 16
 _STACK_AT: Final = MAPPED_BYTES + _BOOT_BYTES
 
 _log: Final = logging.getLogger("respraft.server")
+
+
+class Supervision(Service):
+    name = "watchdog"
+
+    def __init__(self, node: ConsensusNode[KeyspaceMachine]) -> None:
+        self._node = node
+        self._opened = contextlib.ExitStack()
+
+    async def open(self) -> None:
+        config, machine, replica = self._node.config, self._node.machine, self._node.replica
+        with naming_address("client.listen", config.client.listen):
+            hosts = [each for host in config.client.hosts for each in await RESOLVER.resolve(host)]
+        record = self._opened.enter_context(
+            shared(
+                machine.activity,
+                replica.suspects,
+                replica.deaths,
+                machine.read_quarantine,
+                config.node.data_dir,
+            )
+        )
+        self._revive = self._opened.enter_context(_watched(record, config, hosts))
+
+    def start(self, jobs: Jobs) -> None:
+        jobs.every(CHECK_S, self._revive)
+
+    async def stop(self) -> None:
+        self._opened.close()
 
 
 @contextlib.contextmanager
@@ -99,8 +132,8 @@ def _mapped(underway: Underway, data_dir: Path) -> Iterator[Underway]:
 
 
 @contextlib.contextmanager
-def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]:
-    """Keep a watchdog running. Raises OSError.
+def _watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[Callable[[], None]]:
+    """Start a watchdog, and yield what starts it again if it has ended. Raises OSError.
 
     Args:
         record: The descriptor of the activity record.
@@ -116,21 +149,17 @@ def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]
     faulthandler.enable(record, all_threads=False)
     process = _start(record, arguments)
 
-    async def keep() -> None:
+    def revive() -> None:
         nonlocal process
-        while True:
-            await asyncio.sleep(CHECK_S)
-            if process.poll() is not None:
-                _log.warning("the watchdog has ended with code %d, and is started again", process.returncode)
-                process.communicate()
-                with contextlib.suppress(OSError):  # The next check tries again.
-                    process = _start(record, arguments)
+        if process.poll() is not None:
+            _log.warning("the watchdog has ended with code %d, and is started again", process.returncode)
+            process.communicate()
+            with contextlib.suppress(OSError):  # The next check tries again.
+                process = _start(record, arguments)
 
-    keeping = asyncio.create_task(keep())
     try:
-        yield
+        yield revive
     finally:
-        keeping.cancel()
         process.kill()
         process.communicate()
         faulthandler.disable()

@@ -3,17 +3,20 @@
 import asyncio
 from typing import Any, Final
 
-from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.runtime.bus import Send
+from respraft.runtime.services import Service
 
 LOOK_S: Final = 0.1
 LOOKS_MAX: Final = 100
 
 
-class Upgrade(BusReceiver):
+class Upgrade(Service):
+    name = "upgrade"
+    topic = b"u"
+
     def __init__(self, node: ConsensusNode[Any], send: Send) -> None:
         self._node = node
         self._send = send
@@ -37,12 +40,6 @@ class Upgrade(BusReceiver):
                 self._send(replica.leader, b"")
             await asyncio.sleep(LOOK_S)
         raise ReplyError("TIMEOUT", "the level has not risen yet, and still may. See `respraft status`")
-
-    def link_up(self, peer: NodeId) -> None:
-        """Do nothing: `confirm` repeats its message."""
-
-    def link_down(self, peer: NodeId) -> None:
-        """Do nothing: `confirm` repeats its message."""
 
     def on_bus_message(self, _sender: NodeId, _data: bytes) -> None:
         """Raise the level, if this node leads."""

@@ -48,6 +48,8 @@ class _Wait:
 
 
 class ReplicaWaits(BusReceiver):
+    topic = b"p"
+
     def __init__(
         self,
         loop: Loop,

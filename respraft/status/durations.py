@@ -1,4 +1,4 @@
-"""How long something has been so. `Stats.view` looks each second."""
+"""Tells how long a condition of a node has held. The node looks each second, when it makes its report."""
 
 from collections.abc import Callable
 from math import inf

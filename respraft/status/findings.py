@@ -3,8 +3,9 @@
 `diagnosis.judge` finds them. `respraft status`, the status page, the log, the metric `respraft_finding` with
 its alert, and the table in docs/findings.md have no other source.
 
-To add one, give it a `Kind`, yield it from a check in `diagnosis.py` or `*_findings.py`, and run
-`make generate`. Scripts and silences depend on the names, so a released one never changes.
+To add one, give it a `Kind`, and run `make generate`. A service yields it (`Service.findings`), or a check in
+`monitoring/` that compares the nodes. Scripts and silences depend on the names, so a released one never
+changes.
 """
 
 from dataclasses import dataclass
@@ -157,6 +158,12 @@ class Kind(Enum):
         "Remove the cause, or run `respraft shard cancel`.",
     )
     DISK_HANGS = (Weight.WARNING, Onset.PASSING, "The disk of a follower hangs.", "Check the disk.")
+    JOB_FAILED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "Background work of a node has failed because of a defect within the last ten minutes.",
+        "Report the traceback in the log. The node starts the work again by itself.",
+    )
     STARTED_EMPTY = (
         Weight.WARNING,
         Onset.LASTING,

@@ -13,7 +13,6 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.bootstrap.own import founded_alone
 from respraft.compat import FEATURE_LEVEL
 from respraft.config.memory import shortage
 from respraft.engine.long.commands import READ, WRITE, name_of
@@ -121,10 +120,10 @@ class NodeStatus:
     """Unix time by the clock of this node."""
     clock_step_ms: int
     """How far the cluster's time has followed a step of the clocks in the last ten minutes; 0: none."""
-    data_differs: bool
+    data_differs: bool = False
     """The nodes have different data, and no majority has the same (`services/integrity/consistency_check.py`,
     `services/integrity/fingerprint_check.py`)."""
-    unloadable_items: int
+    unloadable_items: int = 0
     """Stored users, settings and function libraries that this node cannot load."""
     snapshot_index: Index
     """Last log entry that the state on disk contains; 0 if it contains none."""
@@ -221,9 +220,7 @@ class Counters:
         )
 
 
-def node_status(
-    node: ConsensusNode[Any], host_bytes: int, *, data_differs: bool = False, unloadable_items: int = 0
-) -> NodeStatus:
+def node_status(node: ConsensusNode[Any], host_bytes: int) -> NodeStatus:
     """Return the status of a node and of the cluster, as this node knows it."""
     replica = node.replica
     state = replica.status()
@@ -267,8 +264,6 @@ def node_status(
         disk_full=node.machine.is_disk_full(node.node_id),
         clock_ms=time.time_ns() // 1_000_000,
         clock_step_ms=node.replica.wall_offset.recent_step_ms(),
-        data_differs=data_differs,
-        unloadable_items=unloadable_items,
         snapshot_index=state.durable.index,
         snapshot_term=state.durable.term,
         snapshots_created=replica.counters.flushes,
@@ -282,16 +277,15 @@ def node_status(
         peer_tls=node.config.peer.tls,
         origin=raft.configuration.origin if raft.configuration is not None else 0,
         life=replica.identity.nonce,
-        is_lone_founder=founded_alone(node),
         members_committed=raft.configuration == state.applied_configuration,
         unready="" if is_ready else reason,
     )
 
 
 def node_view(node: ConsensusNode[Any], status: NodeStatus) -> NodeView:
-    """Return what a node reports about itself, whatever its state machine is."""
+    """Return what a node reports about itself. Without a client port, it does not test its readiness."""
     return replace(
-        view_of(status),
+        view_of(status if node.replica.readiness.active else replace(status, unready="")),
         bad_entry=node.replica.status().suspect,
         held_level=node.config.cluster.feature_level_max,
         certificate_refusal=node.certificates.refusal if node.certificates else "",

@@ -1,7 +1,7 @@
 """What a node reports about itself to the other nodes and to `respraft status`.
 
 `monitoring/diagnosis.py` judges it. Nodes of different releases exchange these classes. So a field keeps its
-name and type, and a new field has a default that means "nothing is wrong". `Stats.view` fills the fields.
+name and type, and a new field has a default that means "nothing is wrong". Services fill the fields.
 """
 
 from dataclasses import dataclass
@@ -46,7 +46,7 @@ OVERRIDES: Final = {
     "cluster.members": "the cluster has other members or addresses. `respraft member list` shows them",
     "cluster.feature_level_max": "the feature level is higher, and cannot fall. It holds the next upgrade",
 }
-"""The settings that the stored state can override (`server/overrides.py`), each with its explanation."""
+"""The settings that the stored state can override (`daemon/overrides.py`), each with its explanation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,11 +204,15 @@ class NodeView:
     had_internal_error: bool = False
     """A command has recently failed because of a defect."""
     raft_users: tuple[str, ...] = ()
-    """Some users who may do more than their rules for Redis intend (`server/raft_access.py`)."""
+    """Some users who may do more than their rules for Redis intend (`daemon/raft_access.py`)."""
     risks: tuple[str, ...] = ()
     """See `risks.py`."""
     old_password_ms: int = 0
     """How long it has accepted a password that `client.requirepass_file` no longer has."""
+    failed_jobs: tuple[str, ...] = ()
+    """The services whose background work has recently raised an exception (`runtime/jobs.py`)."""
+    findings: tuple[tuple[str, str], ...] = ()
+    """What its services have found: the label of a `Kind`, and the text."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

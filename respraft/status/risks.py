@@ -10,12 +10,11 @@ SHARED_CA: Final = "shared_ca"
 PLAIN_PEERS: Final = "plain_peers"
 
 
-def risks_of(config: Config, *, has_keyspace: bool) -> tuple[str, ...]:
-    """Return `NodeView.risks`. Only a node with a keyspace can schedule backups."""
+def risks_of(config: Config) -> tuple[str, ...]:
+    """Return `NodeView.risks`, apart from `NO_BACKUPS`."""
     needs_secret = config.cluster.secret and not config.cluster.secret_optional
     has_one_ca = config.tls.verify_clients and OFF not in (config.client.tls, config.peer.tls)
     risks = {
-        NO_BACKUPS: has_keyspace and not config.backup.directory,
         KEEPS_ONE: config.backup.archive and config.backup.keep == 1,
         PLAIN_PEERS: config.redis.wants_peer_tls and config.peer.tls != REQUIRED,
         SHARED_CA: has_one_ca and not needs_secret,

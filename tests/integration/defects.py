@@ -69,8 +69,8 @@ Index._build = build
 '''
 
 
-def plant(directory, monkeypatch):
+def plant(directory, monkeypatch, source=SOURCE):
     """Give the defects to all nodes that start from now on, unless their environment has IS_SOUND."""
-    (directory / "sitecustomize.py").write_text(SOURCE)
+    (directory / "sitecustomize.py").write_text(source)
     path = [str(directory), *filter(None, [os.environ.get("PYTHONPATH")]), str(REPOSITORY)]
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join(path))

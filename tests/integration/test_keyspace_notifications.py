@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from respraft import assembly
+from respraft.bootstrap.guard import ClusterGuard
 from respraft.commands.registry import lookup
 from respraft.config import (
     ClientConfig,
@@ -21,8 +23,11 @@ from respraft.config import (
 )
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
+from respraft.runtime.services import Services
 from respraft.server.commands.table import COMMANDS
+from respraft.server.keyspace_service import KeyspaceService
 from respraft.server.server import Server
+from respraft.services.consensus import Consensus
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.support.subscriber import SubscriberOfAll
 
@@ -44,12 +49,16 @@ async def running(config: Config) -> AsyncIterator[tuple[Server, list[tuple[byte
     node = ConsensusNode(config, lambda store: KeyspaceMachine(store, lookup=lookup))
     try:
         await node.listen()
-        server = Server(node, table=COMMANDS, keyspace=node.machine)
-        published = SubscriberOfAll(server.subscriptions).messages
-        await server.listen(config.client.listen)
-        node.start()
-        yield server, published
-        await server.drain(1.0)
+        services = Services(node)
+        server, ports, listed = assembly.serving(services, ClusterGuard(node), COMMANDS, COMMANDS)
+        services.add([Consensus(node), ports, KeyspaceService(server, node.machine), *listed])
+        subscriber = SubscriberOfAll(server.subscriptions)
+        await services.open()
+        services.start()
+        yield server, subscriber.messages
+        server.subscriptions.forget(subscriber)
+        await ports.drain(1.0)
+        await services.stop()
         await node.stop()
     finally:
         node.close()

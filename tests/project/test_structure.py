@@ -48,9 +48,9 @@ LAYERS: Final = (
     "sharding",
     "backup",
     "migration",
+    "status",
     "runtime",
     "bootstrap",
-    "status",
     "services",
     "server.stats",
     "server.pubsub",
@@ -61,6 +61,7 @@ LAYERS: Final = (
     "server",
     "monitoring",
     "daemon",
+    "assembly",
     "library",
     "testing",
     "cli",
@@ -204,3 +205,41 @@ def test_no_file_has_a_note_of_unfinished_work_or_a_home_directory() -> None:
 def test_test_files_begin_with_what_they_prove() -> None:
     silent = [name_of(path) for path in TESTS if not has_docstring(path)]
     assert not silent
+
+
+SHORT_TASKS: Final = {
+    "bootstrap/arrival.py": "its job awaits it",
+    "bootstrap/inquiry.py": "one question",
+    "cli/proxy/dialer.py": "one dial",
+    "library/async_node.py": "opens the directory",
+    "net/tls.py": "one handshake",
+    "node/node.py": "closes a failed node",
+    "node/snapshots.py": "one snapshot",
+    "peer/dialer.py": "one dial",
+    "peer/snapshot_network.py": "one snapshot",
+    "server/pubsub/older_history.py": "one fetch, whose result a job takes",
+    "services/backups/schedule.py": "its job awaits it",
+    "services/backups/source.py": "one snapshot",
+    "services/saving/dumps.py": "one save",
+    "services/saving/last_save.py": "one save",
+    "services/saving/sync.py": "one SYNC",
+}
+
+
+def test_only_the_runner_starts_lasting_tasks() -> None:
+    starting = {
+        str(path.relative_to(SOURCE))
+        for path in MODULES
+        if re.search(r"create_task|ensure_future", path.read_text(encoding="utf-8"))
+    }
+    assert starting == {"runtime/jobs.py", *SHORT_TASKS}, "use `Jobs` or `Tasks` of runtime/jobs.py"
+
+
+def test_the_logger_names_of_earlier_releases_stay() -> None:
+    released = (
+        "acl audit backup cli clients commands dns effects findings http keyspace library long machine node "
+        "peer proxy raft replica scripts server shard storage tls watchdog worker"
+    )
+    source = "".join(path.read_text(encoding="utf-8") for path in MODULES)
+    assert set(released.split()) <= set(re.findall(r'getLogger\("respraft\.(\w+)"\)', source))
+    assert "getLogger(__name__)" not in source, "a move of that file would rename its logger"

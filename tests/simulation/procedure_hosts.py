@@ -43,6 +43,7 @@ from tests.simulation.clock import WALL_MS
 from tests.simulation.room import Timer
 from tests.simulation.sharded_host import SimulatedHost
 from tests.simulation.tasks import Resume, Until
+from tests.support.jobs import SpawnedJobs
 
 if TYPE_CHECKING:
     from tests.simulation.procedures import ProcedureSimulation
@@ -81,7 +82,7 @@ class Site:
         self.waiting: dict[Any, bytes] = {}
         """The key of each blocked client."""
         self.groups = _Host(self)
-        self.groups.start()
+        self.groups.start(SpawnedJobs(self.groups._spawn))
 
     def __repr__(self) -> str:
         slots = self.slots
@@ -153,7 +154,7 @@ class Site:
                 peer=SimpleNamespace(listen="any"),
             ),
             revisions_for_repair=lambda: self.machine.revisions.for_repair(self.next_log_time_ms()),
-            has_indexes=self.machine.has_indexes,
+            machine=self.machine,
             data_weight=lambda: 0,
             stats=SimpleNamespace(
                 raft_status=self.status,
@@ -231,9 +232,8 @@ class _Host(Groups):
             ownership=Ownership(needs_map=site.needs_map, wait_s=site.world.group_wait_s),
             slots=lambda: site.slots,
             status=site.status,
-            branch=str,
-            when_changed=site._slots_changed,
         )
+        self.when_changed = site._slots_changed
         self._room, self._paused, self._woken = site, {}, set()
         self.standing()  # As a server does in each turn.
 

@@ -75,6 +75,7 @@ from tests.simulation.sharded_host import GroupNetwork, SimulatedHost
 from tests.simulation.simulation import TICKS, Result, Simulation, failure_of, read
 from tests.simulation.tasks import Resume, Until, sleep, spawn
 from tests.simulation.trace import LINES_KEPT, Trace
+from tests.support.jobs import SpawnedJobs
 
 OF_EACH_GROUP: Final[Mapping[str, Any]] = {
     "levels": (FEATURE_LEVEL, FEATURE_LEVEL),
@@ -223,7 +224,7 @@ class RaftGroup(Simulation):
     def booted(self, node: SimulatedNode, hard_state: HardState) -> None:
         super().booted(node, hard_state)
         self.hosts[node.id] = SimulatedHost(self, node)
-        self.hosts[node.id].start()
+        self.hosts[node.id].start(SpawnedJobs(self.hosts[node.id]._spawn))
 
     def died(self, node: SimulatedNode) -> None:
         super().died(node)

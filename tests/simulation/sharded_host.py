@@ -91,8 +91,6 @@ class SimulatedHost(Groups):
             ownership=Ownership(needs_map=False, wait_s=WAIT_S),
             slots=lambda: machine.slots,
             status=unused,
-            branch=str,
-            when_changed=lambda: None,
         )
         self._group = group
         self._simulated = node

@@ -20,6 +20,7 @@ from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.loader import Translated, host_of, parse
 from respraft.config.schema import OfRedis, save_points
 from respraft.config.values import PORT_MAX
+from respraft.daemon.raft_access import missing_rules
 from respraft.engine.acl.rules import User, changed
 from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.table import CommandTable
@@ -29,7 +30,6 @@ from respraft.migration.redis_files import lists_other_nodes
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.acl_file import BadLine, UserLines
 from respraft.server.commands.settings import SETTINGS
-from respraft.server.raft_access import missing_rules
 
 REFUSALS_MAX: Final = 100
 """Lines of the error. A file with more is no redis.conf."""

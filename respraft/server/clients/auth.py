@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
-from respraft.compat import CURRENT, Compat
+from respraft.compat import Compat
 from respraft.engine.access import admit, admits_everything
 from respraft.engine.acl.rules import (
     COMMAND,
@@ -112,7 +112,7 @@ class Accounts(EffectReceiver):
         table_for: Callable[[Any], CommandTable],
         *,
         effects: EffectQueue,
-        users: Callable[[], Users | None],
+        users: Callable[[], Users],
         requirepass: str,
         raw_password: str = "",
         clients: Iterable[Account],
@@ -132,7 +132,7 @@ class Accounts(EffectReceiver):
         Args:
             table_for: Returns the commands as a connection sees them.
             effects: Tell when the users change.
-            users: Returns them. None: the state is no keyspace, so there is only the user `default`.
+            users: Returns them.
             requirepass: Password of the user `default`, or "".
             raw_password: A second one: see `Config.raw_password`.
             clients: All connections. Some may be closed during an iteration.
@@ -192,8 +192,7 @@ class Accounts(EffectReceiver):
 
     def __getitem__(self, name: bytes) -> User | None:
         """Return a user, or None. Anybody may have chosen the name: no cache keeps it."""
-        users = self._users()
-        is_known = name == DEFAULT or name in self._provisional or (users is not None and users.has(name))
+        is_known = name == DEFAULT or name in self._provisional or self._users().has(name)
         return self.present(name) if is_known else None
 
     def present(self, name: bytes) -> User | None:
@@ -201,10 +200,8 @@ class Accounts(EffectReceiver):
         if name in self._provisional:
             return self._provisional[name] or self._of_configuration
         users = self._users()
-        user = None if users is None else users[name]
-        if name != DEFAULT or (
-            users is not None and user is not None and not users.has_configured_password()
-        ):
+        user = users[name]
+        if name != DEFAULT or (user is not None and not users.has_configured_password()):
             return user
         if user is None:
             return self._of_configuration
@@ -229,8 +226,7 @@ class Accounts(EffectReceiver):
     @property
     def stored_names(self) -> list[bytes]:
         """The users for which the cluster has stored rules."""
-        users = self._users()
-        return [] if users is None else users.names()
+        return self._users().names()
 
     @property
     def changes(self) -> int:
@@ -252,14 +248,12 @@ class Accounts(EffectReceiver):
     @property
     def compat(self) -> Compat:
         """The switches by which rules are stored."""
-        users = self._users()
-        return CURRENT if users is None else users.compat
+        return self._users().compat
 
     @property
     def unreadable(self) -> list[bytes]:
         """The names of the users whose stored rules cannot be loaded."""
-        users = self._users()
-        return [] if users is None else users.unreadable
+        return self._users().unreadable
 
     def report_unreadable(self) -> None:
         """Log each unreadable user once."""
@@ -274,8 +268,7 @@ class Accounts(EffectReceiver):
 
     def all(self) -> list[User]:
         """Return all users, by name."""
-        users = self._users()
-        names = {DEFAULT, *(() if users is None else users.names())}
+        names = {DEFAULT, *self.stored_names}
         return [user for name in sorted(names) if (user := self[name]) is not None]
 
     def log_in(self, client: Caller, name: bytes, password: bytes, *, command: bytes) -> User:
@@ -361,8 +354,7 @@ class Accounts(EffectReceiver):
 
     def renew_if_changed(self) -> None:
         """Call `renew` if the rules have changed since the last time. Call this after applying entries."""
-        users = self._users()
-        if users is not None and users.changes != self._known:
+        if self._users().changes != self._known:
             self.renew()
         if self._catching_up and self._has_caught_up():
             self._catching_up = False
@@ -379,8 +371,7 @@ class Accounts(EffectReceiver):
 
     def renew(self) -> None:
         """Give all connections the present rules of their users. Close those that have lost their user."""
-        users = self._users()
-        self._known = 0 if users is None else users.changes
+        self._known = self._users().changes
         for client in self._clients:
             user = self.present(client.user.name)
             if user is client.user:

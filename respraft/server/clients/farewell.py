@@ -17,11 +17,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol
 
 from respraft.compat import at_level
-from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NodeId
 from respraft.replica.membership.conf_change import RemoveMember
 from respraft.runtime.bus import Send
+from respraft.runtime.jobs import Tasks
+from respraft.runtime.services import Service
 
 # The id of the node to remove follows each of these.
 CHECK: Final = b"c"
@@ -44,7 +45,10 @@ class Leaver(Protocol):
     def leave_if_idle(self) -> None: ...
 
 
-class Farewell(BusReceiver):
+class Farewell(Service):
+    name = "farewell"
+    topic = b"x"
+
     def __init__(
         self,
         node: ConsensusNode[Any],
@@ -59,7 +63,11 @@ class Farewell(BusReceiver):
         self._clients = clients
         self._switchover = switchover
         self._awaited: dict[NodeId, asyncio.Event] = {}
-        self._leaving: dict[NodeId, asyncio.Task[None]] = {}  # By the node that has asked.
+        self._askers: set[NodeId] = set()
+        self._tasks = Tasks()
+
+    async def stop(self) -> None:
+        self._tasks.cancel()
 
     async def prepare(self, node_id: NodeId) -> None:
         """Let a member close its clients, unless it is down, or its removal will be refused."""
@@ -73,9 +81,6 @@ class Farewell(BusReceiver):
                 await ended.wait()
         self._end(node_id)
 
-    def link_up(self, peer: NodeId) -> None:
-        """Do nothing: the wait has a limit."""
-
     def link_down(self, peer: NodeId) -> None:
         """Wait no longer for that node."""
         self._end(peer)
@@ -87,8 +92,9 @@ class Farewell(BusReceiver):
             self._tell(sender, ALLOWED if is_allowed else REFUSED, node_id)
         elif kind == ALLOWED and node_id in self._awaited:
             self._tell(node_id, LEAVE, node_id)
-        elif kind == LEAVE and sender not in self._leaving:
-            self._leaving[sender] = asyncio.get_running_loop().create_task(self._leave(sender))
+        elif kind == LEAVE and sender not in self._askers:
+            self._askers.add(sender)
+            self._tasks.spawn(self._leave(sender))
         elif kind in (REFUSED, LEFT):
             self._end(node_id)
 
@@ -115,7 +121,7 @@ class Farewell(BusReceiver):
                     client.leave_if_idle()
             self._tell(asker, LEFT, self._node.node_id)
         finally:
-            del self._leaving[asker]
+            self._askers.remove(asker)
 
     def _tell(self, to: NodeId, kind: bytes, removed: NodeId) -> None:
         deliver = self.on_bus_message if to == self._node.node_id else self._send

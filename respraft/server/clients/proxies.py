@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from respraft.compat import HOW_TO_RAISE, at_level
-from respraft.engine.state_machine import KeyspaceMachine
+from respraft.engine.served_machine import ServedMachine
 from respraft.proxy.wire import VERSION, Hello, Status
 from respraft.replica.replica import Replica
 from respraft.server.pubsub.subscriptions import Subscriptions
@@ -42,7 +42,7 @@ class Proxies:
     def __init__(
         self,
         replica: Replica,
-        keyspace: KeyspaceMachine | None,
+        machine: ServedMachine,
         subscriptions: Subscriptions,
         *,
         node_id: Callable[[], int],
@@ -63,7 +63,8 @@ class Proxies:
         self._is_lone_founder = is_lone_founder
         self._is_in_doubt = is_in_doubt
         self._peer_port = peer_port
-        self._keyspace = keyspace
+        self._machine = machine
+        self._obstacle = machine.proxy_obstacle()
         self._subscriptions = subscriptions
         self._will_be_sharded = will_be_sharded
         self._trusted: set[bytes] = set()  # A client of these proxies has logged in.
@@ -88,27 +89,27 @@ class Proxies:
 
     @property
     def is_sharded(self) -> bool:
-        return self._will_be_sharded or (self._keyspace is not None and self._keyspace.slots is not None)
+        return self._will_be_sharded or self._machine.slots is not None
 
     @property
     def takes_links(self) -> bool:
-        return self._keyspace is not None and self._replica.compat.resumes_connections and not self.is_sharded
+        return not self._obstacle and self._replica.compat.resumes_connections and not self.is_sharded
 
     @property
     def has_caught_up(self) -> bool:
         return self._replica.has_session
 
     def newest_revision(self) -> int:
-        return 0 if self._keyspace is None else self._keyspace.revisions.last
+        return self._machine.last_revision()
 
     def record_of(self, connection: bytes) -> bytes | None:
-        return None if self._keyspace is None else self._keyspace.connections.get(connection)
+        return self._machine.connection_record(connection)
 
     def info_fields(self) -> dict[str, int]:
         return {
             "connected_proxies": len(self._ids()),
             "proxied_clients": len(self.links),
-            "proxy_records": 0 if self._keyspace is None else len(self._keyspace.connections),
+            "proxy_records": self._machine.count_connection_records(),
         }
 
     def status(self, proxy: bytes, *, is_open: bool, at_sentinel: bool) -> Status:
@@ -238,12 +239,12 @@ class Proxies:
         return {*self.links.values(), *self.probes.values()}
 
     def _keep_messages(self) -> None:
-        is_wanted = self._keyspace is not None and self._alone_s < EXPECTED_S and not self.is_sharded
+        is_wanted = not self._obstacle and self._alone_s < EXPECTED_S and not self.is_sharded
         self._subscriptions.keep_recent(self.newest_revision if is_wanted else None)
 
     def _refusal(self) -> str:
-        if self._keyspace is None:
-            return "it replicates the state machine of a program, and has no keyspace"
+        if self._obstacle:
+            return self._obstacle
         if self.is_sharded:
             return _SHARDED
         compat, wait = self._replica.compat, self._replica.level_wait

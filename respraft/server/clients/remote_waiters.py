@@ -82,6 +82,8 @@ class Peer:
 class RemoteWaiters(BusReceiver):
     """The blocked clients of the other nodes, and the announcements of this node's own."""
 
+    topic = b"l"
+
     def __init__(
         self,
         owner: Owner,

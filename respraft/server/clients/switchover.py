@@ -98,6 +98,8 @@ class Client(Pausable, Protocol):
 
 
 class Switchover(BusReceiver):
+    topic = b"o"
+
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,

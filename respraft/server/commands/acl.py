@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.commands.search.indexes import denial_for
+from respraft.commands.search.indexes import denial_for, schema_of
 from respraft.config.outside import Hangs
 from respraft.engine.acl.rules import (
     User,
@@ -189,7 +189,9 @@ def dryrun(server: ServerView, client: ClientView, args: Args) -> Reply:
         denial = denial or user.denial(inner, call)
     for inner, call in with_wrapped(definition, tried, server.table.check):
         schema = (
-            server.schema_of(client.database, call) if denial is None and inner.flags & BY_PREFIX else None
+            schema_of(server.machine.indexes_of(client.database), call)
+            if denial is None and inner.flags & BY_PREFIX
+            else None
         )
         if schema is not None and not user.may_use_prefixes(inner, call, schema.prefixes):
             denial = denial_for(schema)
@@ -233,7 +235,7 @@ async def _write(server: ServerView, path: Path, text: bytes) -> Reply:
             file.write(text)
 
     try:
-        await server.acl_file.call(write)
+        await server.admin.acl_file.call(write)
     except Hangs as error:
         raise ReplyError("ERR", f"cannot write {path}: {error.strerror}") from None
     except OSError as error:
@@ -260,7 +262,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
 
 async def _read(server: ServerView, path: Path) -> Reply:
     try:
-        return await server.acl_file.call(path.read_bytes)
+        return await server.admin.acl_file.call(path.read_bytes)
     except OSError as error:
         raise ReplyError("ERR", f"cannot read {path}: {error.strerror}") from None
 
@@ -298,7 +300,7 @@ def change_shared(server: ServerView, commands: list[Args], then: Callable[[], o
         if refusal is not None:
             return refusal
         then()
-        return server.replica_waits.wait_for_all(replies[-1])
+        return server.remote.replica_waits.wait_for_all(replies[-1])
 
     if server.slots is None:
         return Ask(finish, writes=commands)

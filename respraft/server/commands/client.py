@@ -231,7 +231,7 @@ def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         by_id = len(args) > 3 and args[2].lower() == b"id"
         return Verbatim("txt", b"".join(_by_id(lines, args[3:]) if by_id else lines))
 
-    return server.fanout.ask(args, finish)
+    return server.remote.fanout.ask(args, finish)
 
 
 @command("CLIENT|KILL", arity=-3, flags=ADMIN | _FLAGS, differs=True)
@@ -248,7 +248,7 @@ def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
     # Two clients on one host can have the same address, if they are connected to different nodes.
     names_one = len(args) == 3 or b"id" in filters or b"addr" in filters
-    return finish([]) if killed and names_one else server.fanout.ask(args, finish)
+    return finish([]) if killed and names_one else server.remote.fanout.ask(args, finish)
 
 
 @command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | _FLAGS, differs=True)
@@ -256,13 +256,13 @@ def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Unblock a blocked client of any node."""
     if len(args) > 4:
         raise wrong_subcommand("CLIENT", args[1])
-    return 1 if _unblock(server, args) else server.fanout.ask(args, _sum)
+    return 1 if _unblock(server, args) else server.remote.fanout.ask(args, _sum)
 
 
 def run_for_peer(server: ServerView, args: Args, after: int) -> tuple[int | bytes, int]:
     """Run the command of another node's client for the clients of this node. See `FanOut`."""
     if args[:1] == [KILL_QUESTION]:
-        return server.kills.run_for_peer(args), 0
+        return server.remote.kills.run_for_peer(args), 0
     name = args[1].lower() if len(args) > 2 else b"list"
     try:
         if name == b"kill":
@@ -285,7 +285,7 @@ def run_for_peer(server: ServerView, args: Args, after: int) -> tuple[int | byte
 
 def unblock_client(server: ServerView, client: ClientView, error: ReplyError | None) -> bool:
     """End a blocking command or WAIT with an error; None: as after a timeout. Return whether there is one."""
-    return server.blocked.unblock(client, error) or server.replica_waits.unblock(client, error)
+    return server.blocked.unblock(client, error) or server.remote.replica_waits.unblock(client, error)
 
 
 def _sum(parts: list[int | bytes]) -> int:
@@ -395,7 +395,7 @@ def _flags(server: ServerView, client: ClientView) -> str:
         "O": client in server.monitors,
         "P": server.subscriptions.has(client),
         "x": client.transaction is not None,
-        "b": client in server.blocked or client in server.replica_waits or client in server.pause,
+        "b": client in server.blocked or client in server.remote.replica_waits or client in server.pause,
         "t": tracking is not None,
         "R": tracking is not None and tracking.broken,
         "B": tracking is not None and tracking.broadcast,

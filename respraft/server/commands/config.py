@@ -92,12 +92,13 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     writes: list[Args] = []
     shared: Args = []
     for name, value in changes.items():
-        if name == PASSWORD and server.settings():
+        if name == PASSWORD and server.machine.stores_users():
             rules = (b"resetpass", b">" + value) if value else (b"nopass",)
             writes += rule_changes(server, DEFAULT, rules)
         elif name in SETTINGS:
             config = SETTINGS[name].change(name, value, server.config)
-            if name == NOTIFICATIONS and server.settings() and server.compat.replicates_notification_setting:
+            is_stored = name in server.machine.settings() and server.compat.replicates_notification_setting
+            if name == NOTIFICATIONS and is_stored:
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
         elif name == LONG_TIMEOUT and not server.compat.long_commands:
             raise refused(name, f"it needs feature level 3. {HOW_TO_RAISE}")
@@ -130,9 +131,11 @@ async def _rewrite(server: ServerView, config: Config, path: Path) -> Reply:
     keys = [key for setting in SETTINGS.values() for key in setting.keys]
     values = {key: getattr(config.client, key) for key in keys}
     try:
-        await server.config_file.call(lambda: rewrite(path, "client", values))
-        if server.persistence.dumps and server.persistence.dumps.file.may_renew:
-            await server.config_file.call(lambda: rewrite(path, "storage", {"save": config.storage.save}))
+        await server.admin.config_file.call(lambda: rewrite(path, "client", values))
+        if server.admin.persistence.dumps and server.admin.persistence.dumps.file.may_renew:
+            await server.admin.config_file.call(
+                lambda: rewrite(path, "storage", {"save": config.storage.save})
+            )
     except (OSError, ConfigError) as error:
         _log.error("CONFIG REWRITE cannot write %s: %s", config.file, error)
         raise ReplyError("ERR", f"Rewriting config file: {error}") from None
@@ -165,8 +168,8 @@ def _has_leader(server: ServerView) -> bool:
 
 def _names(server: ServerView) -> list[str]:
     """Return the names of all settings, sorted."""
-    shared = [*REPLICATED, *OLD_NAMES] if server.settings() else []
-    compat = server.compat
+    stored, compat = server.machine.settings(), server.compat
+    shared = [name for name in (*REPLICATED, *OLD_NAMES) if OLD_NAMES.get(name, name) in stored]
     return sorted([*SETTINGS, *[name for name in shared if has_setting(name, compat)]])
 
 
@@ -185,12 +188,12 @@ def _matching(names: list[str], patterns: Args) -> dict[bytes, str]:
 def _present_config(server: ServerView) -> Config:
     """Return the node's configuration with the `notify-keyspace-events` of the whole cluster."""
     config = server.config
-    letters = present_setting(server.settings(), config.client)
+    letters = present_setting(server.machine.settings(), config.client)
     return replace(config, client=replace(config.client, notify_keyspace_events=letters))
 
 
 def _values(server: ServerView, wanted: dict[bytes, str]) -> Reply:
-    config, shared = _present_config(server), server.settings()
+    config, shared = _present_config(server), server.machine.settings()
 
     def value(name: str) -> object:
         if name in _IF_SHARDED and server.slots is not None:

@@ -141,7 +141,7 @@ def reset(server: ServerView, client: ClientView, _args: list[bytes]) -> Reply |
     server.watches.forget(client)
     server.monitors.remove(client)
     server.tracking.end(client)
-    server.change_feed.forget(client)
+    server.pubsub.change_feed.forget(client)
     client.stale_reads = False
     client.no_evict = False
     client.no_touch = False

@@ -124,7 +124,7 @@ def _clients(server: ServerView) -> Fields:
         "maxclients": server.config.client.max_clients,
         "client_recent_max_input_buffer": max((client.query_bytes for client in clients), default=0),
         "client_recent_max_output_buffer": max((client.output_bytes for client in clients), default=0),
-        "blocked_clients": len(server.blocked) + len(server.replica_waits) + len(server.pause),
+        "blocked_clients": len(server.blocked) + len(server.remote.replica_waits) + len(server.pause),
         "total_blocking_keys": blocking_keys,
         "total_blocking_keys_on_nokey": keys_of_groups,
         "tracking_clients": len(server.tracking),
@@ -137,7 +137,7 @@ def _clients(server: ServerView) -> Fields:
 
 
 def _memory(server: ServerView) -> Fields:
-    scripts = server.stats.script_usage()
+    scripts = server.machine.script_usage()
     resident = resident_bytes()
     peak = peak_bytes()
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
@@ -210,8 +210,8 @@ def _persistence(server: ServerView) -> Fields:
     return {
         "loading": int(status.state is NodeState.LOADING),
         "rdb_changes_since_last_save": 0,  # Backup scripts must not wait: every write is on disk.
-        "rdb_bgsave_in_progress": int(server.persistence.saves_in_progress > 0),
-        "rdb_last_save_time": server.persistence.last_save_s,
+        "rdb_bgsave_in_progress": int(server.admin.persistence.saves_in_progress > 0),
+        "rdb_last_save_time": server.admin.persistence.last_save_s,
         "rdb_last_bgsave_status": "ok",
         "rdb_last_bgsave_time_sec": -1,
         "rdb_current_bgsave_time_sec": -1,
@@ -226,7 +226,7 @@ def _persistence(server: ServerView) -> Fields:
         "aof_current_size": status.log_file_bytes,
         "current_fork_perc": "0.00",
         **dict.fromkeys(_NO_FORKS, 0),
-        **server.persistence.info_fields(),
+        **server.admin.persistence.info_fields(),
     }
 
 
@@ -295,7 +295,7 @@ def _stats(server: ServerView) -> Fields:
         "expired_keys": counters.expired_keys,
         "expired_subkeys": counters.expired_fields,
         "evicted_keys": 0,
-        "evicted_scripts": server.stats.script_usage().evicted,
+        "evicted_scripts": server.machine.script_usage().evicted,
         "evicted_clients": 0,
         "keyspace_hits": counters.hits,
         "keyspace_misses": counters.misses,
@@ -345,7 +345,7 @@ def _cpu(server: ServerView) -> Fields:
         ("_main_thread", resource.RUSAGE_THREAD),
     ):
         usage = resource.getrusage(who)
-        user_s, system_s = server.stats.worker_cpu_s() if who == resource.RUSAGE_CHILDREN else (0.0, 0.0)
+        user_s, system_s = server.machine.worker_cpu_s() if who == resource.RUSAGE_CHILDREN else (0.0, 0.0)
         fields[f"used_cpu_sys{suffix}"] = f"{usage.ru_stime + system_s:.6f}"
         fields[f"used_cpu_user{suffix}"] = f"{usage.ru_utime + user_s:.6f}"
     return fields

@@ -12,19 +12,19 @@ from respraft.server.commands.views import ClientView, LocalReply, ServerView
 @command("SCRIPT|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, differs=True)
 def script_kill(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """End a long script on any node, even after it has written, and undo all that it has done."""
-    return server.kills.kill(Code.SCRIPT)
+    return server.remote.kills.kill(Code.SCRIPT)
 
 
 @command("FUNCTION|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, differs=True)
 def function_kill(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """End a long function, as SCRIPT KILL ends a script."""
-    return server.kills.kill(Code.FUNCTION)
+    return server.remote.kills.kill(Code.FUNCTION)
 
 
 @raft_command("KILL", complexity="O(N) where N is the number of members", admin=True)
 def raft_kill(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """End the long write, whatever command it is, and undo it. If there is none, end all long reads."""
-    return server.skipping.kill() or server.kills.kill(None)
+    return server.admin.skipping.kill() or server.remote.kills.kill(None)
 
 
 @raft_command(
@@ -38,4 +38,4 @@ def raft_skip(server: ServerView, _client: ClientView, args: Args) -> LocalReply
     name, words = split_name(args)
     if len(words) != 2:
         raise wrong_arity(name)
-    return server.skipping.skip(parse_int64(words[0]), parse_int64(words[1]))
+    return server.admin.skipping.skip(parse_int64(words[0]), parse_int64(words[1]))

@@ -95,7 +95,8 @@ def _run(server: ServerView, client: ClientView, transaction: Transaction, caugh
     if watch.changed or watch.is_unknown:
         server.stats.meter.watch_fallbacks += not watch.changed
         return NULL_ARRAY
-    asks_time = any(_is_time(args) for _, args in transaction.local) and server.log_tells_time()
+    has_time = any(_is_time(args) for _, args in transaction.local)
+    asks_time = has_time and server.machine.tells_time() and server.compat.exact_time
     changes = None
     if transaction.local and changes_subscriptions(server, transaction):
         changes = TransactionChanges(server, client, transaction)
@@ -273,6 +274,6 @@ def _run_local(server: ServerView, client: ClientView, args: Args) -> LocalReply
         return ReplyError("ERR", "a transaction cannot turn replies off. Send CLIENT REPLY before MULTI")
     reply = execute(server, client, args, definition)
     if isinstance(reply, Deferred):
-        server.replica_waits.unblock(client, None)  # WAIT does not wait inside of a transaction.
+        server.remote.replica_waits.unblock(client, None)  # WAIT does not wait inside of a transaction.
         return reply.reply if reply.resolved else reply
     return reply

@@ -44,13 +44,13 @@ _log: Final = logging.getLogger("respraft.server")
 def save(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
     """Flush this node's state, and write its [dump](redis-conf.md#save-and-bgsave) if it keeps one."""
     dumps = _dumping(server, client)
-    return server.persistence.save() if dumps is None else _dump(server, dumps)
+    return server.admin.persistence.save() if dumps is None else _dump(server, dumps)
 
 
 def _dumping(server: ServerView, client: ClientView) -> Dumps | None:
     """Return what writes the dump that a client asks for. Raises ReplyError."""
     _refuse_unknown_node(server, client)
-    persistence = server.persistence
+    persistence = server.admin.persistence
     if (dumps := persistence.dumping()) is None and persistence.dumps and not persistence.has_saved_nothing:
         persistence.has_saved_nothing = True
         _log.warning("SAVE and BGSAVE write no dump.rdb, because storage.dbfilename is not set")
@@ -74,7 +74,7 @@ def _dump(server: ServerView, dumps: Dumps, started: SimpleString | None = None)
     def begin(_replies: object) -> LocalReply:
         if dumps.asked_saves > (started is _REWRITING):  # As in Redis, a rewrite may wait for a save.
             raise ReplyError("ERR", "Background save already in progress")
-        server.persistence.save()
+        server.admin.persistence.save()
         try:
             dumps.check_room()
         except OSError as error:
@@ -92,7 +92,7 @@ def bgsave(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise syntax_error()
     if dumps := _dumping(server, client):
         return _dump(server, dumps, _STARTED)
-    server.persistence.save()
+    server.admin.persistence.save()
     return _STARTED
 
 
@@ -100,26 +100,26 @@ def bgsave(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 def bgrewriteaof(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
     """With `appendonly yes`, start SAVE. Otherwise begin to compact the Raft log, or fail beside an AOF."""
     _refuse_unknown_node(server, client)
-    if (dumps := server.persistence.dumping()) and dumps.file.renews_aof:
+    if (dumps := server.admin.persistence.dumping()) and dumps.file.renews_aof:
         return _dump(server, dumps, _REWRITING)
     directory, storage = server.config.node.data_dir, server.config.storage
     paths = directory / storage.appenddirname, directory / storage.appendfilename
     stale = next(filter(os.path.lexists, paths), None)
-    server.persistence.rewrite_has_failed = stale is not None
+    server.admin.persistence.rewrite_has_failed = stale is not None
     if stale is not None:
         raise ReplyError(
             "ERR",
             f"this node writes no AOF, so {stale.name} in its directory has old data. Move that away, and "
             "make backups with `redis-cli --rdb` or `respraft backup`",
         )
-    server.persistence.save()
+    server.admin.persistence.save()
     return _REWRITING
 
 
 @command("LASTSAVE", arity=1, flags=LOADING | STALE | FAST, differs=True)
 def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the time of this node's dump. If it keeps none: when it last flushed its state, or started."""
-    return server.persistence.last_save_s
+    return server.admin.persistence.last_save_s
 
 
 @command(
@@ -134,10 +134,14 @@ def shutdown(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         if len(options) > 1:
             raise syntax_error()
         raise ReplyError("ERR", "No shutdown in progress.")
-    if server.stop is None:
+    if server.admin.stop is None:
         raise ReplyError("ERR", "this node is a part of another program. Stop that program instead")
     saves = True if b"save" in options else False if b"nosave" in options else None
-    stop, dumps, last = server.stop, server.persistence.dumping(), server.persistence.last_save
+    stop, dumps, last = (
+        server.admin.stop,
+        server.admin.persistence.dumping(),
+        server.admin.persistence.last_save,
+    )
     if saves:
         _refuse_unknown_node(server, client)
     if dumps is None or last is None or not (saves or last.is_due(saves=saves)):

@@ -149,7 +149,7 @@ def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names)
     """A proxied client subscribes to keyspace notifications only when all nodes keep them."""
     subscriptions, lease = server.subscriptions, None
     if subscriptions.needs_events(client, names, args[1:]):
-        lease = server.event_lease.acquire(is_keeping=subscriptions.notifications.is_keeping)
+        lease = server.pubsub.event_lease.acquire(is_keeping=subscriptions.notifications.is_keeping)
     if lease is None:
         return _subscribe_now(server, client, args, names)
 

@@ -150,16 +150,16 @@ def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply
     if subcommand == "INIT":
         if len(rest) > 1:
             raise wrong_arity(f"{name}|init")
-        return server.cluster.found(_text(rest[0]) if rest else "")
+        return server.admin.cluster.found(_text(rest[0]) if rest else "")
     if subcommand == "JOIN":
         rest, options = _options(rest, {b"ID": 1, b"LEARNER": 0})
         if not rest:
             raise wrong_arity(f"{name}|join")
         node_id = node_id_of(options[b"ID"][0]) if b"ID" in options else NOBODY
         addresses = [_address(each) for each in rest]
-        return server.cluster.join(addresses, node_id, voter=b"LEARNER" not in options)
+        return server.admin.cluster.join(addresses, node_id, voter=b"LEARNER" not in options)
     if subcommand == "CLAIM" and len(rest) == 2:
-        server.place.claim(_address(rest[0]), node_id_of(rest[1]))
+        server.admin.guard.claim(_address(rest[0]), node_id_of(rest[1]))
         return OK
     raise _unknown(name, subcommand)
 
@@ -188,11 +188,11 @@ def _change_node(server: ServerView, args: list[bytes]) -> Reply | Deferred:
         return [_member_row(server, member) for member in server.stats.raft_status().members]
     if subcommand == "MOVE" and len(rest) in (2, 3):
         peer, moved_client = _address(rest[1]), _address(rest[2]) if len(rest) > 2 else ""
-        return server.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
+        return server.admin.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
     if subcommand == "PROMOTE" and len(rest) == 1:
-        return server.cluster.change(PromoteMember(node_id_of(rest[0])), _ok)
+        return server.admin.cluster.change(PromoteMember(node_id_of(rest[0])), _ok)
     if subcommand == "REMOVE" and len(rest) == 1:
-        return server.cluster.change(RemoveMember(node_id_of(rest[0])), _ok)
+        return server.admin.cluster.change(RemoveMember(node_id_of(rest[0])), _ok)
     if subcommand in ("LIST", "MOVE", "PROMOTE", "REMOVE"):
         raise wrong_arity(f"{name}|{subcommand.lower()}")
     raise _unknown(name, subcommand)
@@ -232,7 +232,7 @@ def _add(server: ServerView, name: str, rest: list[bytes]) -> Deferred:
     node_id = NOBODY if rest[0] == b"0" else node_id_of(rest[0])
     voter = b"LEARNER" not in options
     if b"INCARNATION" not in options:
-        return server.cluster.invite(_address(rest[1]), node_id, voter=voter)
+        return server.admin.cluster.invite(_address(rest[1]), node_id, voter=voter)
     member = Member(
         node_id, _address(rest[1]), _address(rest[2]), _incarnation(options[b"INCARNATION"][0]), voter
     )
@@ -242,7 +242,7 @@ def _add(server: ServerView, name: str, rest: list[bytes]) -> Deferred:
     def added(done: ChangeDone) -> Reply:
         return [done.node_id, cluster_id]
 
-    return server.cluster.change(AddMember(member, replaces), added)
+    return server.admin.cluster.change(AddMember(member, replaces), added)
 
 
 def _member_row(server: ServerView, member: MemberStatus) -> dict[bytes, Any]:
@@ -339,7 +339,7 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 
 def _status(server: ServerView) -> Reply:
     node = server.stats.raft_status()
-    seeks = server.place.seeks if node.is_lone_founder else None
+    seeks = server.admin.guard.seeks if node.is_lone_founder else None
     return {
         b"node_id": node.node_id,
         b"replaces": _node(node.replaces),
@@ -398,7 +398,7 @@ def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) 
     name, arguments = split_name(args)
     if len(arguments) > 1:
         raise wrong_arity(name)
-    ended = server.cluster.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
+    ended = server.admin.cluster.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
     return after(ended, lambda reply: after(server.switchover.when_announced(), lambda _: reply))
 
 
@@ -421,7 +421,7 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
         raise wrong_arity(name)
     match arguments[0].upper():
         case b"NOW":
-            return server.persistence.save(compact_all=True)
+            return server.admin.persistence.save(compact_all=True)
         case b"LIST":
             return [_snapshot(each) for each in server.stats.snapshots()]
         case _:
@@ -431,7 +431,7 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
 @raft_command("UPGRADE", complexity="O(N) where N is the number of members", admin=True)
 def upgrade(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     """Raise a feature level that is held, and return the new one. There is no downgrade afterwards."""
-    return server.groups.later(server.upgrade.confirm())
+    return server.groups.later(server.admin.upgrade.confirm())
 
 
 @raft_command("HELP", complexity="O(1)")

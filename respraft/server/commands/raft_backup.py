@@ -8,7 +8,8 @@ from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.raft import raft_command, split_name
-from respraft.server.commands.views import Ask, ClientView, LocalReply, ScheduleView, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.services.backups.schedule import BackupSchedule
 
 _ARGUMENTS: Final = [
     argument(
@@ -46,7 +47,7 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
     name, arguments = split_name(args)
     if not arguments:
         raise wrong_arity(name)
-    backups = server.backups
+    backups = server.admin.backups
     match [arguments[0].upper(), *arguments[1:]]:
         case [b"BEGIN"]:
             # Any read is a barrier.
@@ -63,11 +64,11 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
             backups.end(client)
             return OK
         case [b"ACCEPT"]:
-            return server.groups.later(_accept(server.backup_schedule))
+            return server.groups.later(_accept(server.admin.backup_schedule))
     raise syntax_error()
 
 
-async def _accept(schedule: ScheduleView | None) -> Reply:
+async def _accept(schedule: BackupSchedule | None) -> Reply:
     if schedule is None:
         raise ReplyError("ERR", "this node has no backup.directory. Use `respraft member accept-backups`")
     try:

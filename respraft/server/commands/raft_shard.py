@@ -107,7 +107,7 @@ async def _describe(server: ServerView, *, is_current: bool) -> Reply:
         slots is not None and server.groups.is_replaced(),
         list(server.stats.database_sizes()),
         status.applied_index,
-        server.has_indexes(),
+        server.machine.has_indexes(),
         server.config.node.sharded or server.config.node.group > 0,
         server.groups.callers(),
         server.revisions_for_repair(),

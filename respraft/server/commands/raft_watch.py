@@ -26,16 +26,16 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise syntax_error()
     after = parse_from(args[3], 0, "revision must be a number from 0 on") if len(args) == 4 else None
 
-    feed = server.change_feed
+    feed = server.pubsub.change_feed
 
     def begin() -> Reply:
         return Push([b"raft.watch", args[1], feed.watch(client, args[1], after)])
 
     def begin_with_history(_replies: Sequence[Reply] = ()) -> LocalReply:
-        if not server.settings()[SETTING]:
+        if not server.machine.settings()[SETTING]:
             return _turn_on(server, begin)
-        if after is not None and not feed.reaches(after) and server.history_fetch.is_running:
-            return Ask(begin_with_history, awaited=server.history_fetch.when_done())
+        if after is not None and not feed.reaches(after) and server.pubsub.history_fetch.is_running:
+            return Ask(begin_with_history, awaited=server.pubsub.history_fetch.when_done())
         return begin()
 
     if after is None or (after <= feed.newest and server.check_serving()[0]):
@@ -59,5 +59,5 @@ def _turn_on(server: ServerView, begin: Callable[[], Reply]) -> Ask:
 @own_command("RAFT.UNWATCH", complexity="O(1)", arity=1, flags=_FLAGS)
 def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """End RAFT.WATCH on this connection."""
-    server.change_feed.forget(client)
+    server.pubsub.change_feed.forget(client)
     return OK

@@ -140,11 +140,13 @@ def _unless_importing(server: ServerView) -> Reply:
 def wait(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
     """Wait until other nodes have this client's writes, and return how many do. A quorum always has them."""
     count = parse_int64(args[1])
-    return server.replica_waits.wait(client, count, parse_timeout_ms(args[2]), lambda replicas: replicas)
+    return server.remote.replica_waits.wait(
+        client, count, parse_timeout_ms(args[2]), lambda replicas: replicas
+    )
 
 
 @command("WAITAOF", arity=4, flags=BLOCKING, differs=True)
 def waitaof(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
     """Wait as WAIT does. The local count is always 1."""
     count, timeout_ms = parse_waitaof(args)
-    return server.replica_waits.wait(client, count, timeout_ms, lambda replicas: [1, replicas])
+    return server.remote.replica_waits.wait(client, count, timeout_ms, lambda replicas: [1, replicas])

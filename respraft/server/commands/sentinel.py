@@ -171,7 +171,7 @@ def sentinels(server: ServerView, client: ClientView, args: Args) -> Reply:
         each for each in status.members if each.id != status.node_id and each.client and not each.problem
     ]
     if client.at_sentinel:
-        ports = server.sentinel_ports.by_node
+        ports = server.remote.sentinel_ports.by_node
         others = [
             replace(each, client=f"{each.client.rpartition(':')[0]}:{ports[each.id]}")
             for each in others

@@ -4,7 +4,6 @@ It does so with `client.standalone`, to a proxy, and to some drivers (`server/cl
 It knows no SENTINEL, and each subcommand of CLUSTER fails. READONLY stays, as in a standalone Valkey.
 """
 
-from collections.abc import Callable
 from dataclasses import replace
 from typing import NoReturn
 
@@ -18,7 +17,7 @@ def no_cluster(*_: object) -> NoReturn:
     raise ReplyError("ERR", "This instance has cluster support disabled")
 
 
-def standalone_table(table: CommandTable, allows: Callable[[int], bool]) -> CommandTable:
+def standalone_table(table: CommandTable) -> CommandTable:
     """Return the table of such a node, given that of the Redis server."""
     kept = [each for each in table.commands if each.name not in (b"ASKING", b"CLUSTER", b"SENTINEL")]
     failing = [table.by_name[b"ASKING"], *table.by_name[b"CLUSTER"].subcommands.values()]
@@ -28,4 +27,4 @@ def standalone_table(table: CommandTable, allows: Callable[[int], bool]) -> Comm
         if name.startswith(b"CLUSTER|")
     ]
     kept += [replace(each, kind=Kind.LOCAL, function=no_cluster) for each in failing]
-    return CommandTable(kept, allows, refused=table.refused, absent=table.absent)
+    return CommandTable(kept, refused=table.refused, absent=table.absent)

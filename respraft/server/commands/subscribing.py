@@ -50,10 +50,10 @@ class SubscriptionChanges:
         """Note the commands that run next. Those that have arrived together share a cut."""
         server, client = self._server, self._client
         new = [args for args in takewhile(_needs_cut, commands) if id(args) not in self._cuts]
-        if new and server.cuts is not None:
+        if new and server.pubsub.cuts is not None:
             server.subscriptions.hold(client)
             server.subscriptions.expect(client, islice(_names_in(server, client, new), NAMES_AT_ONCE))
-            cut = Cut(server.cuts)
+            cut = Cut(server.pubsub.cuts)
             self._cuts.update({id(args): (args, cut) for args in new})
 
     def wait(self, args: Args, commands: Sequence[Args]) -> Deferred | None:
@@ -106,7 +106,7 @@ def _names_in(server: ServerView, client: ClientView, commands: Iterable[Args]) 
 
 def changes_subscriptions(server: ServerView, transaction: Transaction) -> bool:
     """Tell whether a transaction needs `TransactionChanges`."""
-    if server.cuts is None or not server.compat.places_subscriptions:
+    if server.pubsub.cuts is None or not server.compat.places_subscriptions:
         return False
     return any(args[0].upper() in CHANGES for _, args in transaction.local)
 
@@ -168,13 +168,13 @@ class TransactionChanges:
 
         lease = None
         if subscriptions.needs_events_for(client, wanted):
-            lease = server.event_lease.acquire(is_keeping=subscriptions.notifications.is_keeping)
+            lease = server.pubsub.event_lease.acquire(is_keeping=subscriptions.notifications.is_keeping)
         return after(OK if lease is None else lease, hold)
 
     def at_cut(self, then: Callable[[], LocalReply]) -> LocalReply:
         """Find the place of a transaction that has only local commands, and continue with `then`."""
-        assert self._server.cuts is not None, "`changes_subscriptions` has checked this"
-        cut, known = Cut(self._server.cuts), Deferred()
+        assert self._server.pubsub.cuts is not None, "`changes_subscriptions` has checked this"
+        cut, known = Cut(self._server.pubsub.cuts), Deferred()
         cut.when_known(lambda: known.resolve(OK))
         return after(known, lambda _reply: self._reach(cut.revision, then))
 
@@ -206,8 +206,10 @@ class TransactionChanges:
             subscriptions.release(client)
             return revision
         index, position = client.answered_at
-        if index and not writes and server.cuts is not None:  # An expired key has moved it into an entry.
-            revision = server.cuts.first_revision(index) + position
+        if (
+            index and not writes and server.pubsub.cuts is not None
+        ):  # An expired key has moved it into an entry.
+            revision = server.pubsub.cuts.first_revision(index) + position
         self._writes, first = writes, revision
 
         def proceed() -> LocalReply:

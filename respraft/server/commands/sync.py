@@ -28,16 +28,18 @@ def sync(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
     if isinstance(denial := server.accounts.check_for(client)(_BACKUP), ReplyError):
         server.accounts.note_refused(client, _BACKUP)
         return denial
-    dumps = server.persistence.dumps
-    if client in server.syncs.replicas or dumps is None:
+    dumps = server.admin.persistence.dumps
+    if client in server.admin.syncs.replicas or dumps is None:
         raise ReplyError("ERR", f"SYNC is refused: {NO_REPLICAS}")
     if client in server.proxies:
         raise ReplyError("ERR", "SYNC does not pass through `respraft proxy`. Connect to any node instead")
-    listens = server.subscriptions.has(client) or client in server.monitors or client in server.change_feed
+    listens = (
+        server.subscriptions.has(client) or client in server.monitors or client in server.pubsub.change_feed
+    )
     if listens or client.tracking is not None:
         raise ReplyError("ERR", "this connection gets messages. Send SYNC on a new one")
     bytes_max = server.config.client.output_buffer_bytes_max
-    sending = Ask(lambda _replies: server.syncs.begin(client, dumps, bytes_max), reads=BARRIER)
+    sending = Ask(lambda _replies: server.admin.syncs.begin(client, dumps, bytes_max), reads=BARRIER)
     return after(sending, lambda error: NOTHING if error is None else error)
 
 
@@ -51,9 +53,9 @@ def replconf(server: ServerView, client: ClientView, args: Args) -> Reply:
             case (b"capa" | b"rdb-only" | b"version", _):
                 pass
             case b"rdb-filter-only", b"functions":
-                server.syncs.only_libraries.add(client)
+                server.admin.syncs.only_libraries.add(client)
             case (b"listening-port" | b"ip-address" | b"ack", _) | (b"rdb-filter-only", b""):
-                server.syncs.replicas.add(client)
+                server.admin.syncs.replicas.add(client)
                 raise ReplyError("ERR", f"REPLCONF is refused: {NO_REPLICAS}")
             case b"rdb-filter-only", _:
                 raise ReplyError("ERR", f"Unsupported rdb-filter-only option: {quoted(value)}")

@@ -1,27 +1,30 @@
-"""What local commands see, and what they return.
+"""The interface of local commands, which run on one node without a log entry: what they see and return.
 
 They use the connection through `ClientView` and the parts of the server through `ServerView`. Both are
 implemented by packages above this one.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, Literal, Protocol, TypeAlias
 
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.members import Cluster
+from respraft.bootstrap.own import proves_no_writes
 from respraft.compat import Compat
 from respraft.config import Config
 from respraft.config.outside import OutsidePath
 from respraft.engine.acl.rules import User
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.table import CommandTable
+from respraft.engine.served_machine import ServedMachine
 from respraft.keyspace.slots import Slots
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.runtime.scheduler import LongWork
-from respraft.search.schema import Schema
+from respraft.runtime.services import Services
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.disabled import DisabledCommands
@@ -33,25 +36,19 @@ from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
-from respraft.server.pubsub.change_feed import ChangeFeed
-from respraft.server.pubsub.cuts import Cuts
-from respraft.server.pubsub.event_lease import EventLease
-from respraft.server.pubsub.history_fetch import HistoryFetch
+from respraft.server.pubsub.service import PubSub
 from respraft.server.pubsub.subscriptions import Subscriptions
-from respraft.server.remote.fanout import FanOut
-from respraft.server.remote.kill import Kills
-from respraft.server.remote.sentinel_ports import SentinelPorts
+from respraft.server.remote.service import Remote
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
+from respraft.services.backups.schedule import BackupSchedule
 from respraft.services.backups.source import BackupSource
 from respraft.services.groups import Groups
 from respraft.services.integrity.skipping import Skipping
 from respraft.services.saving.persistence import Persistence
 from respraft.services.saving.sync import Syncs
 from respraft.services.upgrade import Upgrade
-from respraft.services.wait_replicas import ReplicaWaits
 from respraft.sharding.standing import Standing
-from respraft.status.node_view import BackupStatus
 
 ReplyMode: TypeAlias = Literal["on", "off", "skip"]
 """Of CLIENT REPLY. "off" drops all replies. "skip" drops the next one, and then becomes "on"."""
@@ -214,12 +211,23 @@ class ClientView(Protocol):
         ...
 
 
-class ScheduleView(Protocol):
-    """`services/backups/schedule.py` implements it."""
+class Admin:
+    """The services of a node that the commands of an operator call."""
 
-    def status(self) -> BackupStatus: ...
-
-    async def accept(self) -> None: ...
+    def __init__(self, services: Services, guard: ClusterGuard, cluster: Cluster) -> None:
+        node = services.node
+        self.guard = guard
+        self.cluster = cluster
+        self.upgrade = Upgrade(node, services.bus.sender(Upgrade))
+        self.skipping = Skipping(node)
+        self.persistence = Persistence(node, needs_log=partial(proves_no_writes, node))
+        self.syncs = Syncs()
+        self.backups = BackupSource(node.states)
+        self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
+        self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
+        self.backup_schedule: BackupSchedule | None = None
+        self.stop: Callable[[], None] | None = None
+        """Begins to stop the process. None: the process belongs to another program."""
 
 
 class ServerView(Protocol):
@@ -230,43 +238,25 @@ class ServerView(Protocol):
     disabled: DisabledCommands
     descriptions: dict[tuple[bytes, Compat | None], Encoded]
     """The cache of COMMAND, by name and feature level. COMMAND DOCS has no level."""
-    stop: Callable[[], None] | None
-    """Begins to stop the process. None: the process belongs to another program."""
-
-    acl_file: OutsidePath
-    config_file: OutsidePath
+    machine: ServedMachine
+    admin: Admin
+    remote: Remote
     effects: EffectQueue
     long_work: LongWork
-    persistence: Persistence
     stats: Stats
     monitors: Monitors
     subscriptions: Subscriptions
-    cuts: Cuts | None
-    """None: this node has no keyspace."""
-    event_lease: EventLease
-    change_feed: ChangeFeed
-    history_fetch: HistoryFetch
+    pubsub: PubSub
     accounts: Accounts
     blocked: BlockedClients
     drivers: Drivers
     pause: Pause
     proxies: Proxies
     switchover: Switchover
-    syncs: Syncs
     tracking: TrackingTable
     watches: WatchedKeys
-    backups: BackupSource
-    backup_schedule: ScheduleView | None
-    cluster: Cluster
-    place: ClusterGuard
     waiting: WaitingClients
-    fanout: FanOut
     groups: Groups
-    kills: Kills
-    skipping: Skipping
-    upgrade: Upgrade
-    replica_waits: ReplicaWaits
-    sentinel_ports: SentinelPorts
 
     @property
     def clients(self) -> Iterable[ClientView]:
@@ -297,14 +287,6 @@ class ServerView(Protocol):
         """Return `Description.weight`."""
         ...
 
-    def has_indexes(self) -> bool:
-        """Tell whether a database has a search index."""
-        ...
-
-    def schema_of(self, database: int, args: Args) -> Schema | None:
-        """Return the schema of the index that an FT.* command names."""
-        ...
-
     @property
     def now_ms(self) -> float:
         """A monotonic clock."""
@@ -312,13 +294,6 @@ class ServerView(Protocol):
 
     def check_serving(self) -> tuple[bool, str]:
         """Return whether this node is ready and serves keys, and the reason."""
-        ...
-
-    def log_tells_time(self) -> bool:
-        """Tell whether the log can answer TIME in a transaction."""
-
-    def settings(self) -> Mapping[str, int]:
-        """Return the replicated settings, as this node knows them. Empty without a keyspace."""
         ...
 
     def reconfigure(self, config: Config) -> None:

@@ -92,7 +92,12 @@ class ClientConnection(ClientSocket):
         parser, upstream = RequestParser(limits), server.upstream
         most = server.config.client.group_commands_max
         queue = RequestQueue(
-            server.table, parser, most, server.stats.meter, server.may_only_read, lambda: upstream.slots
+            server.table,
+            parser,
+            most,
+            server.stats.meter,
+            server.machine.may_only_read,
+            lambda: upstream.slots,
         )
         super().__init__(server, registry, parser, queue)
         self.id = client_id
@@ -101,8 +106,8 @@ class ClientConnection(ClientSocket):
         self.lib_name = b""
         self.lib_version = b""
         self.driver = Driver()
-        self.created_ms = server.now_ms
-        self.last_active_ms = server.now_ms
+        self.created_ms = self._upstream.now_ms
+        self.last_active_ms = self._upstream.now_ms
         self.last_command = b""
         self.last_local = b""
         self.show: Callable[[ClientConnection, list[Command]], None] | None = None
@@ -187,7 +192,7 @@ class ClientConnection(ClientSocket):
         check = server.accounts.check_for(self)
         if not self._authenticated:
             check = server.login_check.check
-        elif self.protocol == RESP2 and (server.subscriptions.has(self) or self in server.change_feed):
+        elif self.protocol == RESP2 and (server.subscriptions.has(self) or self in server.pubsub.change_feed):
             check = partial(pubsub.check_subscriber, check)
         if self.at_sentinel:  # A sentinel is never paused with its master.
             return partial(sentinel.check_at_sentinel, check)
@@ -289,7 +294,7 @@ class ClientConnection(ClientSocket):
         pending, queue = self._pending, self._queue
         is_behind_bundle = isinstance(pending, Submitted) and pending.ask is None
         if is_behind_bundle and not self.stale_reads and queue.has_new_reads():
-            queue.reserve(self._server.reserve_barrier())
+            queue.reserve(self._upstream.reserve_barrier())
 
     def eof_received(self) -> bool:
         """Note that no more data comes. Return True to keep the connection until all is answered."""
@@ -441,11 +446,11 @@ class ClientConnection(ClientSocket):
     @property
     def may_write(self) -> bool:
         pending, server = self._pending, self._server
-        is_silent = server.now_ms - self.last_active_ms >= SILENT_MS
+        is_silent = self._upstream.now_ms - self.last_active_ms >= SILENT_MS
         if self._ended or (is_silent and pending is None and self._queue.empty):
             return False
         if isinstance(pending, Awaited):
-            return (self in server.replica_waits and not is_silent) or server.blocked.is_tried(self)
+            return (self in server.remote.replica_waits and not is_silent) or server.blocked.is_tried(self)
         if isinstance(pending, Submitted) and pending.replies_due > len(pending.reads):
             return True
         return not (self.is_at_rest or server.pause.concerns(self))
@@ -551,7 +556,7 @@ class ClientConnection(ClientSocket):
         if refusal is not None:
             if self.tracking is not None:
                 self.tracking.caching = False
-            return self._server.refusal_error(refusal)
+            return self._upstream.refusal_error(refusal)
         self._pending = pending
         if self.tracking is not None and (ask is None or self.last_local != b"WATCH"):
             chosen = [each.position for each in self._queue.announced if each.is_chosen]
@@ -597,7 +602,7 @@ class ClientConnection(ClientSocket):
         if isinstance(definition, ReplyError):
             self._may_wait = False
             if args[0].upper() == b"PSYNC":  # A Redis tries SYNC next.
-                self._server.syncs.replicas.add(self)
+                self._server.admin.syncs.replicas.add(self)
             reply: LocalReply = definition
         else:
             self.last_local = definition.name
@@ -626,7 +631,9 @@ class ClientConnection(ClientSocket):
     def _wait_for_move(self) -> Deferred | None:
         """Return what a held command waits for. None: it must fail."""
         server = self._server
-        return self._hold.wait(server.held, server.now_ms, 0 if self._ended else server.config.client.park_ms)
+        return self._hold.wait(
+            server.held, self._upstream.now_ms, 0 if self._ended else server.config.client.park_ms
+        )
 
     def _hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""
@@ -700,7 +707,7 @@ class ClientConnection(ClientSocket):
             self.run_again(answer.replies[0].command)
             return
         replies = self._replies_of(answer)
-        error = None if answer.refusal is None else server.refusal_error(answer.refusal)
+        error = None if answer.refusal is None else self._upstream.refusal_error(answer.refusal)
         if error is not None:
             server.accounts.audit.note_unanswered(self, bundle.writes, error)
         may_be_held = upstream.slots is not None or (pending.sent is not None and upstream.has_indexes())

@@ -68,7 +68,7 @@ class Continuity:
         self.may_have_changed = (
             client.transaction is not None or client.reply_mode == "skip" or state.is_caching
         )
-        self._is_bound = client in server.monitors or client in server.change_feed
+        self._is_bound = client in server.monitors or client in server.pubsub.change_feed
         tracking = client.tracking
         self.caches = tracking is not None and client.protocol == RESP3
         can_track_elsewhere = link.hello.version > 0 and server.compat.serves_default_drivers

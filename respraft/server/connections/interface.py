@@ -1,15 +1,12 @@
 """What a connection needs from the server and from the registry of connections."""
 
 import asyncio
-from collections.abc import Callable
 from typing import Protocol
 
 from respraft.net.limited_log import LimitedLog
-from respraft.replica.answer import Answer, Refusal
+from respraft.replica.answer import Answer
 from respraft.replica.bundle import Client
 from respraft.replica.reads.long_reads import LongReads
-from respraft.replica.state_machine import Command
-from respraft.resp.errors import ReplyError
 from respraft.runtime.hangs import Hangs
 from respraft.runtime.output_limits import OutputLimits
 from respraft.runtime.scheduler import Scheduler
@@ -34,20 +31,7 @@ class Owner(ServerView, Protocol):
     scheduler: Scheduler
 
     @property
-    def may_only_read(self) -> Callable[[Command], bool]:
-        """Tells whether a script should be tried without a log entry."""
-        ...
-
-    @property
     def upstream(self) -> Upstream: ...
-
-    def withdraw(self, client: Client) -> bool: ...
-
-    def holds_writes(self) -> bool: ...
-
-    def reserve_barrier(self) -> int: ...
-
-    def refusal_error(self, refusal: Refusal) -> ReplyError: ...
 
 
 class Registry(Protocol):

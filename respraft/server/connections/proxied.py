@@ -190,7 +190,7 @@ class ProxiedConnection(ClientConnection):
         server = self._server
         self._link.enter(Phase.ENDED)
         if self._link.hello.version and self._link.in_doubt:  # The proxy resends them, or the driver does.
-            server.withdraw(self)
+            self._upstream.withdraw(self)
         self._proxies.remove(self, self._link.hello)
         server.accounts.passwords.pop(self, None)
         server.subscriptions.journals.pop(self, None)
@@ -385,7 +385,7 @@ class ProxiedConnection(ClientConnection):
         """Tell whether the kept bytes have done what they can, and the client waits for its own reasons."""
         server, link = self._server, self._link
         if self._pending is not None:
-            return self in server.blocked or self in server.replica_waits or self in server.pause
+            return self in server.blocked or self in server.remote.replica_waits or self in server.pause
         return link.received >= link.hello.sent and self._queue.empty
 
     def _frame(self) -> bytes:
@@ -434,7 +434,7 @@ class ProxiedConnection(ClientConnection):
             link.flags |= wire.FRAME
         is_awaited = link.has_unanswered or self._continuity.is_awaited
         if is_awaited and (link.flags or self._quiet_s >= wire.HEARTBEAT_S):
-            is_long = server.holds_writes() or self._registry.long_read_ms(self) > 0
+            is_long = self._upstream.holds_writes() or self._registry.long_read_ms(self) > 0
             link.flags |= wire.SERVED if is_long or not isinstance(self._pending, Submitted) else wire.FRAME
             has_no_write = self._pending is None or self in server.pause or is_blocked
             if link.has_unanswered and has_no_write:
@@ -570,7 +570,7 @@ class ProxiedConnection(ClientConnection):
                 super()._bundle_answered(pending, answer)
             return
         if answer.refusal is not None:
-            error = self._server.refusal_error(answer.refusal)
+            error = self._upstream.refusal_error(answer.refusal)
             self._server.accounts.audit.note_unanswered(self, pending.bundle.writes, error)
             self._end_link(Cause.NODE, False)
             return

@@ -168,15 +168,15 @@ class ConnectionRegistry:
         server = self._server
         server.watches.forget(client)
         server.blocked.leave(client)
-        server.replica_waits.unblock(client, None)
-        server.backups.end(client)
-        server.syncs.forget(client)
+        server.remote.replica_waits.unblock(client, None)
+        server.admin.backups.end(client)
+        server.admin.syncs.forget(client)
         server.pause.leave(client)
         server.switchover.forget(client)
         server.monitors.remove(client)
         server.subscriptions.disconnected(client)
         server.tracking.end(client)
-        server.change_feed.forget(client)
+        server.pubsub.change_feed.forget(client)
         server.output_limits.forget(client)
         if client.in_flight:
             self._replica.client_gone(client)
@@ -214,7 +214,7 @@ class ConnectionRegistry:
                 client.in_flight
                 or server.subscriptions.has(client)
                 or client in server.monitors
-                or client in server.change_feed
+                or client in server.pubsub.change_feed
             ):
                 client.abort()
 
@@ -229,9 +229,9 @@ class ConnectionRegistry:
         server = self._server
         server.blocked.unblock_all(no_leader())
         for client in list(self.by_id.values()):
-            if client in server.replica_waits:
+            if client in server.remote.replica_waits:
                 client.end_wait()
-            elif server.subscriptions.has(client) or client in server.change_feed:
+            elif server.subscriptions.has(client) or client in server.pubsub.change_feed:
                 client.hand_over()
                 client.stop()
 

@@ -140,7 +140,7 @@ class Resumption:
             return True
         if self._hello.cursor is not None and is_event_cursor(self._hello.cursor):
             return False
-        setting = present_setting(self._server.settings(), self._server.config.client)
+        setting = present_setting(self._server.machine.settings(), self._server.config.client)
         return any(may_get_notifications(name, setting, is_pattern=kind == PATTERN) for kind, name in names)
 
     def take(self, commands: list[Args]) -> int:

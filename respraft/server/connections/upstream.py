@@ -1,20 +1,16 @@
-"""The part of the server that each command of a connection passes. `interface.py` has the other parts."""
+"""The interface through which client connections reach the replica. `server/gateway.py` implements it."""
 
 from abc import abstractmethod
 
 from respraft.keyspace.slots import Slots
 from respraft.native import mypyc_attr
 from respraft.replica.answer import Refusal
-from respraft.replica.bundle import Bundle
+from respraft.replica.bundle import Bundle, Client
+from respraft.resp.errors import ReplyError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Upstream:
-    @property
-    def upstream(self) -> "Upstream":
-        """This object, for those who know it as an `Owner`."""
-        return self
-
     @property
     @abstractmethod
     def now_ms(self) -> float:
@@ -37,3 +33,19 @@ class Upstream:
     @abstractmethod
     def submit(self, commands: Bundle, /) -> Refusal | None:
         """Give a client's commands to the node."""
+
+    @abstractmethod
+    def reserve_barrier(self) -> int:
+        """See `Replica.reserve_barrier`."""
+
+    @abstractmethod
+    def withdraw(self, client: Client) -> bool:
+        """Drop a client's commands, unless they may have been executed. Tell whether writes were dropped."""
+
+    @abstractmethod
+    def holds_writes(self) -> bool:
+        """Tell whether new writes wait for a long write."""
+
+    @abstractmethod
+    def refusal_error(self, refusal: Refusal) -> ReplyError:
+        """Return the error reply for refused commands, and note the refusal for the status."""

@@ -30,6 +30,8 @@ _decode: Final = msgspec.msgpack.Decoder(int | Piece).decode
 
 
 class HistoryFetch(BusReceiver):
+    topic = b"w"
+
     def __init__(
         self, feed: ChangeFeed, *, send: Send, is_ready: Callable[[], bool], message_bytes_max: int
     ) -> None:

@@ -45,8 +45,9 @@ class OlderHistory:
             member, task = self._running
             if member.id in sources and not task.done():
                 return
-            task.cancel()
             self._running = None
+            if not task.cancel():
+                task.result()  # The job reports its exception.
         configuration = replica.status().raft.configuration if sources else None
         for member in configuration.members if configuration else ():
             peer = replica.membership.linked.get(member.id)

@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from respraft.engine.parsing.glob import PATTERN_BYTES_MAX
 from respraft.engine.patterns import Patterns
+from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.runtime.bus import Send, decoded
@@ -58,8 +59,10 @@ class _Names:
         self.patterns = Patterns(share=2)
 
 
-class RemoteSubscribers:
+class RemoteSubscribers(BusReceiver):
     """The subscribers of the other nodes."""
+
+    topic = b"s"
 
     def __init__(
         self,

@@ -31,7 +31,9 @@ READERS_TICKS: Final = 60
 """A follower wants all commits for so long after its last stale read."""
 
 
-class CommitHints(EffectReceiver, BusReceiver):
+class CommitHints(BusReceiver, EffectReceiver):
+    topic = b"i"
+
     def __init__(
         self,
         effects: EffectQueue,
@@ -92,12 +94,6 @@ class CommitHints(EffectReceiver, BusReceiver):
         self._followers[sender] = self._followers.get(sender, 0) | kinds
         self._listen()
         self._report_commit(sender)  # An effect may have come before this bus message.
-
-    def link_up(self, peer: NodeId) -> None:
-        """Do nothing: the next tick tells the leader."""
-
-    def link_down(self, peer: NodeId) -> None:
-        """Do nothing: the next ticks forget the node."""
 
     def on_effects(self, effects: Sequence[Effect]) -> None:
         """Report the commit to the followers that wait for one of these effects."""

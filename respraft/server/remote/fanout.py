@@ -56,6 +56,8 @@ class _Question:
 
 
 class FanOut(BusReceiver):
+    topic = b"q"
+
     def __init__(
         self,
         loop: Loop,

@@ -12,6 +12,8 @@ _PORT: Final = struct.Struct("<H")
 
 
 class SentinelPorts(BusReceiver):
+    topic = b"n"
+
     def __init__(self, own_address: str, send: Send, announced_port: int = 0) -> None:
         """Take `client.sentinel_listen`, a sender of bus messages, and `client.sentinel_announce_port`."""
         self.by_node: Final[dict[NodeId, int]] = {}

@@ -10,10 +10,11 @@ network mount, so only a thread touches it (`config/outside.py`).
 """
 
 import asyncio
+import dataclasses
 import logging
 import math
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -35,13 +36,16 @@ from respraft.bootstrap.facts import began_empty
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
+from respraft.runtime.jobs import Jobs, Work, repeat, retry, until
+from respraft.runtime.services import Service
 from respraft.services.backups.archiver import Archiver, Confirmed
 from respraft.services.backups.environment import BackupEnvironment
 from respraft.services.backups.ownership_check import OwnershipCheck
 from respraft.services.backups.unsaved_slots import unsaved_slots
 from respraft.status import metrics
+from respraft.status.durations import Duration
 from respraft.status.node_status import DETAIL_CHARACTERS_MAX
-from respraft.status.node_view import BackupStatus
+from respraft.status.node_view import BackupStatus, NodeView
 from respraft.status.pins import Pin
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_files import StateFiles
@@ -76,7 +80,9 @@ class _Stopped(Exception):
     """The node stops, or has given this backup up."""
 
 
-class BackupSchedule:
+class BackupSchedule(Service):
+    name = "backups"
+
     def __init__(self, node: ConsensusNode[KeyspaceMachine], environment: BackupEnvironment) -> None:
         """Prepare for `run`, before the node starts. Its configuration has a directory."""
         self._node = node
@@ -102,11 +108,26 @@ class BackupSchedule:
         self._share: Share | None = None
         self._looked_s = self._moved_s = self._rested_s = -math.inf
         self._matched_s = self._clock()  # When the newest backup last had the slots of the group.
-        self.pins: list[Pin] = []
-        """The backup that is being written."""
+        self._pins: list[Pin] = []  # The backup that is being written.
+        self._unsaved = Duration(self._clock)
 
-    async def run(self) -> None:
+    def start(self, jobs: Jobs) -> None:
+        jobs.run(partial(self.run, jobs))
+
+    async def run(self, jobs: Jobs) -> None:
         """Make backups and archive, until the task is cancelled."""
+        if self._empty_start is None:
+            await self._begin()
+        while True:
+            own = self._ownership.own
+            await jobs.during(
+                partial(self._ownership.watch, own),
+                partial(repeat, TICK_S, partial(self._until_done, partial(self._step, own))),
+                partial(self._archive, own),
+            )
+            self._forget()
+
+    async def _begin(self) -> None:
         node, ownership = self._node, self._ownership
         await self._until_done(ownership.load)
         while not self._confirmed.time_ms:  # Behind a barrier, the state is of the present history.
@@ -123,16 +144,8 @@ class BackupSchedule:
             may_note=began_empty(state.raft.configuration, state.applied_index),
             has_founded=self._had_no_log and node.origin() == node.log_store.identity().incarnation,
         )
-        while True:
-            own = ownership.own
-            async with asyncio.TaskGroup() as tasks:
-                saving = tasks.create_task(self._back_up(own)), tasks.create_task(self._archive(own))
-                await ownership.watch(own)
-                for task in saving:
-                    task.cancel()
-            self._forget()
 
-    async def finish(self) -> None:
+    async def stop(self) -> None:
         """Archive the last entries, because the node stops."""
         if self._archiver is not None:
             await self._archiver.finish()
@@ -147,6 +160,14 @@ class BackupSchedule:
             await self._environment.outside(f"backup.directory ({self._directory})").call(
                 self._empty_start.accept
             )
+
+    def pins(self) -> list[Pin]:
+        return self._pins
+
+    def in_view(self, view: NodeView) -> NodeView:
+        status = self.status()
+        unsaved_ms = self._unsaved.look(holds=status.age_ms is None and not view.unready)
+        return dataclasses.replace(view, backups=status, unsaved_ms=unsaved_ms)
 
     def status(self) -> BackupStatus:
         archiver, now_ms = self._archiver, self._confirmed.now_ms()
@@ -192,34 +213,23 @@ class BackupSchedule:
         has_address = not node.config.cluster.id and manifest.peer == node.config.announced[0]
         return has_address or manifest.cluster_id == node.cluster_id
 
-    async def _back_up(self, own: OwnBackups) -> None:
-        while True:
-            await self._until_done(partial(self._step, own))
-            await asyncio.sleep(TICK_S)
+    async def _until_done(self, work: Work) -> None:
+        expected = SnapshotFailed, StartRefused, StorageFailed, OSError
+        await retry(work, expected, self._report, RETRY_S, RETRY_S_MAX)
+        self._failure = ""
 
-    async def _until_done(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Report each failure, and try again."""
-        retry_s = RETRY_S
-        while True:
-            try:
-                await work()
-                self._failure = ""
-                return
-            except (SnapshotFailed, StartRefused, StorageFailed, OSError) as error:
-                metrics.BACKUPS_FAILED.inc()
-                self._failure = getattr(error, "strerror", None) or str(error)
-                _log.error(
-                    "the backup to backup.directory = %s failed, and is tried again in %.0f s: %s",
-                    self._directory,
-                    retry_s,
-                    error,
-                )
-                await asyncio.sleep(retry_s)
-                retry_s = min(2 * retry_s, RETRY_S_MAX)
+    def _report(self, error: Exception, pause_s: float) -> None:
+        metrics.BACKUPS_FAILED.inc()
+        self._failure = getattr(error, "strerror", None) or str(error)
+        _log.error(
+            "the backup to backup.directory = %s failed, and is tried again in %.0f s: %s",
+            self._directory,
+            pause_s,
+            error,
+        )
 
     async def _step(self, own: OwnBackups) -> None:
-        while not self._node.replica.readiness.is_ready:  # noqa: ASYNC110  # Readiness has no event.
-            await asyncio.sleep(TICK_S)
+        await until(lambda: self._node.replica.readiness.is_ready, TICK_S)
         if self._failure:  # A lower `keep` makes room in a place that is full.
             with suppress(OSError):
                 await self._prune(own)
@@ -383,14 +393,14 @@ class BackupSchedule:
         """Write a backup. An abort does not wait for the thread, whose mount may hang."""
         aborted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         writing = asyncio.create_task(self._outside.call(write))
-        self.pins = [Pin(files.path, aborted.set_result)]
+        self._pins = [Pin(files.path, aborted.set_result)]
         try:
             await asyncio.wait([writing, aborted], return_when=asyncio.FIRST_COMPLETED)
             if writing.done():
                 return writing.result()
             raise SnapshotFailed(aborted.result())
         finally:
-            self.pins = []
+            self._pins = []
             writing.cancel()
 
     def _reader(self, files: StateFiles, stopped: threading.Event) -> Callable[[str, int, int], bytes]:

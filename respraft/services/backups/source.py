@@ -26,6 +26,8 @@ from respraft.raft.message import Index
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.runtime.deferred import Deferred
+from respraft.runtime.jobs import Tasks
+from respraft.runtime.services import Service
 from respraft.status import metrics
 from respraft.status.pins import Pin
 from respraft.storage.interface import StorageFailed
@@ -48,14 +50,16 @@ class Snapshots(Protocol):
     def remove_snapshot(self, files: StateFiles) -> None: ...
 
 
-class BackupSource:
+class BackupSource(Service):
     """Create it on the event loop."""
+
+    name = "downloads of backups"
 
     def __init__(self, snapshots: Snapshots) -> None:
         self._snapshots = snapshots
         self._taken: dict[object, asyncio.Task[tuple[Offer, StateFiles]]] = {}  # By client.
         self._aborted: dict[object, str] = {}  # Why a client has lost its snapshot.
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     def begin(self, client: object) -> Reply:
         """Begin to take a snapshot for a client, and return OK or an error. An earlier one of this client
@@ -151,9 +155,7 @@ class BackupSource:
             finally:
                 reply.resolve(ReplyError("ERR", "this node is stopping"))
 
-        task = asyncio.get_running_loop().create_task(run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(run())
         return reply
 
 

@@ -31,7 +31,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import Future
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Annotated, Any, Final
 
@@ -41,12 +41,16 @@ from msgspec import Meta
 from respraft import version
 from respraft.bootstrap.members import voters_of
 from respraft.keyspace.connection_records import ROWS_PREFIX
-from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY, Index, NodeId
 from respraft.runtime.bus import Send, decoded
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.status import metrics
+from respraft.status.durations import RecentRise
+from respraft.status.node_status import NodeStatus
+from respraft.status.node_view import NodeView
 from respraft.status.pins import free_bytes_of
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong, unmark_wrong
@@ -116,6 +120,7 @@ class Digests:
         self._parts: deque[_Part] = deque()
         self._thread: threading.Thread | None = None
         self._closing = threading.Event()
+        self._failure: Exception | None = None
         self.rested_s = 0.0
         """The monotonic time at which the last part would have ended without a hurry."""
         self.weight = 0
@@ -146,6 +151,12 @@ class Digests:
             self._thread.join()
         self._parts.clear()
 
+    def raise_failure(self) -> None:
+        """Raise the exception of a defect that has left a part without a digest, once."""
+        failure, self._failure = self._failure, None
+        if failure is not None:
+            raise failure
+
     def _start(self) -> None:
         self._thread = threading.Thread(
             target=self._run, args=(self._parts[0],), name="respraft-digest", daemon=True
@@ -157,6 +168,8 @@ class Digests:
             digest, following = self._digest(part)
         except StorageFailed:
             digest, following = UNREADABLE, b""
+        except Exception as error:
+            digest, following, self._failure = b"", b"", error
         with contextlib.suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(self._done, digest, following)
 
@@ -165,7 +178,8 @@ class Digests:
             index = self._parts.popleft().index
             if self._parts:
                 self._start()
-            self._computed(index, digest, following)
+            if digest:
+                self._computed(index, digest, following)
 
     def _digest(self, part: _Part) -> tuple[bytes, bytes]:
         assert part.rows is not None, "a part is read once"
@@ -275,7 +289,10 @@ def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeI
     return others[(failed - 1) % len(others)] if failed and others else NOBODY
 
 
-class ConsistencyCheck(BusReceiver):
+class ConsistencyCheck(Service):
+    name = "consistency check"
+    topic = b"D"  # Older releases send digests of whole states, with "d".
+
     def __init__(
         self,
         node: ConsensusNode[Any],
@@ -284,7 +301,7 @@ class ConsistencyCheck(BusReceiver):
         scan: Callable[[bytes], Future[Iterator[tuple[bytes, bytes]]]],
         part_weight: int = PART_WEIGHT,
     ) -> None:
-        """Compare whenever an entry asks for it. `run` does the rest.
+        """Compare whenever an entry asks for it.
 
         Args:
             node: This node.
@@ -312,28 +329,40 @@ class ConsistencyCheck(BusReceiver):
         self._connected: set[NodeId] = set()
         self.undecided = False
         """In the last check the states differed, and no majority had the same one."""
+        self._differences = RecentRise(metrics.count_differences, time.monotonic)
+        self._was_wrong = False  # At the last look.
+        self._transfers = 0  # Of leadership, since the state is wrong.
         node.replica.snapshots.compare(self._compare)
 
-    async def run(self) -> None:
-        """Begin comparisons, and replace a wrong state, until the task is cancelled."""
+    def start(self, jobs: Jobs) -> None:
         self._remember()
-        transfers = 0
-        while True:
-            self._keep_only_state()
-            self._hurry_if_needed()
-            state = self._node.replica.status()
-            if not state.state_is_wrong:
-                transfers = 0
-                self._begin_if_due()
-            elif state.raft.leader == self._node.node_id:
-                await self._node.hand_over(successor(self._node.node_id, voters_of(self._node), transfers))
-                transfers += 1
-            elif state.raft.leader != NOBODY and not self._node.states.installing:
-                self._send_to(state.raft.leader, WANTED)
-            await asyncio.sleep(CHECK_S)
-            if state.state_is_wrong and not self._node.replica.status().state_is_wrong:
-                unmark_wrong(self._node.config.node.data_dir)
-                _log.warning("this node has copied the data of the leader, because its own data was wrong")
+        jobs.repeat(CHECK_S, self._look)
+
+    def in_status(self, status: NodeStatus) -> NodeStatus:
+        return replace(status, data_differs=True) if self.undecided else status
+
+    def in_view(self, view: NodeView) -> NodeView:
+        return replace(view, data_differed=self._differences.look())
+
+    async def _look(self) -> None:
+        """Begin a comparison if one is due, or have a wrong state replaced."""
+        node = self._node
+        if self._was_wrong and not node.replica.status().state_is_wrong:
+            unmark_wrong(node.config.node.data_dir)
+            _log.warning("this node has copied the data of the leader, because its own data was wrong")
+        self._keep_only_state()
+        self._hurry_if_needed()
+        state = node.replica.status()
+        self._was_wrong = state.state_is_wrong
+        if not state.state_is_wrong:
+            self._transfers = 0
+            self._digests.raise_failure()
+            self._begin_if_due()
+        elif state.raft.leader == node.node_id:
+            await node.hand_over(successor(node.node_id, voters_of(node), self._transfers))
+            self._transfers += 1
+        elif state.raft.leader != NOBODY and not node.states.installing:
+            self._send_to(state.raft.leader, WANTED)
 
     def replace_state(self) -> None:
         """Serve no clients until a snapshot has replaced the state of this node, also after a restart."""
@@ -341,8 +370,7 @@ class ConsistencyCheck(BusReceiver):
         with contextlib.suppress(OSError):  # After a restart, the next comparison finds it again.
             mark_wrong(self._node.config.node.data_dir)
 
-    def close(self) -> None:
-        """Stop the thread."""
+    async def stop(self) -> None:
         self._digests.close()
 
     # -- BusReceiver ---------------------------------------------------------------------------------

@@ -14,18 +14,21 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
 
 from respraft.bootstrap.members import voters_of
-from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Count, Index, NodeId
 from respraft.runtime.bus import Send, decoded
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.services.integrity.consistency_check import VERSION_CHARACTERS_MAX, judge
 from respraft.status import metrics
+from respraft.status.node_status import NodeStatus
 
 REPORT_S: Final = 0.1
 """How often a node sends its fingerprint."""
@@ -56,8 +59,11 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Report).decode
 
 
-class FingerprintCheck(BusReceiver):
+class FingerprintCheck(Service):
     """Reports the fingerprints of this node, and judges those of its peers."""
+
+    name = "fingerprint check"
+    topic = b"f"
 
     def __init__(
         self,
@@ -85,26 +91,24 @@ class FingerprintCheck(BusReceiver):
         self._disputes: dict[Index, dict[NodeId, int]] = {}
         self._differing: dict[NodeId, float] = {}  # Peers that no majority has judged, and since when.
         self._wrong: set[NodeId] = set()  # Peers that a majority has found wrong.
-        self.asleep: asyncio.Future[None] | None = None
-        """Is set while `run` waits for `wake`."""
+        self._has_news = asyncio.Event()
         self.undecided = False
         """Voters have different fingerprints, and no majority has the same one."""
 
-    async def run(self) -> None:
-        """Report until the task is cancelled."""
-        while True:
-            await asyncio.sleep(REPORT_S)
-            has_applied = self._node.replica.applied_index != self._reported
-            self.tick()
-            if not (has_applied or self._differing):
-                self.asleep = asyncio.get_running_loop().create_future()
-                await self.asleep
+    def start(self, jobs: Jobs) -> None:
+        jobs.repeat(REPORT_S, self._report_and_rest)
 
-    def wake(self) -> None:
-        """Report soon, because entries may have been applied."""
-        asleep, self.asleep = self.asleep, None
-        if asleep is not None and not asleep.done():
-            asleep.set_result(None)
+    def in_status(self, status: NodeStatus) -> NodeStatus:
+        return replace(status, data_differs=True) if self.undecided else status
+
+    async def _report_and_rest(self) -> None:
+        has_applied = self._node.replica.applied_index != self._reported
+        self.tick()
+        if not (has_applied or self._differing):
+            self._has_news.clear()
+            self._node.driver.after_apply = self._has_news.set
+            await self._has_news.wait()
+            self._node.driver.after_apply = None
 
     def tick(self) -> None:
         """Send the newest fingerprint, and raise the alarm if it is due."""
@@ -129,7 +133,7 @@ class FingerprintCheck(BusReceiver):
         self._connected.add(peer)
         self._reported = 0
         self._disputes.clear()
-        self.wake()
+        self._has_news.set()
 
     def link_down(self, peer: NodeId) -> None:
         self._connected.discard(peer)
@@ -150,7 +154,7 @@ class FingerprintCheck(BusReceiver):
         else:
             if sender not in self._wrong and sender in voters_of(self._node):
                 self._differing.setdefault(sender, self._clock_s())
-                self.wake()
+                self._has_news.set()
             self._dispute(report.index)
         if report.index in self._disputes:
             self._disputes[report.index][sender] = report.value

@@ -27,6 +27,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import quote
 from respraft.resp.replies import OK
 from respraft.runtime.deferred import Deferred
+from respraft.runtime.jobs import Tasks
 from respraft.storage.directory import new_file
 from respraft.storage.files import File, filled
 
@@ -39,7 +40,7 @@ _log: Final = logging.getLogger("respraft.server")
 class Skipping:
     def __init__(self, node: ConsensusNode[Any]) -> None:
         self._node = node
-        self._preparing: asyncio.Task[None] | None = None
+        self._preparing = Tasks()
 
     def kill(self) -> Deferred | None:
         """Let all nodes give up their workers' results now. None: this node waits for no ruling."""
@@ -57,10 +58,10 @@ class Skipping:
             raise _refused("RAFT.SKIP needs feature level 5. Stop all nodes, and use `respraft skip`")
         if replica.leader != self._node.node_id and self._node.machine.redirects():
             raise _refused("in a sharded cluster, send RAFT.SKIP to the leader. RAFT.LEADER names it")
-        if self._preparing is not None and not self._preparing.done():
+        if any(not task.done() for task in self._preparing.running):
             raise _refused("another RAFT.SKIP is running on this node")
         request = _Request()
-        self._preparing = asyncio.create_task(self._skip(entry, request))
+        self._preparing.spawn(self._skip(entry, request))
         return request.reply
 
     async def _skip(self, entry: Entry, request: "_Request") -> None:

@@ -8,21 +8,23 @@ import logging
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from respraft.backup.restore import SCAN_CACHE_BYTES
-from respraft.config import Config
+from respraft.bootstrap.own import is_newcomer
 from respraft.logs import repeatable
 from respraft.migration.dump_file import DumpFile, Plan, check_room, write_rdb
 from respraft.migration.exported import Exported
+from respraft.migration.redis_files import save_points_of
+from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.peer.snapshot_transfer import Offer
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.runtime.deferred import Deferred
-from respraft.services.backups.source import Snapshots
 from respraft.status.pins import Pin
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_files import StateFiles
@@ -39,18 +41,20 @@ _log: Final = logging.getLogger("respraft.server")
 class Dumps:
     """Create it on the event loop."""
 
-    def __init__(
-        self, config: Config, snapshots: Snapshots, new_call: Callable[[], Call], changes: Callable[[], int]
-    ) -> None:
+    def __init__(self, node: ConsensusNode[Any], new_call: Callable[[], Call]) -> None:
+        config = node.config
         self.file: Final = DumpFile(config)
+        if not node.log_store.last_index():
+            self.file.disown(joins=is_newcomer(node))
+        self.file.storage = replace(config.storage, save=save_points_of(config, self.file.known))
         self.pins: Final[list[Pin]] = []
         self.on_begin: Callable[[], None] = lambda: None
         self.on_end: Callable[[bool], None] = lambda _has_saved: None
         """Called when no save is left."""
         self._config = config
-        self._snapshots = snapshots
+        self._snapshots = node.states
         self._new_call = new_call
-        self.changes = changes
+        self._counters = node.replica.counters
         self._saved_changes = -1  # Those before the start are unknown, and count as one.
         self._exporting = asyncio.Lock()
         self._saves: set[asyncio.Task[Exported]] = set()
@@ -62,6 +66,9 @@ class Dumps:
         self._began_s = 0.0
         self._took_s = -1
         self._before_s = 0  # LASTSAVE changes together with the status, and not at the rename.
+
+    def changes(self) -> int:
+        return self._counters.commands_applied + self._counters.snapshots_installed
 
     @property
     def is_saving(self) -> bool:

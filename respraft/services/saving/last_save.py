@@ -7,9 +7,9 @@ until the end, and so does the connection that has sent SHUTDOWN: scripts start 
 import asyncio
 import logging
 import time
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
-from respraft.keyspace.slots import Slots
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.migration.dump_file import NotOurs
 from respraft.node.node import ConsensusNode
 from respraft.peer.snapshot_network import SnapshotFailed
@@ -23,13 +23,8 @@ STALLED_S: Final = 10.0
 _log: Final = logging.getLogger("respraft.server")
 
 
-class Host(Protocol):
-    """The server."""
-
-    node: ConsensusNode[Any]
-
-    @property
-    def slots(self) -> Slots | None: ...
+class ClientGate(Protocol):
+    """`server/ports.py` implements it."""
 
     async def shut_out(self, spared: int) -> None: ...
 
@@ -37,8 +32,9 @@ class Host(Protocol):
 
 
 class LastSave:
-    def __init__(self, host: Host, dumps: Dumps) -> None:
-        self._host = host
+    def __init__(self, node: ConsensusNode[KeyspaceMachine], gate: ClientGate, dumps: Dumps) -> None:
+        self._node = node
+        self._gate = gate
         self._dumps = dumps
         self._task: asyncio.Task[bool] | None = None
 
@@ -78,9 +74,9 @@ class LastSave:
         return True
 
     def _is_single(self) -> bool:
-        membership = self._host.node.replica.membership
-        is_alone = membership.newest is not None and membership.newest.ids() == {self._host.node.node_id}
-        return is_alone and self._host.slots is None and not membership.has_yielded
+        membership = self._node.replica.membership
+        is_alone = membership.newest is not None and membership.newest.ids() == {self._node.node_id}
+        return is_alone and self._node.machine.slots is None and not membership.has_yielded
 
     def _would_keep(self, saves: bool | None) -> bool:
         file = self._dumps.file
@@ -96,7 +92,7 @@ class LastSave:
         is_asked = bool(saves and spared)
         try:
             self._dumps.cancel()
-            await self._host.shut_out(spared)
+            await self._gate.shut_out(spared)
             await self._catch_up()
             await self._save(is_asked=is_asked, with_dump=saves is not False)
         except FAILURES as error:
@@ -106,7 +102,7 @@ class LastSave:
             self._dumps.fail(error_of(error))
             if not may_fail:
                 self._task = None
-                self._host.let_in()
+                self._gate.let_in()
             return False
         return True
 
@@ -124,7 +120,7 @@ class LastSave:
         _log.info("%s or later%s can load the saved data. Keys: %d", exported.server, module, exported.keys)
 
     async def _catch_up(self) -> None:
-        replica, index, moved_s = self._host.node.replica, -1, 0.0
+        replica, index, moved_s = self._node.replica, -1, 0.0
         while not replica.has_session:
             if index != replica.applied_index:
                 index, moved_s = replica.applied_index, time.monotonic()

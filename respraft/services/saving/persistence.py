@@ -1,30 +1,29 @@
-"""Flushes of the state that the server asks for, and what it reports of the files of Redis."""
+"""Carries out SAVE and RAFT.SNAPSHOT, and reports on the dump and the AOF that a node keeps for Redis."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from respraft.config import StorageConfig
 from respraft.node.node import ConsensusNode
 from respraft.resp.replies import OK
 from respraft.runtime.deferred import Deferred
+from respraft.runtime.services import Service
 from respraft.services.saving.dumps import Dumps
 from respraft.services.saving.last_save import LastSave
 from respraft.services.saving.save_points import SavePoints
-from respraft.status.node_view import FilesStatus
+from respraft.status.node_view import FilesStatus, NodeView
+from respraft.status.pins import Pin
 
 
-class Persistence:
-    def __init__(
-        self,
-        node: ConsensusNode[Any],
-        dumps: Dumps | None = None,
-        *,
-        needs_log: Callable[[], bool] = lambda: False,
-    ) -> None:
+class Persistence(Service):
+    name = "files for Redis"
+
+    def __init__(self, node: ConsensusNode[Any], *, needs_log: Callable[[], bool] = lambda: False) -> None:
         """`needs_log`: see `bootstrap.own.proves_no_writes`."""
         self._node = node
         self._needs_log = needs_log
-        self.dumps = dumps
+        self.dumps: Dumps | None = None
         """None: this node has no workers."""
         self.points: SavePoints | None = None
         self.last_save: LastSave | None = None
@@ -62,14 +61,17 @@ class Persistence:
             fields["aof_rewrites"] = fields["rdb_saves"]
         return fields | {"aof_last_bgrewrite_status": "err" if has_failed else "ok"}
 
-    def status(self) -> FilesStatus | None:
-        """Return `NodeView.files`, without touching the disk."""
+    def pins(self) -> list[Pin]:
+        return self.dumps.pins if self.dumps else []
+
+    def in_view(self, view: NodeView) -> NodeView:
+        """Describe the files without touching the disk."""
         if self.dumps is None or (points := self.points) is None:
-            return None
+            return view
         file, sight, storage = self.dumps.file, self.dumps.file.sight, self._node.config.storage
         keeps_dump = file.is_named or sight.has_dump
         is_old = not (file.may_renew or points.points)
-        return FilesStatus(
+        files = FilesStatus(
             keeps_dump=keeps_dump,
             foreign=sight.foreign[0].name if sight.foreign else "",
             failure=points.failure,
@@ -80,6 +82,7 @@ class Persistence:
             renews_aof=file.renews_aof,
             has_saved_nothing=self.has_saved_nothing and not keeps_dump,
         )
+        return replace(view, files=files)
 
     def save(self, *, compact_all: bool = False) -> Deferred:
         """Flush the state and compact the log. The reply is OK when that is done.
@@ -96,13 +99,14 @@ class Persistence:
         self.saves_in_progress += 1
         if not compact_all and self._needs_log():
             self._node.states.when_flushed(done)
-            self.flush_soon()
+            flush_soon(self._node)
         else:
             self._node.compact(done, for_absent=not compact_all)
         return reply
 
-    def flush_soon(self) -> None:
-        """Flush the state without waiting for it, and compact no more of the log than usual."""
-        self._node.states.when_flushed(lambda: None)  # No flush rests until then.
-        self._node.replica.snapshots.want_flush(compact_all=False)
-        self._node.driver.wake()
+
+def flush_soon(node: ConsensusNode[Any]) -> None:
+    """Flush the state without waiting for it, and compact no more of the log than usual."""
+    node.states.when_flushed(lambda: None)  # No flush rests until then.
+    node.replica.snapshots.want_flush(compact_all=False)
+    node.driver.wake()

@@ -11,6 +11,8 @@ from respraft.config import MIB
 from respraft.config.schema import save_points
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.services.saving.dumps import FAILURES, Dumps, error_of, reason_of
 
 LOOK_S: Final = 1.0
@@ -65,7 +67,9 @@ class Schedule:
             self.changes, self._saved_s, self._due_s = self.changes - changes, now_s, None
 
 
-class SavePoints:
+class SavePoints(Service):
+    name = "save points"
+
     def __init__(
         self,
         node: ConsensusNode[KeyspaceMachine],
@@ -91,17 +95,17 @@ class SavePoints:
     def late_s(self) -> float:
         return self._schedule.late_s(time.monotonic())
 
-    async def run(self) -> None:
-        """Watch the files, and save, until the task is cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_S)
-            await asyncio.to_thread(self._dumps.file.look)
-            self._count()
-            if not self.points:
-                self.failure = ""
-            is_due = self._schedule.is_due(self.points, time.monotonic())
-            if is_due and self._is_current() and not self._dumps.file.sight.holds_saves:
-                await self._save()
+    def start(self, jobs: Jobs) -> None:
+        jobs.repeat(LOOK_S, self._look)
+
+    async def _look(self) -> None:
+        await asyncio.to_thread(self._dumps.file.look)
+        self._count()
+        if not self.points:
+            self.failure = ""
+        is_due = self._schedule.is_due(self.points, time.monotonic())
+        if is_due and self._is_current() and not self._dumps.file.sight.holds_saves:
+            await self._save()
 
     async def _save(self) -> None:
         try:

@@ -143,21 +143,21 @@ class Process:
         self.removed = self.can_form = self.listens = False
         self.listens_s = math.inf  # Since when.
         self._dialled_s: dict[int, float] = {}
-        self.place = ClusterGuard(self)
+        self.guard = ClusterGuard(self)
         self._tasks = [world.spawn(self._run())]
 
-    # -- As in `cli/node/server.py` --------------------------------------------------------------------
+    # -- As in `assembly.py` ---------------------------------------------------------------------------
 
     async def _run(self) -> None:
         try:
-            await self.place.before_start()
+            await self.guard.before_start()
             self.listens, self.listens_s = True, self.world.loop.time()
-            self.place.found_if_new()
+            self.guard.found_if_new()
             if (note := REJOIN_NOTE.read(self.disk.path)) is not None:
                 self._tasks.append(self.world.spawn(arrival.rejoin(self, note, self.config)))
             elif self.host.join:
                 self._tasks.append(self.world.spawn(arrival.AutoJoin(self, self._start_again).run()))
-            await self.place.watch(self._start_again)
+            await self.guard.watch(self._start_again)
         except StartRefused:
             self.world.note("twins", f"h{self.host.number} exits beside its twin")
             self.kill()
@@ -189,7 +189,7 @@ class Process:
             raft=raft, applied_configuration=configuration, removed=self.removed, refused=""
         )
 
-    def _needs_login(self) -> bool:
+    def needs_login(self) -> bool:
         return bool(self.config.client.requirepass)
 
     def _entries(self, first: int, end: int, _bytes_max: int) -> list[Entry]:
@@ -221,7 +221,7 @@ class Process:
 
     @property
     def serves(self) -> bool:
-        return self.works and not self.place.doubt
+        return self.works and not self.guard.doubt
 
     @property
     def works(self) -> bool:
@@ -330,11 +330,11 @@ class Process:
             case ["RAFT.STATUS"]:
                 return self._status_reply()
             case ["RAFT.CLUSTER", "CLAIM", client, listed_as]:
-                return self.place.claim(client, int(listed_as))
+                return self.guard.claim(client, int(listed_as))
             case ["RAFT.NODE", "ADD", node_id, peer, client, "INCARNATION", incarnation, *replaces]:
                 if not (self.works and self.leading.works):
                     raise ReplyError("CLUSTERDOWN", "no leader")
-                if self.place.is_young():
+                if self.guard.is_young():
                     raise ReplyError("INPROG", "it has just founded its cluster")
                 member = Member(int(node_id), peer, client, int(incarnation, 16), voter=True)
                 return self.leading.add(AddMember(member, int(replaces[1]) if replaces else 0))
@@ -389,8 +389,8 @@ class Process:
             b"life": b"%x" % self.identity.nonce,
             b"lone_founder": founded_alone(self),
         }
-        if self.place.seeks is not None and founded_alone(self):
-            fields[b"seeks"] = [b"%x" % origin for origin in self.place.seeks]
+        if self.guard.seeks is not None and founded_alone(self):
+            fields[b"seeks"] = [b"%x" % origin for origin in self.guard.seeks]
         return flat(fields)
 
     def accepts_inquiry(self, secret: bytes | None) -> bool:

@@ -26,6 +26,7 @@ from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.proxy import wire
 from respraft.raft.configuration import Configuration, Member
+from respraft.status.node_view import NodeView
 from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE
 from tests.simulation.belonging import hosts
 from tests.simulation.belonging.hosts import Disk, Host, Process, VirtualLoop, client_of
@@ -283,7 +284,7 @@ class BelongingSimulation:
             for other in [each for each in near if self._claims(each, node) and node.serves]:
                 if disk.is_lone_founder:
                     yield f"{name} serves, although the cluster of h{other.host.number} lists its address"
-                elif len(node.newest.members) == 1 and not node.place.rivals():
+                elif len(node.newest.members) == 1 and not node.guard.in_view(NodeView(0, "")).rivals:
                     yield f"{name} does not report its rival h{other.host.number}"
             for other in near:
                 if (
@@ -303,11 +304,11 @@ class BelongingSimulation:
                     yield f"{name} serves beside its twin h{other.host.number}"
             for other in [each for each in near if each.host.client in node.host.join and each.works]:
                 if node.works and len(node.newest.members) == 1 and other.disk.origin != disk.origin:
-                    is_mutual = node.host.client in other.host.join and bool(other.place.doubt)
+                    is_mutual = node.host.client in other.host.join and bool(other.guard.doubt)
                     if disk.is_lone_founder and not disk.writes:
                         if other.serves or is_mutual:
                             yield f"{name} is empty, and does not join h{other.host.number}"
-                    elif other.serves and not node.place.unjoined():
+                    elif other.serves and not node.guard.in_view(NodeView(0, "")).unjoined:
                         yield f"{name} does not report that it has not joined h{other.host.number}"
             if node.refused and not disk.writes and not disk.is_restored:
                 yield f"{name} has no write, and does not rejoin"

@@ -12,20 +12,27 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+from respraft import assembly
+from respraft.bootstrap.guard import ClusterGuard
 from respraft.config import Config
 from respraft.engine.effect_types import KeyEffect
 from respraft.node import replies
 from respraft.node.driver import Driver
 from respraft.peer.callers import Callers
 from respraft.replica.answer import Answer
-from respraft.server import server
+from respraft.runtime import services
+from respraft.server import gateway, server
 from respraft.server.commands.sentinel import SwitchMasterEvents
+from respraft.server.commands.standalone import standalone_table
 from respraft.server.commands.table import COMMANDS
-from respraft.server.stats import stats
+from respraft.server.keyspace_service import KeyspaceService
 from tests.simulation.node import SimulatedNode
 from tests.simulation.process import SimulatedLoop
 from tests.simulation.proxied.streams import End, Process
 from tests.simulation.room import Timer
+from tests.support.jobs import StrictRunner
+
+STANDALONE = standalone_table(COMMANDS)
 
 
 class OrderedLoop(SimulatedLoop):
@@ -71,9 +78,11 @@ class _Consensus:
     def notify(self, _to: int, _data: bytes) -> None:
         """Lose a bus message."""
 
-    def attach(self, *, give: Callable[..., None], unready: Callable[[], str], **_others: Any) -> None:
+    def attach(self, give: Callable[..., None], _effects: object) -> None:
         self.give = give
-        self.replica.readiness.start(unready)
+
+    def fail_of_storage(self) -> None:
+        raise NotImplementedError
 
 
 class ServingNode(SimulatedNode):
@@ -102,7 +111,7 @@ class ServingNode(SimulatedNode):
     def stop_in_order(self) -> None:
         """Do to the clients what SIGTERM does, and end soon."""
         self.replica.readiness.draining = True
-        self.server.close_blocked()
+        self._ports.close_blocked()
         for client in self.server.clients:  # `ConnectionRegistry.drain` needs a real event loop.
             client.hand_over()
             client.finish()
@@ -121,7 +130,10 @@ class ServingNode(SimulatedNode):
         self.sockets = []
         self._consensus = _Consensus(self, self._config, driver)
         with patch.object(asyncio, "get_running_loop", lambda: self._loop):
-            self.server = server.Server(self._consensus, table=COMMANDS, keyspace=self.machine)
+            running, guard = services.Services(self._consensus), ClusterGuard(self._consensus)
+            self.server, self._ports, listed = assembly.serving(running, guard, COMMANDS, STANDALONE)
+            running.add([KeyspaceService(self.server, self.machine), *listed])
+            running.start()
         return driver
 
     def _report(self, effects: Sequence[KeyEffect], missed: bool) -> None:
@@ -146,8 +158,9 @@ def without_a_host() -> Iterator[None]:
 
     with (
         patch.object(server, "Scheduler", partial(server.Scheduler, clock_s=float)),
-        patch.object(server, "BlockedClients", partial(server.BlockedClients, clock_s=float)),
-        patch.object(stats, "host_bytes", int),
+        patch.object(gateway, "BlockedClients", partial(gateway.BlockedClients, clock_s=float)),
+        patch.object(services, "host_bytes", int),
+        patch.object(services, "Runner", StrictRunner),
         patch.object(SwitchMasterEvents, "start", lambda _self: None),
         patch.object(replies._log, "exception", fail),
     ):

@@ -15,6 +15,7 @@ from respraft.backup.points import Point, point_of
 from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
+from respraft.runtime.jobs import Jobs
 from respraft.services.backups import ownership_check
 from respraft.services.backups.environment import BackupEnvironment
 from respraft.services.backups.schedule import BackupSchedule
@@ -23,6 +24,7 @@ from tests.simulation.node import SimulatedNode
 from tests.simulation.restores.machine import Mount
 from tests.simulation.restores.store import MemoryPath
 from tests.simulation.room import Timer
+from tests.support.jobs import StrictRunner
 
 if TYPE_CHECKING:
     from tests.simulation.restores.cluster import Cluster
@@ -115,7 +117,7 @@ class SimulatedHost(BackupEnvironment):
         )
         with self.loop.running():
             self.backups = BackupSchedule(consensus, self)
-            self._start(self.backups.run())
+            self._start(self.backups.run(Jobs(StrictRunner(None), "backups")))
             self._start(self._report())
 
     def __str__(self) -> str:
@@ -137,7 +139,7 @@ class SimulatedHost(BackupEnvironment):
         """Do what SIGTERM does."""
 
         async def finish() -> None:
-            await self.backups.finish()
+            await self.backups.stop()
             await self._die("stopped")
 
         self._start(finish())

@@ -1,10 +1,13 @@
 """The bus between the servers of nodes, and what they say of their subscribers."""
 
+import importlib
+
 import msgspec
 import pytest
 
+from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
-from respraft.runtime.bus import Bus, Topic
+from respraft.runtime.bus import Bus
 from respraft.server.pubsub import remote_subscribers as module
 from respraft.server.pubsub.remote_subscribers import (
     BUS_MESSAGE_BYTES_MAX,
@@ -40,13 +43,13 @@ def test_a_message_gets_to_the_same_part_of_the_other_server() -> None:
     sent: list[tuple[NodeId, bytes]] = []
     bus = Bus(lambda to, data: sent.append((to, data)))
     own = RemoteSubscribers(
-        send=bus.sender(Topic.SUBSCRIBERS),
+        send=bus.sender(RemoteSubscribers),
         count=lambda *_: 0,
         names=lambda: iter([]),
         call_soon=lambda _: None,
     )
-    bus.receive(Topic.SUBSCRIBERS, own)
-    bus.sender(Topic.SUBSCRIBERS)(2, b"\x90")
+    bus.receive(own)
+    bus.sender(RemoteSubscribers)(2, b"\x90")
     assert sent == [(2, b"s\x90")]
     bus.on_bus_message(2, sent[0][1])
     with pytest.raises(ValueError, match="truncated"):
@@ -108,3 +111,36 @@ def test_numbers_that_no_node_sends_are_refused(changes: list[tuple[int, bytes, 
     receiver, _ = pair([])
     with pytest.raises(ValueError, match="Expected|pattern"):
         receiver.on_bus_message(1, msgspec.msgpack.encode(changes))
+
+
+def test_the_topics_that_other_releases_send_stay():
+    assert {each.topic: each.__name__ for each in receivers(BusReceiver) if each.topic}.items() >= {
+        b"a": "Announcer",
+        b"b": "BadReads",
+        b"D": "ConsistencyCheck",
+        b"e": "ClusterEvents",
+        b"f": "FingerprintCheck",
+        b"i": "CommitHints",
+        b"l": "RemoteWaiters",
+        b"n": "SentinelPorts",
+        b"o": "Switchover",
+        b"p": "ReplicaWaits",
+        b"q": "FanOut",
+        b"r": "Reports",
+        b"s": "RemoteSubscribers",
+        b"u": "Upgrade",
+        b"w": "HistoryFetch",
+        b"x": "Farewell",
+    }.items()
+
+
+def test_no_topic_has_two_meanings():
+    topics = [b"d", *[each.topic for each in receivers(BusReceiver) if each.topic]]  # "d" is retired.
+    assert sorted(topics) == sorted(set(topics))
+
+
+def receivers(base):
+    importlib.import_module("respraft.assembly")
+    for each in base.__subclasses__():
+        if each.__module__.startswith("respraft."):
+            yield from (each, *receivers(each))

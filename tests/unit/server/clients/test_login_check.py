@@ -77,9 +77,6 @@ class Server(FakeServer):
         self.clients = ConnectionRegistry(self, replica, lambda: 1, self.call_soon)
         self.submitted: list[Command] = []
 
-    def may_only_read(self, _args: Command) -> bool:
-        return False
-
     def submit(self, bundle: Bundle) -> Refusal | None:
         self.submitted += [*bundle.writes, *(command for _, command in bundle.reads)]
         return None

@@ -241,10 +241,11 @@ def make_accounts(
     requirepass: str = "", table: CommandTable = COMMANDS, users: Users | None = None
 ) -> Accounts:
     """Return the accounts of a node. By default, its state has no users."""
+    stored = users or Keyspace().machine.users
     return Accounts(
         lambda _client: table,
         effects=make_effects(),
-        users=lambda: users,
+        users=lambda: stored,
         requirepass=requirepass,
         clients=(),
         audit=Audit(int),
@@ -302,25 +303,9 @@ class FakeStats(Stats):
 
     def __init__(self, keyspace: Keyspace, status: NodeStatus, events: EventLog) -> None:
         self.status = status
-        super().__init__(
-            None,
-            keyspace.machine,
-            config=lambda: CONFIG.client,
-            client_totals=Counters,
-            clients_full=bool,
-            pause_s=float,
-            data_differs=bool,
-            standing=lambda: Standing.SERVING,
-            rivals=tuple,
-            unjoined=str,
-            overridden=tuple,
-            old_password_ms=lambda: 0,
-            backups=None,
-            files=lambda: None,
-            reports=None,
-            events=events,
-            call_soon=ignore,
-        )
+        services = SimpleNamespace(node=SimpleNamespace(machine=keyspace.machine))
+        super().__init__(services, lambda: CONFIG.client, Counters, ignore)
+        self.events = events
         self._reset_at = Counters()
         self.run_id = "0123456789" * 4
         self.startup_bytes = 1000
@@ -355,7 +340,8 @@ class FakeServer(Upstream):
 
     now_ms = 90_500.0
     compat = CURRENT
-    slots = cuts = None
+    slots = None
+    upstream = property(lambda self: self)
     is_congested = False
 
     def is_standalone(self, _client: object) -> bool:
@@ -387,13 +373,19 @@ class FakeServer(Upstream):
         self.descriptions = {}
         self.clients = clients or [FakeClient(id=each, address=f"127.0.0.1:5000{each}") for each in (1, 2, 3)]
         self.keyspace = Keyspace()
+        self.machine = self.keyspace.machine
+        self.admin, self.remote, self.pubsub = (
+            SimpleNamespace(),
+            SimpleNamespace(),
+            SimpleNamespace(cuts=None),
+        )
         self.timers = timers = FakeTimers()
         self.soon: list[Callable[[], None]] = []
         """What runs in the next pass of the event loop."""
         self.flushes: list[Callable[[], None]] = []
         """For each flush of the state, what is called at its end."""
         self.stops = False
-        self.stop = partial(setattr, self, "stops", True)
+        self.admin.stop = partial(setattr, self, "stops", True)
         self.clock_s = 0.0
         self.scheduler = Scheduler(self.call_soon, lambda: self.clock_s)
         self.long_work = LongWork(self.scheduler)
@@ -401,8 +393,8 @@ class FakeServer(Upstream):
         self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
         self.output_limits = make_output_limits()
         self.drivers = Drivers()
-        self.syncs = Syncs()
-        self.persistence = Persistence(
+        self.admin.syncs = Syncs()
+        self.admin.persistence = Persistence(
             SimpleNamespace(
                 compact=lambda done, **_: self.flushes.append(done),
                 states=SimpleNamespace(flushed_s=1_700_000_000),
@@ -412,10 +404,12 @@ class FakeServer(Upstream):
         self.monitors = Monitors(table, self.output_limits, time_s=lambda: 1.5, when_used=ignore)
         self.hangs = Hangs(clock_s=float, cpu_s=float, applied_index=int, leads=bool, submit=ignore)
         self.subscriptions = make_subscriptions()
-        self.change_feed = ChangeFeed(
+        self.pubsub.change_feed = ChangeFeed(
             make_effects(), newest_revision=lambda: (2 << 20) - 1, revisions_max=lambda: 10, call_later=ignore
         )
-        self.history_fetch = HistoryFetch(self.change_feed, send=ignore, is_ready=bool, message_bytes_max=0)
+        self.pubsub.history_fetch = HistoryFetch(
+            self.pubsub.change_feed, send=ignore, is_ready=bool, message_bytes_max=0
+        )
         self.accounts = make_accounts(config.client.requirepass, table)
         self.draining = Draining(lambda: None, lambda: 0, COMMANDS.check)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
@@ -426,7 +420,7 @@ class FakeServer(Upstream):
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
         self.proxies = Proxies(
             None,
-            None,
+            SimpleNamespace(proxy_obstacle=lambda: "it is a fake", count_connection_records=int),
             self.subscriptions,
             node_id=int,
             is_lone_founder=bool,
@@ -451,23 +445,21 @@ class FakeServer(Upstream):
         self.watches = WatchedKeys(
             self.effects, holders_of=lambda _key: set(), newest_revision=lambda: 1, log_checks_absence=bool
         )
-        self.backups = BackupSource(None)
-        self.cluster = FakeCluster()
-        self.sentinel_ports = SentinelPorts("", ignore)
-        self.fanout = FanOut(timers, send=ignore, answer=partial(run_for_peer, self), understood=lambda: True)
-        self.replica_waits = ReplicaWaits(timers, send=ignore, applied_index=lambda: 1, guaranteed=lambda: 1)
+        self.admin.backups = BackupSource(None)
+        self.admin.cluster = FakeCluster()
+        self.remote.sentinel_ports = SentinelPorts("", ignore)
+        self.remote.fanout = FanOut(
+            timers, send=ignore, answer=partial(run_for_peer, self), understood=lambda: True
+        )
+        self.remote.replica_waits = ReplicaWaits(
+            timers, send=ignore, applied_index=lambda: 1, guaranteed=lambda: 1
+        )
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         self.soon.append(callback)
 
     def check_serving(self) -> tuple[bool, str]:
         return True, "ready"
-
-    def settings(self) -> Mapping[str, int]:
-        return self.keyspace.machine.settings()
-
-    def log_tells_time(self) -> bool:
-        return True
 
     def holds_writes(self) -> bool:
         return False

@@ -176,7 +176,7 @@ def test_client_info_shows_the_flags_that_commands_set() -> None:
 def test_flags_of_what_a_client_does() -> None:
     server = FakeServer()
     blocked, other = server.clients[1:]
-    server.replica_waits.wait(blocked, 2, 0, int)
+    server.remote.replica_waits.wait(blocked, 2, 0, int)
     other.transaction = Transaction(0)
     other.watch.changed = True
     server.subscriptions.subscribe(other, server.subscriptions.channels, b"c")
@@ -197,11 +197,11 @@ def test_the_last_subcommand_is_shown() -> None:
 
 def test_unblock_ends_the_wait_of_a_client() -> None:
     server = FakeServer()
-    reply = server.replica_waits.wait(server.clients[1], 2, 0, int)
+    reply = server.remote.replica_waits.wait(server.clients[1], 2, 0, int)
     assert server.run(b"CLIENT UNBLOCK 3") == 0
     assert server.run(b"CLIENT UNBLOCK 2 error") == 1
     assert str(reply.reply) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
-    reply = server.replica_waits.wait(server.clients[1], 2, 0, int)
+    reply = server.remote.replica_waits.wait(server.clients[1], 2, 0, int)
     assert server.run(b"CLIENT UNBLOCK 2") == 1
     assert reply.reply == 1  # As after a timeout.
 

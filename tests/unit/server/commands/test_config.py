@@ -2,6 +2,7 @@
 
 import shlex
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Final
 
 import pytest
@@ -226,8 +227,9 @@ def test_without_a_leader_config_get_returns_what_the_node_knows() -> None:
 
 def test_a_node_without_a_keyspace_has_no_replicated_settings() -> None:
     class Library(FakeServer):
-        def settings(self) -> dict[str, int]:
-            return {}
+        def __init__(self) -> None:
+            super().__init__()
+            self.machine = SimpleNamespace(settings=dict)
 
     assert Library().run(b"CONFIG GET set-max-*") == {}
     assert str(Library().run(b"CONFIG SET set-max-intset-entries 3")).startswith("ERR Unknown option")

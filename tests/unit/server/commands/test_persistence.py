@@ -12,9 +12,9 @@ def test_save_answers_when_the_state_is_on_disk() -> None:
     server = FakeServer()
     reply = server.run(b"SAVE")
     assert isinstance(reply, Deferred)
-    assert not reply.resolved and server.persistence.saves_in_progress == 1
+    assert not reply.resolved and server.admin.persistence.saves_in_progress == 1
     server.flushes.pop()()
-    assert reply.reply is OK and server.persistence.saves_in_progress == 0
+    assert reply.reply is OK and server.admin.persistence.saves_in_progress == 0
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_wrong_options_do_nothing(line: bytes, error: str) -> None:
 
 def test_a_server_inside_another_program_does_not_stop_that_program() -> None:
     server = FakeServer()
-    server.stop = None
+    server.admin.stop = None
     assert str(server.run(b"SHUTDOWN")).startswith("ERR this node is a part of another program")
 
 

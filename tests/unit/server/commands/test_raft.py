@@ -107,7 +107,7 @@ def test_status_is_a_map_in_resp3_and_names_with_values_in_resp2() -> None:
 def test_transfer_leader_asks_for_the_named_node_or_the_best_voter(line: bytes, to: int) -> None:
     server = FakeServer()
     assert server.run(line) is OK
-    assert server.cluster.asked == [("transfer", to)]
+    assert server.admin.cluster.asked == [("transfer", to)]
 
 
 @pytest.mark.parametrize(
@@ -130,7 +130,7 @@ def test_transfer_leader_asks_for_the_named_node_or_the_best_voter(line: bytes, 
 def test_transfer_leader_refused(line: bytes, error: bytes) -> None:
     server = FakeServer()
     assert server.wire(line) == error
-    assert not server.cluster.asked
+    assert not server.admin.cluster.asked
 
 
 @pytest.mark.parametrize("line", [b"RAFT.SNAPSHOT NOW", b"raft snapshot now"])

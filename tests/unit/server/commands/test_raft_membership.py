@@ -27,7 +27,7 @@ def test_init_and_join(spelling: bytes) -> None:
     assert server.run(spelling + b"cluster init demo-2") == OK
     server.run(spelling + b"CLUSTER JOIN 10.0.0.1:7001 10.0.0.2:7001")
     server.run(spelling + b"CLUSTER JOIN 10.0.0.1:7001 id 7 learner")
-    assert server.cluster.asked == [
+    assert server.admin.cluster.asked == [
         ("found", ""),
         ("found", "demo-2"),
         ("join", ["10.0.0.1:7001", "10.0.0.2:7001"], 0, True),
@@ -45,7 +45,7 @@ def test_node_subcommands_ask_for_their_change(spelling: bytes) -> None:
     added = server.run(spelling + b"NODE ADD 0 h:1 h:2 INCARNATION ff")
     assert resolved(added) == [4, b"demo"]
     server.run(spelling + b"NODE ADD 9 h:1 h:2 LEARNER INCARNATION ff REPLACES 3")
-    assert [asked[1] for asked in server.cluster.asked] == [
+    assert [asked[1] for asked in server.admin.cluster.asked] == [
         RemoveMember(2),
         PromoteMember(3),
         MoveMember(3, "h:1", ""),
@@ -59,7 +59,7 @@ def test_an_operator_adds_a_node_by_its_client_address() -> None:
     server = FakeServer()
     server.run(b"RAFT.NODE ADD 0 10.0.0.4:7001")
     server.run(b"RAFT.NODE ADD 7 10.0.0.4:7001 learner")
-    assert server.cluster.asked == [
+    assert server.admin.cluster.asked == [
         ("invite", "10.0.0.4:7001", 0, True),
         ("invite", "10.0.0.4:7001", 7, False),
     ]
@@ -92,7 +92,7 @@ def test_wrong_arguments_change_no_member(line: bytes, said: str) -> None:
     reply = server.run(line)
     assert isinstance(reply, ReplyError) and reply.code == "ERR"
     assert said in reply.text
-    assert server.cluster.asked == []
+    assert server.admin.cluster.asked == []
 
 
 def test_lists_show_each_member_with_its_role() -> None:

@@ -16,12 +16,12 @@ def server() -> FakeServer:
 
 
 def test_a_client_that_knows_less_than_the_node_goes_on_at_once(server: FakeServer) -> None:
-    known = server.change_feed.newest
+    known = server.pubsub.change_feed.newest
     assert server.run(b"RAFT.WATCH a* FROM %d" % known) == Push([b"raft.watch", b"a*", known])
 
 
 def test_a_node_that_is_behind_the_client_catches_up_first(server: FakeServer) -> None:
-    assert isinstance(server.run(b"RAFT.WATCH a* FROM %d" % (server.change_feed.newest + 1)), Ask)
+    assert isinstance(server.run(b"RAFT.WATCH a* FROM %d" % (server.pubsub.change_feed.newest + 1)), Ask)
 
 
 def test_a_revision_that_is_too_old_gets_an_error_that_names_the_oldest() -> None:

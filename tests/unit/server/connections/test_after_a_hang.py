@@ -22,6 +22,7 @@ class Node(FakeOwner):
             leads=lambda: self.leads,
             submit=lambda bundle: self.refusal or self.barriers.append(bundle),
         )
+        self.hangs.beat()
 
     def connect(self, *, closes=True):
         peer = Peer(owner=self)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -124,10 +125,11 @@ class FakeOwner(FakeServer):
 
     def __init__(self) -> None:
         super().__init__(config=replace(CONFIG, client=CLIENT_CONFIG), table=TABLE)
-        self.replica_waits = self
+        self.remote.replica_waits = self
         self.overlaps_reads = False
         self.held_bytes = 0
         self.too_long_requests = 0
+        self.machine = Mock(wraps=self.machine, may_only_read=self.may_only_read)
         self.readers: list[bytes] = []
         self.relieved = 0
         self.bundles: list[tuple[list[Command], list[tuple[int, Command]]]] = []

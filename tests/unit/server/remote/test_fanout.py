@@ -23,9 +23,11 @@ class Node(FakeServer):
             ]
         )
         self.hangs = False
-        self.fanout = FanOut(
+        self.remote.fanout = FanOut(
             timers,
-            send=lambda to, data: None if nodes[to].hangs else nodes[to].fanout.on_bus_message(number, data),
+            send=lambda to, data: (
+                None if nodes[to].hangs else nodes[to].remote.fanout.on_bus_message(number, data)
+            ),
             answer=lambda args, after: run_for_peer(self, args, after),
             understood=lambda: True,
         )
@@ -42,7 +44,7 @@ class Cluster:
             Node(self.nodes, number, self.timers)
         for number, node in self.nodes.items():
             for other in self.nodes.keys() - {number}:
-                node.fanout.link_up(other)
+                node.remote.fanout.link_up(other)
 
     def run(self, line: bytes) -> Reply:
         """Run a command on node 1. The other nodes answer at once."""
@@ -100,7 +102,7 @@ def test_kill_closes_the_clients_of_all_nodes() -> None:
 def test_unblock_ends_the_wait_of_a_client_of_another_node() -> None:
     cluster = Cluster()
     node = cluster.nodes[3]
-    reply = node.replica_waits.wait(node.clients[1], 2, 0, int)
+    reply = node.remote.replica_waits.wait(node.clients[1], 2, 0, int)
     assert cluster.run(b"CLIENT UNBLOCK 2002") == 0
     assert cluster.run(b"CLIENT UNBLOCK 2003 ERROR") == 1
     assert str(reply.reply) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
@@ -116,7 +118,7 @@ def test_a_node_that_stalls_is_left_out(end: str) -> None:
     if end == "time":
         cluster.timers.sleep(WAIT_S)
     else:
-        node.fanout.link_down(3)
+        node.remote.fanout.link_down(3)
     assert reply.resolved
     assert isinstance(reply.reply, Verbatim)
     assert len(reply.reply.text.splitlines()) == 6
@@ -124,4 +126,4 @@ def test_a_node_that_stalls_is_left_out(end: str) -> None:
 
 def test_a_bus_message_without_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="Expected"):
-        Cluster().nodes[1].fanout.on_bus_message(2, b"\x01")
+        Cluster().nodes[1].remote.fanout.on_bus_message(2, b"\x01")

@@ -35,7 +35,7 @@ def comparing(tmp_path: Path) -> Iterator[ConsistencyCheck]:
     for peer in (2, 3):
         comparing.link_up(peer)
     yield comparing
-    comparing.close()
+    asyncio.run(comparing.stop())
 
 
 def test_a_digest_may_arrive_before_this_node_has_its_own(

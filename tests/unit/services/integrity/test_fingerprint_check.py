@@ -13,6 +13,7 @@ from respraft.replica import applier
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP3, encode
+from respraft.runtime.jobs import Jobs, Runner
 from respraft.services.integrity import fingerprint_check
 from respraft.services.integrity.fingerprint_check import PATIENCE_S, FingerprintCheck
 from tests.unit.replica.cluster import Cluster
@@ -128,14 +129,15 @@ def test_an_idle_check_sleeps_until_it_has_something_to_report_or_to_wait_for(mo
         return len(checks.wire)
 
     async def run():
-        task = asyncio.create_task(check.run())
-        assert await reports() == 1 and check.asleep
+        driver = check._node.driver
+        check.start(jobs := Jobs(Runner(None), "check"))
+        assert await reports() == 1 and driver.after_apply
         check.link_up(2)
-        assert await reports() == 1 and check.asleep
+        assert await reports() == 1 and driver.after_apply
         falsify(cluster.nodes[2], b"SET", b"n", b"41")
         ask(cluster, 1, "INCR n")
-        check.wake()
-        assert await reports() == 1 and check.asleep
+        driver.after_apply()
+        assert await reports() == 1 and driver.after_apply
         checks.exchange(2)
         await reports()
         checks.now_s += PATIENCE_S
@@ -143,8 +145,8 @@ def test_an_idle_check_sleeps_until_it_has_something_to_report_or_to_wait_for(mo
         assert check.undecided
         check.link_down(2)
         await reports()
-        assert not check.undecided and check.asleep
-        task.cancel()
+        assert not check.undecided and driver.after_apply
+        jobs.cancel()
 
     asyncio.run(run())
 

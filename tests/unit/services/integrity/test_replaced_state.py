@@ -13,6 +13,7 @@ from respraft.config import StorageConfig
 from respraft.replica.answer import Refusal
 from respraft.replica.membership.conf_change import AddMember, RemoveMember
 from respraft.resp.replies import OK
+from respraft.runtime.jobs import Jobs, Runner, until
 from respraft.services.integrity.consistency_check import ConsistencyCheck, Digest
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong
 from respraft.storage.state_interface import StoreSize
@@ -65,9 +66,33 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
                 other, msgspec.msgpack.encode(Digest(first.version, first.index, b"right"))
             )
         assert not node.replica.status().state_is_wrong
-        comparing.close()
+        await comparing.stop()
 
     asyncio.run(run())
+
+
+def test_a_defect_on_the_thread_fails_the_job_and_the_next_comparison_works(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("respraft.services.integrity.consistency_check.CHECK_S", 0.001)
+    cluster, told, broken, whole = Cluster(), [], Future(), Future()
+    cluster.ask(1, "SET key value")
+    broken.set_exception(KeyError("lost"))
+    whole.set_result(iter([(b"row", b"right")]))
+    leader, scans = cluster.leader(), [whole, broken]
+
+    async def run() -> None:
+        check = ConsistencyCheck(
+            Standin(leader, tmp_path), send=lambda _peer, data: told.append(data), scan=lambda _: scans.pop()
+        )
+        check.start(Jobs(runner := Runner(None), check.name))
+        for awaited in (runner.failed, lambda: told):
+            assert not told
+            leader.replica.snapshots.propose_comparison()
+            cluster.settle()
+            await asyncio.wait_for(until(awaited, 0.001), 60)
+        await check.stop()
+
+    asyncio.run(run())
+    assert "KeyError: 'lost'" in caplog.text
 
 
 def test_the_only_voter_keeps_its_state_because_no_other_node_can_lead(tmp_path: Path) -> None:
@@ -103,9 +128,9 @@ def test_a_node_that_becomes_the_only_voter_keeps_its_wrong_state(tmp_path: Path
         comparing = ConsistencyCheck(
             cast(Any, Standin(node, tmp_path)), send=lambda _peer, _notice: None, scan=lambda _: Future()
         )
-        task = asyncio.create_task(comparing.run())
+        comparing.start(jobs := Jobs(Runner(None), "check"))
         await asyncio.sleep(0)
-        task.cancel()
+        jobs.cancel()
 
     asyncio.run(run())
     cluster.settle()

@@ -1,7 +1,8 @@
-"""Reloads `client.requirepass_file` on request, and notices when it has changed without one."""
+"""Reads certificates, secrets and the password file again at SIGHUP, and reports an outdated password."""
 
 import asyncio
 import logging
+import signal
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -12,8 +13,11 @@ from respraft.config import ConfigError
 from respraft.config.outside import OutsidePath
 from respraft.config.secrets import read_password
 from respraft.node.node import ConsensusNode
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.server.commands.views import ServerView
 from respraft.status.durations import Duration
+from respraft.status.node_view import NodeView
 
 LOOK_S: Final = 2.0
 
@@ -22,7 +26,9 @@ _KEY: Final = "client.requirepass_file"
 _log: Final = logging.getLogger("respraft.server")
 
 
-class PasswordFile:
+class Credentials(Service):
+    name = "credentials"
+
     def __init__(self, node: ConsensusNode[Any], server: ServerView) -> None:
         self._node = node
         self._server = server
@@ -30,21 +36,38 @@ class PasswordFile:
         self._outside = OutsidePath(f"{_KEY} ({self._name})")
         self._differs = False
         self._outdated = Duration(time.monotonic)
+        self._sighup = asyncio.Event()
 
-    async def run(self) -> None:
-        """Keep comparing, until the task is cancelled. An unusable file has no other password."""
-        while self._name:
-            await asyncio.sleep(LOOK_S)
-            found = None
-            with suppress(ConfigError, OSError):
-                found = await self._outside.call(self._peek)
-            self._differs = found not in (None, self._node.config.client.requirepass)
+    def start(self, jobs: Jobs) -> None:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self._sighup.set)
+        jobs.run(self._reload_at_sighup)
+        if self._name:
+            jobs.repeat(LOOK_S, self._compare)
 
-    def outdated_ms(self) -> int:
-        """Return how long the node has accepted a password that the file no longer has, or 0."""
-        return self._outdated.look(holds=self._differs and self._server.accounts.has_configured_password)
+    async def stop(self) -> None:
+        asyncio.get_running_loop().remove_signal_handler(signal.SIGHUP)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
-    async def reload(self) -> None:
+    def in_view(self, view: NodeView) -> NodeView:
+        is_outdated = self._differs and self._server.accounts.has_configured_password
+        return replace(view, old_password_ms=self._outdated.look(holds=is_outdated))
+
+    async def _compare(self) -> None:
+        """An unusable file has no other password."""
+        found = None
+        with suppress(ConfigError, OSError):
+            found = await self._outside.call(self._peek)
+        self._differs = found not in (None, self._node.config.client.requirepass)
+
+    async def _reload_at_sighup(self) -> None:
+        """Connections that have logged in stay."""
+        while await self._sighup.wait():
+            self._sighup.clear()
+            _log.info("SIGHUP: reading certificates and secrets again. Other settings need a restart")
+            self._node.read_credentials(forced=True)
+            await self._reload_password()
+
+    async def _reload_password(self) -> None:
         """Use the password that the file has now."""
         node, name = self._node, self._name
         if not name:

@@ -5,20 +5,23 @@ On a node that stands in for a Redis, it also finds the ACL rules that RAFT comm
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from respraft.engine.acl.users import DEFAULT
+from respraft.daemon.configured_state import ConfiguredState
+from respraft.daemon.configured_users import has_users
+from respraft.daemon.raft_access import missing_rules
 from respraft.logs import printable
-from respraft.node.node import ConsensusNode
 from respraft.resp.errors import ReplyError, quoted
+from respraft.runtime.jobs import Jobs
+from respraft.runtime.services import Service
 from respraft.server.commands.acl import users_in
-from respraft.server.commands.views import ServerView
 from respraft.server.pubsub.keyspace_notifications import SETTING, to_number
-from respraft.server.raft_access import missing_rules
-from respraft.status.node_view import OVERRIDES
+from respraft.server.server import Server
+from respraft.status.node_view import OVERRIDES, NodeView
 
 LOOK_S: Final = 0.25
 FILE_LOOKS: Final = 40
@@ -29,37 +32,46 @@ USERS_SHOWN: Final = 5
 _log: Final = logging.getLogger("respraft.server")
 
 
-class Overrides:
-    def __init__(self, node: ConsensusNode[Any], server: ServerView) -> None:
-        self._node = node
+class Overrides(Service):
+    name = "overridden settings"
+
+    def __init__(self, server: Server, configured: ConfiguredState) -> None:
+        self._node = server.node
+        self._configured = configured
         self._server = server
         self._found: tuple[str, ...] = ()
         self._acl_file_differs = False
         self._has_other_users = False
-        self.raft_users: tuple[str, ...] = ()
-        """See `NodeView.raft_users`."""
-        self.user_lines_differ: Callable[[], bool] = lambda: False
-        """See `ConfiguredUsers.differs`."""
+        self._raft_users: tuple[str, ...] = ()
+        self._looks = 0
+        self._examined = -1  # `Accounts.changes` at the last look.
+        self._compared: tuple[bytes, int] | None = None  # The ACL file, and the same number.
 
-    async def run(self) -> None:
-        """Keep the log and the status up to date, until the task is cancelled."""
-        server, looks, examined = self._server, 0, -1
-        compared: tuple[bytes, int] | None = None
-        while True:
-            if self._node.replica.has_session:
-                self.find()
-                changes, name = server.accounts.changes, server.config.client.acl_file
-                if examined != (examined := changes):
-                    self._has_other_users = self.user_lines_differ()
-                    if server.config.redis.has_file or server.config.redis.users is not None:
-                        self.raft_users = await self._find_raft_users()
-                if name and (looks % FILE_LOOKS == 0 or (compared and compared[1] != changes)):
-                    with suppress(OSError):
-                        content = await server.acl_file.call(Path(name).read_bytes)
-                        if compared != (compared := (content, changes)):
-                            self._acl_file_differs = not self._has_users_of(Path(name), content)
-                looks += 1
-            await asyncio.sleep(LOOK_S)
+    def start(self, jobs: Jobs) -> None:
+        jobs.repeat(LOOK_S, self._look)
+
+    def in_view(self, view: NodeView) -> NodeView:
+        return replace(view, overridden=self._find(), raft_users=self._raft_users)
+
+    async def _look(self) -> None:
+        await self._configured.applied.wait()
+        if not self._node.replica.has_session:
+            return
+        self._find()
+        server, compared = self._server, self._compared
+        changes, name = server.accounts.changes, server.config.client.acl_file
+        if self._examined != changes:
+            self._has_other_users = self._configured.users.differs()
+            if server.config.redis.has_file or server.config.redis.users is not None:
+                self._raft_users = await self._find_raft_users()
+            self._examined = changes
+        if name and (self._looks % FILE_LOOKS == 0 or (compared and compared[1] != changes)):
+            with suppress(OSError):
+                content = await server.admin.acl_file.call(Path(name).read_bytes)
+                if compared != (content, changes):
+                    self._acl_file_differs = not self._has_users_of(Path(name), content)
+                    self._compared = content, changes
+        self._looks += 1
 
     async def _find_raft_users(self) -> tuple[str, ...]:
         accounts, found = self._server.accounts, list[str]()
@@ -69,7 +81,7 @@ class Overrides:
             await asyncio.sleep(0)  # There may be thousands.
         return tuple(found)
 
-    def find(self) -> tuple[str, ...]:
+    def _find(self) -> tuple[str, ...]:
         """Return keys of `OVERRIDES`, and log the new ones."""
         if self._node.replica.has_session:  # Otherwise the state may be old.
             before, self._found = self._found, tuple(self._overridden())
@@ -88,7 +100,7 @@ class Overrides:
         if server.disabled.is_pending and not server.compat.disables_commands:
             yield "`rename-command`"
         events = config.client.notify_keyspace_events
-        if events and server.settings().get(SETTING, 0) not in (0, to_number(events)):
+        if events and server.machine.settings().get(SETTING, 0) not in (0, to_number(events)):
             yield "client.notify_keyspace_events"
         if 0 < config.cluster.feature_level_max < replica.compat.level:
             yield "cluster.feature_level_max"
@@ -109,9 +121,3 @@ class Overrides:
         except ReplyError:
             return False
         return has_users(self._server, wanted)
-
-
-def has_users(server: ServerView, wanted: dict[bytes, bytes]) -> bool:
-    """Tell whether the cluster has exactly these users, and perhaps `default`."""
-    stored = {user.name: user.text() for user in server.accounts.all()}
-    return stored == {DEFAULT: stored[DEFAULT]} | wanted

@@ -1,0 +1,93 @@
+"""Decides when and how the process of a node ends: at SIGTERM, SIGINT or SHUTDOWN, or to start again.
+
+A stop transfers leadership, turns unready, serves for `node.drain_ms`, saves for Redis if this is a single
+node, accepts no new clients, and answers the commands that have arrived. The services stop after that.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+from typing import Any, Final
+
+from respraft import output_buffer
+from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
+from respraft.node.node import ConsensusNode
+from respraft.server.ports import DRAIN_S, ClientPorts
+from respraft.services.saving.last_save import LastSave
+
+LAST_JOBS_S: Final = 2.0
+"""After `node.drain_ms`, how long consumers can still report the jobs that they have taken."""
+
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+
+AGAIN: Final = -1
+"""In place of an exit status: the process starts again."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+class Lifecycle:
+    ports: ClientPorts
+    last_save: LastSave | None = None
+    """`assembly.py` sets both."""
+
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        """Take the signals from now on."""
+        self.statuses: Final[set[int]] = set()
+        """The highest one is the exit status."""
+        self._node = node
+        self._stop = asyncio.Event()
+        self._saves: bool | None = False  # SHUTDOWN has saved before it stops the node.
+        for number in STOP_SIGNALS:
+            asyncio.get_running_loop().add_signal_handler(number, self._signalled, number.name)
+
+    def end(self, status: int = EXIT_OK) -> None:
+        self.statuses.add(status)
+        self._stop.set()
+
+    def start_again(self) -> None:
+        self.end(AGAIN)
+
+    def refuse(self, error: Exception) -> None:
+        """End a node that should not have started."""
+        _log.critical("%s", error)
+        self.end(EXIT_WRONG)
+
+    async def serve(self) -> None:
+        """Return when the node is to stop, and its clients have gone."""
+        node, last_save, statuses = self._node, self.last_save, self.statuses
+        assert last_save is not None, "the services are assembled"
+        await self._stop.wait()
+        _log.info("stopping")
+        self._stop.clear()
+        await node.hand_over()
+        node.replica.readiness.draining = True
+        if node.config.node.drain_ms and statuses == {EXIT_OK} and not last_save.has_begun:
+            await self._serve_on(node.config.node.drain_ms / 1000)
+            await node.hand_over()  # It may have been elected meanwhile.
+        if (statuses == {EXIT_OK} or last_save.has_begun) and not await last_save.finish(saves=self._saves):
+            statuses.add(EXIT_FAILED)
+        await self.ports.drain(DRAIN_S)
+
+    async def _serve_on(self, seconds: float) -> None:
+        """Serve while load balancers take this node out, and then while consumers finish their jobs."""
+        _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
+        self.ports.redirect_clients()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._stop.wait(), seconds)
+        self.ports.close_blocked()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._stop.wait(), min(seconds, LAST_JOBS_S))
+
+    def _signalled(self, name: str) -> None:
+        if name == "SIGINT" and self.last_save is not None and self.last_save.has_begun:
+            exit_at_once(EXIT_FAILED)  # As in Redis, another Ctrl-C ends the save.
+        self._saves = self._node.config.redis.saves_on.get(name)
+        self.end()
+
+
+def exit_at_once(status: int, *_signal: object) -> None:
+    output_buffer.drain()
+    os._exit(status)
