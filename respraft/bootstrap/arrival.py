@@ -22,7 +22,7 @@ from respraft.raft.message import NOBODY
 from respraft.replica.membership.conf_change import AddMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
-from respraft.runtime.jobs import Jobs
+from respraft.runtime.jobs import Jobs, retry
 from respraft.runtime.refusals import UNREACHABLE
 from respraft.runtime.services import Service
 from respraft.storage.rejoin import (
@@ -116,16 +116,14 @@ class AutoJoin(Service):
         return False
 
     async def _come_back(self) -> None:
-        while True:
+        async def prepare() -> None:
             try:
                 await SelfJoining(self._node).ask_a_member()
                 mark_removed(self._node.config.node.data_dir)
-                break
-            except ReplyError as error:
-                self._report(error)
             except OSError as error:
-                self._report(ReplyError("ERR", str(error)))
-            await asyncio.sleep(RETRY_S)
+                raise ReplyError("ERR", str(error)) from error
+
+        await retry(prepare, (ReplyError,), lambda error, _pause_s: self._report(error), RETRY_S)
         _log.info("this node was removed, and starts again as a new member (cluster.rejoin_after_removal)")
         self._start_again()
 

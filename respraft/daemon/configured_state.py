@@ -17,7 +17,7 @@ from respraft.engine.catalog.definition import Args
 from respraft.keyspace.settings import has_setting
 from respraft.logs import printable
 from respraft.resp.errors import ReplyError, quoted
-from respraft.runtime.jobs import Jobs
+from respraft.runtime.jobs import Jobs, retry, until
 from respraft.runtime.services import Service
 from respraft.server.server import Server
 
@@ -40,9 +40,7 @@ class ConfiguredState(Service):
         """Clients may connect. Unless it is set from the start, `store` must come first."""
         self.users = ConfiguredUsers(server)
         # The log is not replayed yet.
-        may_differ = self.is_alone() and (
-            self.users.may_change or server.disabled.is_pending or self._disabling()
-        )
+        may_differ = (self.is_alone() and self.users.may_change) or self._awaits_disabled()
         if not (may_differ or self._changes()):
             self.opened.set()
         lifecycle.ports.opens_later = not self.opened.is_set()
@@ -78,26 +76,27 @@ class ConfiguredState(Service):
 
     async def store(self) -> None:
         """Wait until the node has caught up, and store what differs."""
-        server, logged = self._server, ""
-        while True:
-            awaits_disabled = self.is_alone() and (server.disabled.is_pending or self._disabling())
-            if not server.replica.has_session or awaits_disabled:
-                await asyncio.sleep(LOOK_S)
-                continue
-            try:
-                for command in self._changes():
-                    await server.groups.run(command)
-                    _log.info("applied the redis.conf with %s", b" ".join(command[:2]).decode())
-                    if command[1] == b"DELUSER":
-                        names = printable(", ".join(map(quoted, command[2:])))
-                        _log.warning("removed the users that the configuration no longer has: %s", names)
-            except ReplyError as error:
-                if logged != (logged := str(error)):
-                    _log.warning("cannot store the users and settings yet; trying again: %s", error)
-                await asyncio.sleep(RETRY_S)
-            else:
-                self._note_users()
-                return
+        logged = ""
+
+        def report(error: ReplyError, _pause_s: float) -> None:
+            nonlocal logged
+            if logged != (logged := str(error)):
+                _log.warning("cannot store the users and settings yet; trying again: %s", error)
+
+        await retry(self._store_once, (ReplyError,), report, RETRY_S)
+        self._note_users()
+
+    async def _store_once(self) -> None:
+        await until(lambda: self._server.replica.has_session and not self._awaits_disabled(), LOOK_S)
+        for command in self._changes():
+            await self._server.groups.run(command)
+            _log.info("applied the redis.conf with %s", b" ".join(command[:2]).decode())
+            if command[1] == b"DELUSER":
+                names = printable(", ".join(map(quoted, command[2:])))
+                _log.warning("removed the users that the configuration no longer has: %s", names)
+
+    def _awaits_disabled(self) -> bool:
+        return self.is_alone() and (self._server.disabled.is_pending or bool(self._disabling()))
 
     def _note_users(self) -> None:
         try:
