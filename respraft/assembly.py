@@ -31,10 +31,10 @@ from respraft.runtime.services import OneJob, Service, Services
 from respraft.server.clients.farewell import Farewell
 from respraft.server.commands.standalone import standalone_table
 from respraft.server.commands.table import COMMANDS
-from respraft.server.commands.views import Admin
 from respraft.server.keyspace_service import KeyspaceService
 from respraft.server.ports import ClientPorts
 from respraft.server.server import Server
+from respraft.services.admin import Admin
 from respraft.services.announce import Announcer
 from respraft.services.backups.environment import BackupEnvironment
 from respraft.services.backups.schedule import BackupSchedule

@@ -60,8 +60,6 @@ UNUSED_S: Final = 60.0
 NO_ANSWER: Final = "NOANSWER"
 """Code of the error for a request that may or may not have been executed. Clients never see it."""
 
-REPLACED: Final = Standing.RESTORED.value
-
 _FROM_OTHERS: Final = (b"SHARD", b"ACL", b"CONFIG")
 _OWN_ONLY: Final = (b"SHARD|CREATE", b"SHARD|CARD", b"SHARD|SETTLE")
 

@@ -5,15 +5,10 @@ implemented by packages above this one.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import Final, Literal, Protocol, TypeAlias
 
-from respraft.bootstrap.guard import ClusterGuard
-from respraft.bootstrap.members import Cluster
-from respraft.bootstrap.own import proves_no_writes
 from respraft.compat import Compat
 from respraft.config import Config
-from respraft.config.outside import OutsidePath
 from respraft.engine.acl.rules import User
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.table import CommandTable
@@ -24,7 +19,6 @@ from respraft.resp.replies import Encoded, Reply
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.runtime.scheduler import LongWork
-from respraft.runtime.services import Services
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.disabled import DisabledCommands
@@ -41,13 +35,8 @@ from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.remote.service import Remote
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
-from respraft.services.backups.schedule import BackupSchedule
-from respraft.services.backups.source import BackupSource
+from respraft.services.admin import Admin
 from respraft.services.groups import Groups
-from respraft.services.integrity.skipping import Skipping
-from respraft.services.saving.persistence import Persistence
-from respraft.services.saving.sync import Syncs
-from respraft.services.upgrade import Upgrade
 from respraft.sharding.standing import Standing
 
 ReplyMode: TypeAlias = Literal["on", "off", "skip"]
@@ -209,25 +198,6 @@ class ClientView(Protocol):
     def close_after_reply(self) -> None:
         """Close the connection when its replies are written. Its later commands do not run."""
         ...
-
-
-class Admin:
-    """The services of a node that the commands of an operator call."""
-
-    def __init__(self, services: Services, guard: ClusterGuard, cluster: Cluster) -> None:
-        node = services.node
-        self.guard = guard
-        self.cluster = cluster
-        self.upgrade = Upgrade(node, services.bus.sender(Upgrade))
-        self.skipping = Skipping(node)
-        self.persistence = Persistence(node, needs_log=partial(proves_no_writes, node))
-        self.syncs = Syncs()
-        self.backups = BackupSource(node.states)
-        self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
-        self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
-        self.backup_schedule: BackupSchedule | None = None
-        self.stop: Callable[[], None] | None = None
-        """Begins to stop the process. None: the process belongs to another program."""
 
 
 class ServerView(Protocol):

@@ -106,8 +106,7 @@ class ClientConnection(ClientSocket):
         self.lib_name = b""
         self.lib_version = b""
         self.driver = Driver()
-        self.created_ms = self._upstream.now_ms
-        self.last_active_ms = self._upstream.now_ms
+        self.created_ms = self.last_active_ms = upstream.now_ms
         self.last_command = b""
         self.last_local = b""
         self.show: Callable[[ClientConnection, list[Command]], None] | None = None
@@ -631,9 +630,7 @@ class ClientConnection(ClientSocket):
     def _wait_for_move(self) -> Deferred | None:
         """Return what a held command waits for. None: it must fail."""
         server = self._server
-        return self._hold.wait(
-            server.held, self._upstream.now_ms, 0 if self._ended else server.config.client.park_ms
-        )
+        return self._hold.wait(server.held, server.now_ms, 0 if self._ended else server.config.client.park_ms)
 
     def _hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""

@@ -1,0 +1,33 @@
+"""Gathers what the commands of an operator call on a node: RAFT.*, SAVE, SYNC, SHUTDOWN and the like."""
+
+from collections.abc import Callable
+from functools import partial
+
+from respraft.bootstrap.guard import ClusterGuard
+from respraft.bootstrap.members import Cluster
+from respraft.bootstrap.own import proves_no_writes
+from respraft.config.outside import OutsidePath
+from respraft.runtime.services import Services
+from respraft.services.backups.schedule import BackupSchedule
+from respraft.services.backups.source import BackupSource
+from respraft.services.integrity.skipping import Skipping
+from respraft.services.saving.persistence import Persistence
+from respraft.services.saving.sync import Syncs
+from respraft.services.upgrade import Upgrade
+
+
+class Admin:
+    def __init__(self, services: Services, guard: ClusterGuard, cluster: Cluster) -> None:
+        node = services.node
+        self.guard = guard
+        self.cluster = cluster
+        self.upgrade = Upgrade(node, services.bus.sender(Upgrade))
+        self.skipping = Skipping(node)
+        self.persistence = Persistence(node, needs_log=partial(proves_no_writes, node))
+        self.syncs = Syncs()
+        self.backups = BackupSource(node.states)
+        self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
+        self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
+        self.backup_schedule: BackupSchedule | None = None
+        self.stop: Callable[[], None] | None = None
+        """Begins to stop the process. None: the process belongs to another program."""
