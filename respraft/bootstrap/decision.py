@@ -1,4 +1,4 @@
-"""The rules: from a data directory, settings and answers to *run, found, join, wait* or *refuse*. No I/O.
+"""Decides whether a node may *run*, must *found* or *join* a cluster, *wait*, or *refuse* to start. No I/O.
 
     a server whose directory            and that hears                         does
     is empty                            nothing, with `cluster.init`           found

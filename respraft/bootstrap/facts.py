@@ -1,4 +1,4 @@
-"""What `decide` knows: a data directory, the settings, and what other nodes have said. No I/O."""
+"""The facts that decide which cluster a node belongs to: its disk, its settings, and what others say."""
 
 import enum
 import math

@@ -1,4 +1,4 @@
-"""Asks other nodes, which need not belong to the same cluster, or to any.
+"""Asks other nodes which cluster they belong to, if any.
 
 With a cluster secret, a question goes to the peer port. If only the client address is known, that port tells
 where the peer port is, as it tells a proxy its status: without a login. Without a secret, and for nodes

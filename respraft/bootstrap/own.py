@@ -1,4 +1,4 @@
-"""Reads the facts about a running node itself."""
+"""Reads what the log and the settings of a running node say about the cluster that it belongs to."""
 
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,4 +1,4 @@
-"""Updates the metrics from the parts of a server."""
+"""Copies the counters and the status of a node into its Prometheus metrics."""
 
 import time
 from collections.abc import Iterable, Mapping

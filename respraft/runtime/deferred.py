@@ -1,4 +1,4 @@
-"""Replies that come later."""
+"""The reply to a command that cannot be answered at once."""
 
 from collections.abc import Callable
 

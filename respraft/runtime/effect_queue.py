@@ -1,4 +1,4 @@
-"""One queue delivers the effects of commands to the parts of the server that need them.
+"""Delivers the *effects* of applied commands, such as messages and changed keys, to those who need them.
 
     log entry ──> command function ──notify()──> replica ──> driver ──> EffectQueue ──> listeners
 

@@ -1,4 +1,4 @@
-"""After a hang, decides whether the commands of clients that have closed meanwhile still run. No I/O.
+"""After a node has hung, decides whether the commands of clients that have closed meanwhile still run.
 
 Such a client may have timed out, and gone on with another node. Its old commands would then run after its
 newer ones. Or it has closed on purpose, like `echo cmd | nc`. So its commands wait for a read barrier. They

@@ -1,1 +1,1 @@
-"""The Redis server of a node. `server.py` creates the parts in the subpackages, and connects them."""
+"""The Redis server of a node: its connections, local commands, and the state of its clients."""

@@ -1,4 +1,4 @@
-"""A node among the groups of a sharded cluster: its links to them, and the tasks of its `Directory`.
+"""Connects a node to the other Raft groups of a sharded cluster, and runs the jobs that move slots.
 
 A request is a command for a group. Any node of that group takes it, and submits it like a client's. The
 request names the cluster and the group, so a wrong address changes no data.

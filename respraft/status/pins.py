@@ -1,4 +1,4 @@
-"""The disk space that background work pins, and when that work must give it up.
+"""Ends backups and snapshot transfers whose checkpoints keep disk space that the node needs.
 
 An iterator or a checkpoint keeps the files that compactions have replaced since it was made. The consistency
 check lets go by itself. A backup or a snapshot transfer would have to begin again, so it is ended only if the

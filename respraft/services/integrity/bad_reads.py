@@ -1,4 +1,4 @@
-"""A node tells its peers in which reads it has died, because the client will try them next."""
+"""A node tells its peers which read commands have crashed it, because the client will try them next."""
 
 import time
 from typing import Annotated, Final

@@ -1,4 +1,4 @@
-"""Compares the fingerprints of the nodes (`replica/fingerprints.py`), and gives up a state that differs.
+"""Compares *fingerprints*, the checksums of recent writes, between nodes, and gives up a state that differs.
 
     each node   sends its newest fingerprint to all peers, ten times a second while it applies entries
     a receiver  compares it with its own fingerprint after the same entry

@@ -1,4 +1,4 @@
-"""RAFT.SKIP drops a suspect entry without proof that nobody has shown it (`replica/bad_entries/suspects.py`).
+"""RAFT.SKIP drops a log entry that crashes or hangs nodes, even if a client may have seen its result.
 
 `respraft skip` does that on stopped nodes, with the same file of commands and the same care for moves.
 """
