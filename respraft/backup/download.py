@@ -49,23 +49,19 @@ class Snapshot:
 
 
 @contextmanager
-def opened(
-    server: Server, *, stale: bool = False, bytes_per_second: int = 0, waiting: Callable[[], object] = int
-) -> Iterator[Snapshot]:
+def opened(server: Server, *, stale: bool = False, bytes_per_second: int = 0) -> Iterator[Snapshot]:
     """Have a node take a snapshot. The node removes it at the end.
 
     Args:
         server: The node.
         stale: Take the state that the node has, also if it has no leader. Acknowledged writes may be missing.
         bytes_per_second: The highest speed. 0: no limit.
-        waiting: Called when the connection works, before the node has the snapshot.
 
     Raises:
         ServerFailed: The node cannot be reached, or refuses.
     """
     with Connection(server) as connection:
         status = _status(connection)
-        waiting()
         connection.demand("RAFT.BACKUP", "BEGIN", *(["STALE"] if stale else []))
         taken = datetime.now(UTC).isoformat(timespec="seconds")
         reply = fields_of(connection.demand("RAFT.BACKUP", "FILES"))

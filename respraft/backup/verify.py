@@ -50,7 +50,6 @@ def verify(
     backup: Backup,
     scratch: Path | None,
     advance: Callable[[int], object],
-    read: Callable[[int], object] = lambda _rows: None,
     check: Check = lambda _store: None,
 ) -> Report:
     """Check a backup.
@@ -59,7 +58,6 @@ def verify(
         backup: The backup.
         scratch: Where to restore it. None: in the directory for temporary files.
         advance: Called with the size of each part that was restored.
-        read: Called with the number of rows that were read since the last call.
         check: Called with the state.
 
     Raises:
@@ -68,7 +66,7 @@ def verify(
     """
     with tempfile.TemporaryDirectory(prefix="respraft-verify-", dir=scratch) as path:
         directories = StateDirectories(Path(path))
-        return verify_state(directories.path(unpack(backup, directories, advance)), read, check)
+        return verify_state(directories.path(unpack(backup, directories, advance)), check=check)
 
 
 def verify_state(

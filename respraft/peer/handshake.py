@@ -220,7 +220,6 @@ class Handshake:
         """This node has a secret, and goes on without it because the peer has none."""
         self._secret_optional = secret_optional
         self._check = check
-        self._nonce = nonce
         self._secrets = secret.split(b"\n") if secret else []
         self._prologue = b""
         self._reader = FrameReader(HANDSHAKE_FRAME_BYTES_MAX)

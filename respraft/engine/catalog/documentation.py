@@ -27,7 +27,6 @@ from respraft.engine.catalog.definition import (
     Function,
     KeyRange,
     Kind,
-    MoreKeys,
     command,
 )
 from respraft.resp.replies import Reply, SetReply, SimpleString
@@ -65,7 +64,6 @@ def own_command(
     arity: int,
     flags: int,
     keys: KeyRange = NO_KEYS,
-    more_keys: MoreKeys | None = None,
     kind: Kind | None = None,
     level: int = 1,
     work: int = 0,
@@ -93,7 +91,6 @@ def own_command(
             arity=arity,
             flags=flags,
             keys=keys,
-            more_keys=more_keys,
             kind=kind,
             level=level,
             work=work,
