@@ -26,6 +26,11 @@ def uint64_at(row: bytes, at: "i64") -> int:
     return uint32_at(row, at) << 32 | uint32_at(row, at + 4)
 
 
+def up_to_zero(text: bytes) -> bytes:
+    """Return what Redis takes for a text in C, where it ends at the first NUL byte."""
+    return text.partition(b"\0")[0]
+
+
 def longest_length(strings: list[bytes]) -> int:
     """Return the bytes of the longest string; 0 if there is none."""
     longest = 0

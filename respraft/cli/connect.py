@@ -14,7 +14,7 @@ from msgspec import structs
 from respraft.cli.connection_options import address_words
 from respraft.cli.output import warn
 from respraft.config.secrets import read_password
-from respraft.config.values import ConfigError
+from respraft.config.values import PORT_MAX, ConfigError
 from respraft.net.client import (
     CONNECT_S,
     PASSWORD_VARIABLE,
@@ -27,7 +27,7 @@ from respraft.net.client import (
     server_at,
     text_of,
 )
-from respraft.net.url import PORT_MAX, Url, is_ip_address, parse_urls
+from respraft.net.url import Url, is_ip_address, parse_urls
 
 T = TypeVar("T")
 

@@ -26,7 +26,8 @@ from respraft.engine.long.sliced_reads import read_all
 from respraft.engine.parsing.arguments import parse_from, parse_pop_count, parse_pop_options, slice_of
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64, parse_int64_within
 from respraft.keyspace.rows.record import LIST
-from respraft.keyspace.types.lists import CHUNK_ELEMENTS_MAX, List, Spend, spend_nothing
+from respraft.keyspace.types.lists import CHUNK_ELEMENTS_MAX, List
+from respraft.rdb.primitives import Spend, spend_nothing
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, Reply, SimpleString
 

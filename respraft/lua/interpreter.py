@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from hashlib import sha1
 from typing import Any, Final
 
+from respraft.byte_strings import up_to_zero
 from respraft.compat import CURRENT, Compat
 from respraft.lua.shebang import body_of, script_flags
 from respraft.lua.state import (
@@ -23,7 +24,7 @@ from respraft.lua.state import (
     State,
 )
 from respraft.lua.strings import LONG_BYTES
-from respraft.lua.values import to_error, to_integer, to_reply, up_to_zero
+from respraft.lua.values import to_error, to_integer, to_reply
 from respraft.resp.errors import ReplyError, over_limit
 from respraft.resp.replies import Reply
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from respraft.byte_strings import up_to_zero
 from respraft.compat import CURRENT, Compat
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import (
@@ -133,11 +134,6 @@ def to_reply(tokens: tuple[Any, ...], compat: Compat = CURRENT) -> Reply:
     simple = _OF_REDIS_7_4 if compat.redis_7_4 else _SIMPLE if compat.redis_edge_replies else _WITH_DECIMALS
     reply: Reply = _Tokens(tokens, simple).next_reply()
     return reply
-
-
-def up_to_zero(text: bytes) -> bytes:
-    """Return what C takes for the text."""
-    return text.partition(b"\0")[0]
 
 
 class _Tokens:

@@ -14,11 +14,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 from urllib.parse import unquote
 
-from respraft.config.values import ConfigError
+from respraft.config.values import PORT_MAX, ConfigError
 
 DEFAULT_HOST: Final = "127.0.0.1"
 DEFAULT_PORT: Final = 6379
-PORT_MAX: Final = 65535
 
 _FORM: Final = (
     "write host:port, redis://[[user]:password@]host[:port][/database], rediss:// for TLS, or unix:///path"

@@ -179,7 +179,7 @@ class Reader:
 
 
 def spend_nothing(_elements: int) -> None:
-    """The `Spend` of a reader without a budget."""
+    """The `Spend` of work without a budget."""
 
 
 def signed_of(data: bytes) -> int:

@@ -10,6 +10,8 @@ Each function returns a new object. If an exception were raised several times, i
 from collections.abc import Sequence
 from typing import Any, Final
 
+from respraft.byte_strings import up_to_zero
+
 QUOTED_ARGUMENTS_BYTES_MAX: Final = 128
 """Redis shows this much of an unknown command's name, and of its arguments."""
 
@@ -165,7 +167,7 @@ def unknown_command(name: bytes, arguments: Sequence[bytes]) -> ReplyError:
         room = QUOTED_ARGUMENTS_BYTES_MAX - len(quoted)
         if room <= 0:
             break
-        quoted += b"'%b' " % _until_nul(argument)[:room]
+        quoted += b"'%b' " % up_to_zero(argument)[:room]
     beginning = f"with args beginning with: {_text(quoted)}"
     return ReplyError("ERR", f"unknown command '{_quotable(name)}', {beginning}")
 
@@ -230,16 +232,11 @@ def database_out_of_range() -> ReplyError:
 
 def quoted(argument: bytes) -> str:
     """Return an argument as Redis shows it in the text of an error: up to the first NUL byte."""
-    return _text(_until_nul(argument))
+    return _text(up_to_zero(argument))
 
 
 def _quotable(argument: bytes) -> str:
-    return _text(_until_nul(argument)[:QUOTED_ARGUMENTS_BYTES_MAX])
-
-
-def _until_nul(argument: bytes) -> bytes:
-    # Redis uses %s in C, which ends at the first NUL byte.
-    return argument.partition(b"\0")[0]
+    return _text(up_to_zero(argument)[:QUOTED_ARGUMENTS_BYTES_MAX])
 
 
 def _text(argument: bytes) -> str:

@@ -47,6 +47,7 @@ from respraft.config.environment import VARIABLES
 from respraft.config.groups import port_offset
 from respraft.config.memory import default_bytes, host_bytes
 from respraft.config.schema import GROUPS_MAX
+from respraft.config.values import PORT_MAX
 from respraft.logs import buffer_output
 from respraft.net.client import Server, ServerFailed, ServerRefused
 from respraft.storage.files import File
@@ -73,7 +74,6 @@ _HTTP_SECONDS_MAX: Final = 0.5
 _LOG_END_LINES: Final = 10
 _LOG_END_BYTES: Final = 4096
 _READ_BYTES: Final = 1 << 16
-_PORT_MAX: Final = 65535
 _PID: Final = "respraft.pid"
 
 SERVER_COMMAND: Final = (sys.executable, "-m", "respraft", "server", "--config")
@@ -96,7 +96,7 @@ class LaunchPlan:
         if not 0 <= self.groups <= GROUPS_MAX:
             raise ConfigError(f"--groups is {self.groups}; it must be between 1 and {GROUPS_MAX}")
         last = PROXY if self.has_proxy else self.nodes
-        port_max = _PORT_MAX - HTTP_PORT_OFFSET - last + 1 - port_offset(self.groups or 1)
+        port_max = PORT_MAX - HTTP_PORT_OFFSET - last + 1 - port_offset(self.groups or 1)
         if not 1 <= self.port <= port_max:
             raise ConfigError(
                 f"--port is {self.port}; it must be between 1 and {port_max}, because node i also uses "

@@ -22,8 +22,8 @@ listpack. It decides when the encoding changes. A long list has none, so that it
 
 import struct
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator
-from typing import ClassVar, Final, TypeAlias
+from collections.abc import Iterable, Iterator
+from typing import ClassVar, Final
 
 from respraft.byte_strings import BYTE, total_length, uint64_at
 from respraft.costs import CHANGE_WORK, ELEMENTS_PER_WORK, PAGE_WORK
@@ -35,6 +35,7 @@ from respraft.keyspace.types import list_chunks
 from respraft.keyspace.types.collection import Value
 from respraft.keyspace.types.list_chunks import LENGTH_BYTES, listpack_bytes
 from respraft.rdb.listpack import OVERHEAD_BYTES
+from respraft.rdb.primitives import Spend, spend_nothing
 
 CHUNK_ELEMENTS_MAX: Final = 128
 """The most elements of a chunk, and of a list in its record."""
@@ -59,13 +60,6 @@ _HEAD_BYTES: Final = 24
 _encode_head: Final = struct.Struct(">QQQ").pack
 _form: Final = struct.Struct(">?q")
 _number: Final = struct.Struct(">Q").pack
-
-Spend: TypeAlias = Callable[[int], None]
-"""Called with the work of each step before it is done. It may raise."""
-
-
-def spend_nothing(_work: int) -> None:
-    """Allow any work."""
 
 
 class List(Value):

@@ -30,8 +30,8 @@ from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DATABASE_CHANGED
 from respraft.keyspace.settings import DEFAULTS
-from respraft.keyspace.types.lists import spend_nothing
 from respraft.rdb.dump import unseal, version_of
+from respraft.rdb.primitives import spend_nothing
 from respraft.rdb.streams import StreamValue
 from respraft.rdb.values import Kind as ValueKind
 from respraft.rdb.values import decode_value

@@ -12,10 +12,9 @@ from hypothesis import strategies as st
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import WRITE_WORK_MAX
-from respraft.keyspace.types.lists import spend_nothing
 from respraft.rdb.dump import seal, unseal, version_of
 from respraft.rdb.listpack import encode_listpack
-from respraft.rdb.primitives import encode_string
+from respraft.rdb.primitives import encode_string, spend_nothing
 from respraft.rdb.streams import FORM, FORM_BEFORE_7, encode_stream
 from respraft.rdb.values import decode_value, version_for
 from respraft.rdb.versions import REDIS_7_0
