@@ -6,7 +6,6 @@
 from collections.abc import Callable
 from fractions import Fraction
 from operator import itemgetter
-from typing import Final
 
 from respraft.commands.keys import remove_named, scan_elements
 from respraft.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
@@ -25,23 +24,19 @@ from respraft.engine.charges import spend_on_digits, spend_on_draws
 from respraft.engine.context import Context
 from respraft.engine.effects import HASH_EVENT
 from respraft.engine.long.sliced_reads import read_all
+from respraft.engine.parsing.arguments import parse_draw_options
 from respraft.engine.parsing.numbers import (
-    INT64_MAX,
     add_long_doubles,
     format_long_double,
     parse_int64,
-    parse_int64_within,
     parse_long_double,
 )
 from respraft.engine.sampling import draw
 from respraft.keyspace.types.hashes import Hash
 from respraft.keyspace.types.intset import is_int64
-from respraft.resp.errors import ReplyError, syntax_error, would_overflow, wrong_arity
+from respraft.resp.errors import ReplyError, would_overflow, wrong_arity
 from respraft.resp.large_replies import Array
 from respraft.resp.replies import OK, FlatMap, Pairs, Reply, SimpleString
-
-_DRAWN_WITH_VALUES_MAX: Final = INT64_MAX // 2
-"""The highest count that Redis takes for HRANDFIELD ... WITHVALUES."""
 
 
 @command("HSET", arity=-4, flags=WRITE | DENY_OOM | FAST, keys=FIRST)
@@ -183,12 +178,7 @@ def hrandfield(ctx: Context, args: Args) -> bytes | list[bytes] | Pairs | None:
     if len(args) == 2:
         found = ctx.open(Hash, args[1])
         return None if found.empty else _drawn(ctx, found, 1)[0][0]
-    count = parse_int64_within(args[2], -INT64_MAX, INT64_MAX)
-    with_values = len(args) > 3
-    if len(args) > 4 or (with_values and args[3].upper() != b"WITHVALUES"):
-        raise syntax_error()
-    if with_values and abs(count) > _DRAWN_WITH_VALUES_MAX:
-        raise ReplyError("ERR", "value is out of range")
+    count, with_values = parse_draw_options(args, b"WITHVALUES")
     items = _drawn(ctx, ctx.open(Hash, args[1]), count)
     return Pairs(items) if with_values else [field for field, _ in items]
 

@@ -29,8 +29,8 @@ from respraft.engine.catalog.definition import (
 from respraft.engine.charges import spend_on_draws, spend_on_pops, spend_on_ranks
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, SORTED_SET_EVENT
-from respraft.engine.parsing.arguments import parse_pop_count, parse_pop_options
-from respraft.engine.parsing.numbers import INT64_MAX, parse_double, parse_int64_within
+from respraft.engine.parsing.arguments import parse_draw_options, parse_pop_count, parse_pop_options
+from respraft.engine.parsing.numbers import parse_double
 from respraft.engine.sampling import draw
 from respraft.keyspace.rows.record import SORTED_SET
 from respraft.keyspace.types.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
@@ -38,9 +38,6 @@ from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.doubles import format_double
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, NullArray, Pairs, Reply
-
-_DRAWN_WITH_SCORES_MAX: Final = INT64_MAX // 2
-"""The highest count that Redis takes for ZRANDMEMBER ... WITHSCORES."""
 
 _MEMBER: Final = itemgetter(slice(SCORE_BYTES, None))
 
@@ -222,12 +219,7 @@ def zrandmember(ctx: Context, args: list[bytes]) -> bytes | list[bytes] | Pairs 
     if len(args) == 2:
         found = ctx.open(SortedSet, args[1])
         return None if found.empty else _drawn(ctx, found, 1)[0][SCORE_BYTES:]
-    count = parse_int64_within(args[2], -INT64_MAX, INT64_MAX)
-    with_scores = len(args) > 3
-    if len(args) > 4 or (with_scores and args[3].upper() != b"WITHSCORES"):
-        raise syntax_error()
-    if with_scores and abs(count) > _DRAWN_WITH_SCORES_MAX:
-        raise ReplyError("ERR", "value is out of range")
+    count, with_scores = parse_draw_options(args, b"WITHSCORES")
     found = ctx.open(SortedSet, args[1])
     return members(_drawn(ctx, found, count), with_scores=with_scores)
 

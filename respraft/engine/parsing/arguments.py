@@ -1,6 +1,6 @@
 """Arguments that commands of several groups have in common."""
 
-from respraft.engine.parsing.numbers import parse_int32, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int32, parse_int64, parse_int64_within
 from respraft.keyspace.rows.record import DATABASES
 from respraft.resp.errors import ReplyError, database_out_of_range, syntax_error
 
@@ -55,6 +55,17 @@ def parse_pop_options(args: list[bytes], sides: tuple[bytes, bytes]) -> tuple[li
             raise syntax_error()
         count = parse_from(args[at + 1], 1, "count should be greater than 0")
     return args[2:side_at], args[side_at].upper() == sides[0], count
+
+
+def parse_draw_options(args: list[bytes], option: bytes) -> tuple[int, bool]:
+    """Return the count of HRANDFIELD or ZRANDMEMBER, and whether its option, such as WITHVALUES, follows."""
+    count = parse_int64_within(args[2], -INT64_MAX, INT64_MAX)
+    has_option = len(args) > 3
+    if len(args) > 4 or (has_option and args[3].upper() != option):
+        raise syntax_error()
+    if has_option and abs(count) > INT64_MAX // 2:
+        raise ReplyError("ERR", "value is out of range")
+    return count, has_option
 
 
 def parse_limit(options: list[bytes]) -> int:
