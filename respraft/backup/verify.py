@@ -9,7 +9,6 @@ import tempfile
 from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
@@ -29,9 +28,6 @@ from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
-
-ROWS_AT_ONCE: Final = 10_000
-"""Rows between two reports of the progress."""
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -69,21 +65,19 @@ def verify(
         return verify_state(directories.path(unpack(backup, directories, advance)), check=check)
 
 
-def verify_state(
-    path: Path, read: Callable[[int], object] = lambda _rows: None, check: Check = lambda _store: None
-) -> Report:
+def verify_state(path: Path, check: Check = lambda _store: None) -> Report:
     """Check a closed state. See `verify`."""
     store = open_state(path)
     try:
         check(store)
-        return _report(store, read)
+        return _report(store)
     except (StorageFailed, ValueError, IndexError) as error:
         raise BadBackup(f"its state is damaged: {error}") from error
     finally:
         store.close()
 
 
-def _report(store: RocksStateStore, read: Callable[[int], object]) -> Report:
+def _report(store: RocksStateStore) -> Report:
     # Of each database: how many records it has, and how many of them have a TTL.
     counts: defaultdict[int, list[int]] = defaultdict(lambda: [0, 0])
     rows = 0
@@ -93,8 +87,6 @@ def _report(store: RocksStateStore, read: Callable[[int], object]) -> Report:
             decode_record(value)
             counts[key[1]][0] += 1
             counts[key[1]][1] += value[0] & HAS_TTL != 0
-        if rows % ROWS_AT_ONCE == 0:
-            read(ROWS_AT_ONCE)
     for number, found in counts.items():
         known = decode_counts(store.get(count_key(number)))
         if tuple(found) != known:
