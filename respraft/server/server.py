@@ -49,7 +49,7 @@ from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.sentinel import SwitchMasterEvents
-from respraft.server.commands.views import Admin, ClientView
+from respraft.server.commands.views import ClientView
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.gateway import Gateway
@@ -60,6 +60,7 @@ from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.remote.service import Remote
 from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
+from respraft.services.admin import Admin
 from respraft.services.groups import Groups
 from respraft.services.saving.persistence import flush_soon
 from respraft.sharding.standing import Standing
