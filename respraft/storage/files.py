@@ -57,18 +57,18 @@ class File:
     YIELDED = _row("yielded.json", CLUSTER)  # The node serves nobody: another cluster lists its address.
     REMOVED = _row("removed", CLUSTER)  # The next start sets the data aside, and joins as an empty node.
     BACKUP_OWNERSHIP = _row("witness.json", CLUSTER)  # What the node has written to `backup.directory`.
-    ANNOUNCED = _row("announced.json", CLUSTER, OVERWRITTEN)  # The node's addresses at its last start.
+    ANNOUNCED = _row("announced.json", CLUSTER)  # The node's addresses at its last start.
     NEW_CLUSTER = _row("new-cluster.json", CLUSTER)  # The nodes that a restored node still has to add.
     CLUSTER_SEEN = _row("cluster-seen", CLUSTER)  # The cluster exists, so this node must not form it.
-    FOUNDING = _row("founding", OVERWRITTEN)  # A lone founder still waits for former peers.
+    FOUNDING = _row("founding")  # The node has founded a cluster alone, and still waits for former peers.
 
     # Users.
-    USERS = _row("users.json", OVERWRITTEN)  # The users of the redis.conf at the last start.
+    USERS = _row("users.json")  # The users of the redis.conf at the last start.
     USER_RESET = _row("reset-user.json")  # A request of `respraft reset-user`.
     PROVISIONAL_USER = _row("reset-user.provisional")  # So far, only this node has reset the user.
 
     # Damage and repair.
-    LOG_READ_FAILED = _row("check-log", OVERWRITTEN)  # The next start checks all entries.
+    LOG_READ_FAILED = _row("check-log")  # The next start checks all entries (`log_check.py`).
     TORN_WRITE = _row("torn-write-*")  # An incomplete write that was cut off the log (`log_tail.py`).
     LOG_COPIES = _row("log-check")  # Copies of the write-ahead logs, while a start checks such a cut.
     SKIPPED = _row("skipped-*.txt")  # The commands that RAFT.SKIP or `respraft skip` has dropped.
@@ -80,9 +80,9 @@ class File:
     LOADING = _row("respraft-loading")  # The data of Redis, while a first start loads it.
     LOADED = _row("respraft-loaded")  # The complete result, until it is moved into the data directory.
     LOADED_FILES = _row("loaded.json")  # The files of Redis at the load. Exists after an export too.
-    SAVING = _row("saving", OVERWRITTEN)  # Notes on the dump and the AOF (`known_files.py`).
-    EXPORTED = _row("exported.json", OVERWRITTEN)  # What `respraft export` has put here.
-    INSTANCE = _row("instance.json", OVERWRITTEN)  # Which instance of Redis the node stands for.
+    SAVING = _row("saving")  # What the node knows of its dump and its AOF (`known_files.py`).
+    EXPORTED = _row("exported.json")  # What `respraft export` has put here, until the next save.
+    INSTANCE = _row("instance.json")  # Which instance of Redis the node stood for at its last start.
 
 
 NODE_DATA: Final = (File.LOG, File.STATES, File.LOG_MARK)

@@ -249,23 +249,10 @@ def test_the_refusals_of_a_redis_conf_are_listed_line_by_line(command, capsys):
     assert "  redis.conf:2: appendonly: it must be yes or no" in capsys.readouterr().err.splitlines()
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        "worker",
-        "users.json",
-        "instance.json",
-        "announced.json",
-        "exported.json",
-        "saving",
-        "founding",
-        "check-log",
-    ],
-)
-def test_a_directory_with_names_that_a_node_would_overwrite_is_refused(name, capsys):
-    Path(name).mkdir()
+def test_a_directory_with_names_that_a_node_would_overwrite_is_refused(capsys):
+    Path("worker").mkdir()
     assert main.main(["server", "--check", "--dir", "."]) == 2
-    assert f"holds no node, but has {name}" in capsys.readouterr().err
+    assert "holds no node, but has worker" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("line", ["repair --rejoin", "recover --yes", "skip --index 1 --term 1"])
