@@ -116,7 +116,7 @@ def card_of(status: NodeStatus, group: int) -> Card:
 
 
 class Groups(Service, EffectReceiver):
-    """Implements `GroupNode` of `directory.py`. In a cluster that is not sharded, it waits for a map."""
+    """Implements `GroupAccess` of `directory.py`. In a cluster that is not sharded, it waits for a map."""
 
     name = "sharding"
 
@@ -231,7 +231,7 @@ class Groups(Service, EffectReceiver):
             self.when_changed()
         self._report_standing()
 
-    # -- GroupNode -----------------------------------------------------------------------------------
+    # -- GroupAccess ---------------------------------------------------------------------------------
 
     def shard_map(self) -> ShardMap:
         slots = self._slots()

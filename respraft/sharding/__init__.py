@@ -7,7 +7,7 @@ may be old, which costs a client a redirection.
 
 Two kinds of coroutines change the maps, through the commands of `commands/shards.py` and `commands/moves.py`:
 
-* The leader of each group runs `directory` and `mover`. They await only a `directory.GroupNode`.
+* The leader of each group runs `directory` and `mover`. They await only a `directory.GroupAccess`.
 * `respraft shard` runs the *procedures*: `membership`, `plans`, `repair` and `addresses`. They await only a
   `tool.Tool`. A procedure stores nothing of its own. It may be killed at any await, and is then repeated.
 

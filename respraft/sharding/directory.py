@@ -6,7 +6,7 @@ from group 1; and its own messages. The receiver logs all of it (`commands/shard
 costs only a redirection. Each answer is first searched for a proof that one of the two groups must not serve
 (`ownership.py`). After its start, each node asks for that purpose.
 
-This module does no I/O, and its coroutines await only a `GroupNode`. `groups.py` is that of a real node.
+This module does no I/O, and its coroutines await only a `GroupAccess`. `groups.py` is that of a real node.
 """
 
 import logging
@@ -68,7 +68,7 @@ _log: Final = logging.getLogger("respraft.shard")
 
 
 class Task(Enum):
-    """The tasks that pause on a `GroupNode`, besides the one for each other group."""
+    """The tasks that pause on a `GroupAccess`, besides the one for each other group."""
 
     CARD = auto()
     CONFIRMATION = auto()
@@ -78,7 +78,7 @@ class Task(Enum):
 MOVER: Final = Task.MOVER
 
 
-class GroupNode(Protocol):
+class GroupAccess(Protocol):
     """The node on which a directory runs."""
 
     ownership: Ownership
@@ -139,7 +139,7 @@ class _Other:
 
 
 class Directory:
-    def __init__(self, node: GroupNode) -> None:
+    def __init__(self, node: GroupAccess) -> None:
         """Begin without other groups. Run `confirm`, `keep_card`, and `inform` for each group that
         `map_changed` returns."""
         self._node = node

@@ -14,7 +14,7 @@ from respraft.commands.moves import NO_MOVE, NO_SLOT, Offer, Piece, checksum_wit
 from respraft.compat import HOW_TO_RAISE
 from respraft.keyspace.shard_map import Move, Phase, ShardMap
 from respraft.resp.errors import ReplyError
-from respraft.sharding.directory import MOVER, GroupNode
+from respraft.sharding.directory import MOVER, GroupAccess
 
 IDLE_S: Final = 1.0
 RETRY_S: Final = 0.2
@@ -33,7 +33,7 @@ _log: Final = logging.getLogger("respraft.shard")
 
 
 class Mover:
-    def __init__(self, node: GroupNode) -> None:
+    def __init__(self, node: GroupAccess) -> None:
         self._node = node
         self._group = node.shard_map().group
         self._began_s: float | None = None  # Of the last move, until the rest after it.

@@ -12,7 +12,7 @@ moves. Checked in addition:
   Messages arrive.
 
 To add an operator's action, add a coroutine to `ShardedSimulation._operate`. A coroutine that `Groups` spawns
-runs without a change here, if it awaits only its `GroupNode`.
+runs without a change here, if it awaits only its `GroupAccess`.
 """
 
 import math

@@ -76,7 +76,7 @@ class GroupNetwork:
 
 
 class SimulatedHost(Groups):
-    """The `GroupNode` of one life. It runs every coroutine that `Groups` spawns, until the node dies."""
+    """The `GroupAccess` of one life. It runs every coroutine that `Groups` spawns, until the node dies."""
 
     def __init__(self, group: "RaftGroup", node: SimulatedNode) -> None:
         replica, machine = node.replica, node.machine
