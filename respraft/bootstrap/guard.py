@@ -206,8 +206,9 @@ class ClusterGuard(Service):
 
     def _notice_writes(self) -> None:
         if not self._has_writes:
-            after, self._unwritten_index = self._unwritten_index, self._node.log_store.last_index()
-            self._has_writes = has_writes(self._node.log_store, after)
+            last_index = self._node.log_store.last_index()
+            self._has_writes = has_writes(self._node.log_store, self._unwritten_index)
+            self._unwritten_index = last_index  # Not before: after an exception, the job starts again.
 
     def _follow(self, decision: Decision) -> None:
         """Let clients wait, or let them in."""
