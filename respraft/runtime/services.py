@@ -45,7 +45,7 @@ class Service(BusReceiver):
         return ""
 
     def in_status(self, status: NodeStatus) -> NodeStatus:
-        """Fill in fields of RAFT.STATUS."""
+        """Fill in fields of RAFT.STATUS. Other nodes act on them, so an exception fails that command."""
         return status
 
     def in_view(self, view: NodeView) -> NodeView:
@@ -82,7 +82,7 @@ class Services:
         self._jobs: dict[Service, Jobs] = {}
         self._asked: dict[str, dict[Service, Job]] = {
             question: {} for question in ("unready", "in_status", "in_view", "findings", "pins")
-        }  # Only those that have an answer. An exception in it counts like that of a job.
+        }  # Only those that have an answer.
         self._opened = AsyncExitStack()
         self._host_bytes = host_bytes()
 
@@ -127,8 +127,8 @@ class Services:
     def status(self) -> NodeStatus:
         """Return the state of this node, and of the cluster as this node sees it."""
         status = node_status(self.node, self._host_bytes)
-        for service, job in self._asked["in_status"].items():
-            status = self._runner.attempt(job, partial(service.in_status, status)) or status
+        for service in self._asked["in_status"]:
+            status = service.in_status(status)
         return status
 
     def view(self, status: NodeStatus) -> NodeView:
