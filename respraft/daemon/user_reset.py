@@ -30,7 +30,7 @@ from respraft.services.groups import Groups
 from respraft.sharding.directory import AWAITS_REPAIR, SHARED, VERSIONS
 from respraft.storage.directory import sync_directory
 from respraft.storage.files import File
-from respraft.storage.notes import Note
+from respraft.storage.notes import DAMAGE, Note
 
 LOOK_S: Final = 0.5
 
@@ -88,11 +88,11 @@ class UserReset(Service):
         await self._loaded.wait()
         if self._node.replica.has_session:
             try:
-                if (reset := RESET_NOTE.read(self._path.parent)) is not None:
+                if self._path.exists() and (reset := RESET_NOTE.read(self._path.parent)) is not None:
                     await self._carry_out(reset)
                 elif self._provisional is not None:
                     self._end_provisional()
-            except (OSError, ReplyError, msgspec.DecodeError) as error:
+            except (OSError, ReplyError, *DAMAGE) as error:
                 if self._logged != str(error):
                     self._logged = str(error)
                     _log.error("cannot carry out %s yet. Delete it to give up: %s", self._path, error)
