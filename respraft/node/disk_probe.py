@@ -45,6 +45,7 @@ class DiskProbes:
         self._directories = {LOG: log, STATE: state}
         self._flush = flush
         self._stopped = threading.Event()
+        self._defect: Exception | None = None
 
     def start(self) -> None:
         """Start the threads."""
@@ -57,12 +58,20 @@ class DiskProbes:
         """Let the threads end. This does not wait for them, because they may hang."""
         self._stopped.set()
 
+    def raise_defect(self) -> None:
+        """Raise the last unexpected exception of a thread, once. The thread has gone on."""
+        defect, self._defect = self._defect, None
+        if defect is not None:
+            raise defect
+
     def _run(self, part: str) -> None:
         while not self._stopped.wait(PAUSE_S):
             try:
                 self._probe_until_stopped(part)
-            except OSError:
+            except Exception as error:
                 self._health.probe_ended(part, 0)
+                if not isinstance(error, OSError):
+                    self._defect = error
 
     def _probe_until_stopped(self, part: str) -> None:
         health = self._health

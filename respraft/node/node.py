@@ -3,7 +3,7 @@
     node = ConsensusNode(config, machine)    open the data directory and check it; nothing runs yet
     await node.listen()                      listen on the peer port
     node.start()                             begin to handle input and to connect to the peers
-    node.look()                              a few times a second (`services/consensus.py`)
+    node.chores()                            call them a few times a second (`services/consensus.py`)
     await node.stop()                        end all that, and flush the state
     node.close()                             close the files
 
@@ -230,16 +230,17 @@ class ConsensusNode(Generic[M]):
         self._observe_disk()
         self._probes.start()
 
-    def look(self) -> None:
-        """Log changes of leader and members, and flush and compact what is due. Call this regularly."""
-        self.read_credentials()
-        connected = [peer.peer for peer in self.network.status().values() if peer.connected]
-        status = self.replica.status()
-        self._announcer.log_changes(status, connected)
-        self._observe_disk()
-        self._keep_house(status, connected)
-        self._follow_level()
-        self._rollback_note.update()
+    def chores(self) -> list[Callable[[], None]]:
+        """Return what the owner must call regularly. Each works even if the others fail."""
+        return [
+            self.read_credentials,
+            lambda: self._announcer.log_changes(self.replica.status(), self._connected()),
+            self._observe_disk,
+            lambda: self._keep_house(self.replica.status(), self._connected()),
+            self._follow_level,
+            self._rollback_note.update,
+            self._probes.raise_defect,
+        ]
 
     def fail_of_storage(self) -> None:
         """Stop because of the storage error that is being handled. Any thread may call this."""
@@ -590,6 +591,9 @@ class ConsensusNode(Generic[M]):
             if loss.after_snapshot and self.replica.leading.active:
                 self.states.note_failure(loss.member, f"it could not catch up afterwards: {loss.reason}")
         self.states.report_arrival()
+
+    def _connected(self) -> list[NodeId]:
+        return [peer.peer for peer in self.network.status().values() if peer.connected]
 
     def _keep_house(self, status: ReplicaStatus, connected: Collection[NodeId]) -> None:
         housekeeping, snapshots, now_s = self._housekeeping, self.replica.snapshots, time.monotonic()

@@ -371,7 +371,9 @@ class StateThread(States, SnapshotOwner):
                 await self._transfer(transfer, snapshot)
                 await self._until_installed(peer, snapshot.index)
                 self._check_log(peer)
-            except (SnapshotFailed, StorageFailed, OSError) as error:
+            except Exception as error:
+                if not isinstance(error, SnapshotFailed | StorageFailed | OSError):
+                    _log.exception("a defect has ended the snapshot for node %d. Report this traceback", peer)
                 retention.transfer_ended(peer)
                 self.note_failure(peer, str(error))
                 await self._pause(transfer)

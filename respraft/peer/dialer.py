@@ -108,6 +108,7 @@ class Dialer(Generic[M]):
         self.port_closed = False
         """At the last attempt, the host answered that nothing listens at the address."""
         self._stopped = False
+        self._has_logged_defect = False
         self._silent = False  # The receiver gets no more events.
 
     def dial(self) -> None:
@@ -203,6 +204,11 @@ class Dialer(Generic[M]):
             )
         except OSError as failure:  # Also TimeoutError.
             error = failure.with_traceback(None)  # Or it would form a reference cycle with this frame.
+        except Exception as defect:  # It must not end the attempts.
+            error = OSError(f"a defect of respraft: {defect!r}")
+            if not self._has_logged_defect:
+                self._has_logged_defect = True
+                _LOG.exception(f"a defect has ended a dial of {self._name}. Report this traceback")
         finally:
             self._attempt = None
             self.port_closed = isinstance(error, ConnectionRefusedError)

@@ -21,7 +21,7 @@ class Consensus(Service):
     def __init__(self, node: ConsensusNode[Any], collect: Callable[[], None] | None = None) -> None:
         """`collect` takes the samples of replica and driver. None drops them."""
         self._node = node
-        self._done_s = {collect or self._drop_samples: 0.0, node.look: 0.0}
+        self._done_s = dict.fromkeys([collect or self._drop_samples, *node.chores()], 0.0)
 
     def start(self, jobs: Jobs) -> None:
         self._node.start()

@@ -101,7 +101,7 @@ class Mover:
                     checksum_with(checksum, piece.data),
                     piece.following,
                 )
-        except ReplyError:
+        except Exception:  # After a defect too, or writes would wait until the job starts again.
             await self._own("CANCEL", number)
             raise
         await self._own("GIVE", number, position, checksum)

@@ -36,10 +36,10 @@ class ParkedCommands:
 
     def _poll(self) -> None:
         now_s = self._loop.time()
+        self._timer = self._loop.call_later(POLL_S, self._poll) if self._parked else None
         while self._parked:
             end_s, commands = next(iter(self._parked.values()))
             if end_s >= now_s and self._must_wait():
                 break
             del self._parked[commands.client]
             self._release(commands)
-        self._timer = self._loop.call_later(POLL_S, self._poll) if self._parked else None
