@@ -1,4 +1,4 @@
-"""What a backup directory holds: its histories (`points.py`), and the spans of each. There is no I/O here.
+"""Lists the clusters in a backup directory, and the times to which each can be restored. No I/O.
 
 `reader.py` fills a catalog from names and manifests, and `planner.py` chooses from it. The archives of all
 nodes count together, so one fills the gaps of another.

@@ -10,7 +10,7 @@ ones after the backup. So they continue at the highest one that it can have reac
 a gap, which is larger than what the old cluster can have written.
 
 **The other listed members join by themselves.** The node finds a note in its data directory when it starts,
-and adds them as soon as they are there (`bootstrap/after_restore.py`).
+and adds them as soon as they are there (`bootstrap/arrival.py`).
 """
 
 import time

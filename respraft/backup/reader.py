@@ -1,4 +1,4 @@
-"""Reads a backup directory for the planner, and for all that follows a plan.
+"""Reads the backups and archived log entries from which a restore is planned and made.
 
 All methods block. A file that fails is a BadBackup, and a place that fails is an OSError.
 """

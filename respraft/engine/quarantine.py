@@ -1,4 +1,4 @@
-"""The quarantine: commands that are like one which has stopped nodes (`replica/bad_entries/suspects.py`).
+"""Remembers the kinds of commands that have crashed nodes, so that they run only in a worker.
 
 The client of such a command has lost its connection, and will send it again. So for `quarantine-time` after
 the last failure, commands of its *kind* get no first try: they run in a worker, where they can be stopped.

@@ -1,4 +1,4 @@
-"""The files of a node for its suspect entries (`replica/bad_entries/suspects.py`) and its deaths."""
+"""Stores which log entries and reads may have crashed this node, for its next start."""
 
 import contextlib
 import os

@@ -1,4 +1,6 @@
-"""Fences a closed connection by resuming it without its bytes. That needs its login.
+"""Makes sure that the unanswered writes of a disconnected client cannot run later.
+
+The proxy fences the closed connection by resuming it without its bytes. That needs its login.
 
 `order.py` does this below feature level 7, and when no other link carries the fence.
 """

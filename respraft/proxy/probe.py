@@ -1,4 +1,4 @@
-"""What a proxy knows of one address. It asks the node there for its status again and again."""
+"""Keeps asking the node at one address for its status, so that a proxy can choose a node."""
 
 import asyncio
 import enum

@@ -1,4 +1,4 @@
-"""Keeps a worker running for the log entry in front of which a node waits.
+"""Keeps a worker process running for a log entry that is too slow or risky for the event loop.
 
 The gate (`gate.py`) and the suspects (`bad_entries/`) both use this. They decide what a failure means.
 """

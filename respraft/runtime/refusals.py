@@ -1,4 +1,4 @@
-"""The error replies for refusals of the replica. Programs use the codes to decide what to do, as
+"""The errors for commands that a node cannot run. Programs use the codes to decide what to do, as
 `bootstrap/joining.py` does."""
 
 from typing import Final

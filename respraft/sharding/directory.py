@@ -1,4 +1,4 @@
-"""What the groups of a sharded cluster tell each other: their cards, users and settings, and PUBLISH.
+"""Exchanges members, users, settings and published messages between the groups of a sharded cluster.
 
 The leader of each group keeps its card up to date in its own log. It asks each other group what that knows,
 and sends what is missing: all cards and owners, so that news goes around a broken link; users and settings

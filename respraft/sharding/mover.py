@@ -1,4 +1,4 @@
-"""The leader of a group follows its plan, and brings each move to its end (`commands/moves.py`).
+"""Moves hash slots with their keys from this Raft group to others. `commands/moves.py` has the steps.
 
 All that it knows is in the group's state. So a new leader goes on where the old one has stopped, except that
 it cancels a move whose pieces were being copied. Like `directory.py`, this does no I/O.

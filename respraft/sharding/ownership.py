@@ -1,4 +1,4 @@
-"""A group's own disk is no proof that it owns a slot: the disk may be an old copy, or an empty one.
+"""Decides whether a restarted group may serve its slots, since its disk may be an old copy.
 
 1. Two groups that meet compare their maps (`directory.py`). If one proves that the other was set back,
    replaced or removed, that group logs a card which says so (`verdict`), and serves nothing from then on.

@@ -1,4 +1,6 @@
-"""Workers that are processes. Each task has one, and a thread of the node that talks to it.
+"""Runs long commands in child processes, so that the node keeps answering.
+
+Each task has one, and a thread of the node that talks to it.
 
     event loop        the store's thread    the task's thread                   worker
     start ----------> checkpoint ---------> start the worker, send the job ---> run it (`job.py`)

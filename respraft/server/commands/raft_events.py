@@ -1,4 +1,4 @@
-"""RAFT.EVENTS (`status/events.py`)."""
+"""RAFT.EVENTS returns a node's recent elections, warnings and audit records."""
 
 import msgspec
 

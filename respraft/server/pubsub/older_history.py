@@ -1,4 +1,4 @@
-"""Fetches the history of RAFT.WATCH from a release before 0.6.0, which ignores `pubsub/history_fetch.py`.
+"""Fetches earlier key changes for RAFT.WATCH from peers that run a release before 0.6.0.
 
 This node watches all keys there, as a client. Nothing marks the end of such a history. So the changes count
 only when one follows that this node gets from its own log, too, or when the peer has had every chance to

@@ -1,4 +1,4 @@
-"""The `save` points of Redis. A node needs no dump, but jobs that copy it need a current one."""
+"""Writes dump.rdb at the `save` points of Redis, for scripts that copy it. The node itself needs none."""
 
 import asyncio
 import errno
