@@ -1,7 +1,8 @@
-"""Starts `python -m respraft` as a fork of a template: a process that has imported respraft, and no more.
+"""Starts `python -m respraft` as a fork of a template: a process that has imported respraft.
 
-The imports are most of a start, and the tests make thousands. From `main` to its exit, a fork is like any
-other process. But it has the hash seed of its template, so there are several templates.
+The imports and the compilation of the Lua sandbox are most of a start, and the tests make thousands. From
+`main` to its exit, a fork is like any other process. But it has the hash seed of its template, so there are
+several templates.
 
 A new interpreter starts outside of pytest, in tests that are marked `fresh`, and with environment variables
 that take effect before `main`.
@@ -19,6 +20,7 @@ import sys
 import threading
 import time
 from functools import cache
+from itertools import product
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -64,7 +66,12 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
 
 def environment_for(code, variables):
     """Return the whole environment of a process. An earlier release would warn of `INIT_WAIT`."""
-    return {**os.environ, INIT_WAIT: "false" if code == REPOSITORY else "", **variables}
+    return {
+        **os.environ,
+        INIT_WAIT: "false" if code == REPOSITORY else "",
+        "RESPRAFT_REQUIRE_TOOLS": "",  # Each node would search for a setting with a similar name.
+        **variables,
+    }
 
 
 def state_of(task):
@@ -165,11 +172,23 @@ def _fork_on_request(channel):
         channel.send(json.dumps(reply).encode())
 
 
+def _fill_caches():
+    """Do once what each node and its fork server would do for the same result."""
+    from respraft.engine.catalog.documentation import published
+    from respraft.lua import libraries, sources, state
+
+    published()
+    for switches in product((False, True), repeat=len(sources.Sections._fields)):
+        state.compiled_files(sources.Sections(*switches))
+        libraries.compiled_files(sources.Sections(*switches))
+
+
 def _main():
     gc.disable()
     program, _ = map(importlib.import_module, _IMPORTED)
     program.make_parser = cache(program.make_parser)  # It takes a third of the remaining start.
     program.make_parser()
+    _fill_caches()
     gc.freeze()  # Otherwise each fork would copy these pages in its first collection.
     gc.enable()
     with socket.socket(fileno=int(sys.argv[1])) as channel:
