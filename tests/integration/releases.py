@@ -1,10 +1,9 @@
 """The code of earlier releases, clusters that run it, and all that a client can read from a node."""
 
-import atexit
+import fcntl
 import hashlib
 import io
 import os
-import shutil
 import subprocess
 import tempfile
 import zipfile
@@ -63,7 +62,7 @@ def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", 
 
 @cache
 def _unpacked(commit: str, part: str) -> Path:
-    """All tests of a process share these files, so that Python compiles each release only once."""
+    """All test processes share these files, so that Python compiles each release only once."""
     words = ["git", "archive", "--format=zip", commit, part]
     try:
         zipped = subprocess.run(words, cwd=REPOSITORY, capture_output=True, check=True).stdout
@@ -72,10 +71,14 @@ def _unpacked(commit: str, part: str) -> Path:
         if os.environ.get("RESPRAFT_REQUIRE_TOOLS") == "1":
             pytest.fail(reason, pytrace=False)
         pytest.skip(reason)
-    shared = Path(tempfile.mkdtemp(prefix=f"respraft-{commit}-"))
-    atexit.register(shutil.rmtree, shared, ignore_errors=True)
-    with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
-        archive.extractall(shared)
+    shared = REPOSITORY / "build/releases" / commit
+    shared.mkdir(parents=True, exist_ok=True)
+    with (shared / "lock").open("w") as lock, tempfile.TemporaryDirectory(dir=shared) as scratch:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (shared / part).exists():
+            with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
+                archive.extractall(scratch)
+            Path(scratch, part).rename(shared / part)
     return shared / part
 
 
