@@ -68,18 +68,32 @@ def served(code: Path, directory: Path) -> set[str]:
     return found
 
 
+@pytest.fixture(scope="module")
+def declared_now() -> set[str]:
+    return declared(REPOSITORY)
+
+
+@pytest.fixture(scope="module")
+def served_now(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
+    return served(REPOSITORY, tmp_path_factory.mktemp("present"))
+
+
 @every_release
-def test_the_flags_settings_library_and_alerts_of_a_release_exist(release: str, tmp_path: Path) -> None:
+def test_the_flags_settings_library_and_alerts_of_a_release_exist(
+    release: str, declared_now: set[str], tmp_path: Path
+) -> None:
     old = declared(code_of(COMMITS[release], tmp_path))
     assert {"respraft server --node-id VALUE", "respraft.Node.write", "alert: RespraftNoLeader"} <= old
-    assert sorted(old - declared(REPOSITORY)) == []
+    assert sorted(old - declared_now) == []
 
 
 @every_release
-def test_the_commands_routes_metrics_and_fields_of_a_release_exist(release: str, tmp_path: Path) -> None:
+def test_the_commands_routes_metrics_and_fields_of_a_release_exist(
+    release: str, served_now: set[str], tmp_path: Path
+) -> None:
     old = served(code_of(COMMITS[release], tmp_path), tmp_path / "old")
     assert {"GET /readyz 200", "INFO.redis_version", "respraft_peer_connected by peer"} <= old
-    assert sorted(old - served(REPOSITORY, tmp_path / "new")) == []
+    assert sorted(old - served_now) == []
 
 
 @every_release
