@@ -37,8 +37,6 @@ def test_a_displaced_group_stages_nothing():
         ownership=ownership,
         slots=lambda: old.machine.slots,
         status=None,
-        branch=str,
-        when_changed=None,
     )
     with pytest.raises(ReplyError, match="has its place"):
         asyncio.run(Mover(host)._begin(host.shard_map()))
