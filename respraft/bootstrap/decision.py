@@ -40,7 +40,7 @@ from respraft.storage.files import File
 from respraft.storage.rejoin import Yielded
 
 PROOF_S: Final = 9.0
-"""A new founder that was dialled waits so much longer for the caller's members: three looks (`place.py`).
+"""A new founder that was dialled waits so much longer for the caller's members: three looks (`guard.py`).
 For a trusted caller, it waits as long as that one dials."""
 
 YOUNG: Final = "has started on an empty disk, and waits in case former peers dial it (cluster.init_wait)"

@@ -15,6 +15,7 @@ import logging
 import math
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -24,7 +25,8 @@ from respraft.bootstrap.decision import YOUNG, Act, Decision, decide
 from respraft.bootstrap.facts import Answer, Contact, Heard, Program, Silence
 from respraft.bootstrap.inquiry import Inquiry, usual_client
 from respraft.bootstrap.joining import client_addresses, found
-from respraft.bootstrap.own import disk_of, founded_alone, has_writes, settings_of
+from respraft.bootstrap.own import disk_of, founded_alone, settings_of
+from respraft.bootstrap.writes import has_writes, note_compaction
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import Caller
@@ -82,6 +84,7 @@ class ClusterGuard(Service):
     async def before_start(self) -> None:
         """Raise StartRefused if another process runs as this node. Call it before the node listens."""
         node = self._node
+        node.replica.snapshots.before_compaction = partial(note_compaction, node)
         self._yielded = YIELDED_NOTE.read(node.config.node.data_dir)
         if self._yielded is None and node.log_store.last_index():
             heard = await self._inquiry.hear(node.config.cluster.join, within_s=START_S)
@@ -207,7 +210,7 @@ class ClusterGuard(Service):
     def _notice_writes(self) -> None:
         if not self._has_writes:
             last_index = self._node.log_store.last_index()
-            self._has_writes = has_writes(self._node.log_store, self._unwritten_index)
+            self._has_writes = has_writes(self._node, self._unwritten_index)
             self._unwritten_index = last_index  # Not before: after an exception, the job starts again.
 
     def _follow(self, decision: Decision) -> None:
@@ -264,7 +267,7 @@ class ClusterGuard(Service):
         yielded = msgspec.structs.replace(yielded, announced=yielded.announced or node.config.announced[0])
         self._store(yielded)
         await self._settle()
-        disk = disk_of(node, yielded=yielded, has_writes=has_writes(node.log_store))
+        disk = disk_of(node, yielded=yielded, has_writes=has_writes(node))
         decision = decide(Program.SERVER, disk, settings_of(node), Heard())
         if decision.sets_aside and self._store(msgspec.structs.replace(yielded, rejoins=True)):
             _log.warning("%s. It starts again for that", decision.reason)

@@ -6,30 +6,11 @@ from typing import Any, Final
 from respraft.bootstrap.facts import Disk, Settings, is_lone_founder
 from respraft.config import is_wildcard
 from respraft.node.node import ConsensusNode
-from respraft.replica.payload import has_commands, kind_of, parse_commands
 from respraft.resp.errors import ReplyError
 from respraft.storage.files import File
-from respraft.storage.interface import LogStore
-
-_NO_DATA: Final = (
-    [b"ACL", b"LOAD"],
-    [b"ACL", b"DELUSER"],
-    [b"ACL", b"SETUSER", b"DEFAULT"],
-    [b"CONFIG", b"SET"],
-    [b"SCRIPT", b"LOAD"],
-    [b"SHORTAGE"],
-    [b"EVENTS"],
-    [b"DISABLE"],
-    [b"PUBLISH"],
-)
-"""The beginnings of what a node logs by itself, as for its redis.conf, and of what no client can miss."""
 
 _HANDSHAKE_SHARE: Final = 0.25
 """A slow handshake takes this share of its timeout."""
-
-_PROOF_ENTRIES_MAX: Final = 1000
-
-_READ_BYTES: Final = 1 << 20
 
 
 def disk_of(node: ConsensusNode[Any], **notes: Any) -> Disk:
@@ -82,28 +63,6 @@ def is_listed(node: ConsensusNode[Any]) -> bool:
     """Return whether the committed list of members contains this node, as a voter or as a learner."""
     configuration = node.replica.status().applied_configuration
     return configuration is not None and configuration.member(node.node_id) is not None
-
-
-def proves_no_writes(node: ConsensusNode[Any]) -> bool:
-    """Tell whether a lone founder has a short log that shows it has no write. Only then may it join."""
-    log = node.log_store
-    return log.last_index() <= _PROOF_ENTRIES_MAX and founded_alone(node) and not has_writes(log)
-
-
-def has_writes(log: LogStore, after: int = 0) -> bool:
-    """Tell whether a client may have written anything after an index. Compacted entries count as writes."""
-    index = after + 1
-    if log.first_index() > index:
-        return True
-    while index <= log.last_index():
-        entries = log.entries(index, log.last_index() + 1, _READ_BYTES)
-        for entry in entries:
-            for command in parse_commands(entry.payload)[0] if has_commands(kind_of(entry)) else ():
-                words = [word[:10].upper() for word in command[:3]]
-                if words not in _NO_DATA and words[:2] not in _NO_DATA and words[:1] not in _NO_DATA:
-                    return True
-        index = entries[-1].index + 1
-    return False
 
 
 def own_addresses(node: ConsensusNode[Any]) -> tuple[str, str]:

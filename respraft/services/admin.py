@@ -1,11 +1,9 @@
 """Gathers what the commands of an operator call on a node: RAFT.*, SAVE, SYNC, SHUTDOWN and the like."""
 
 from collections.abc import Callable
-from functools import partial
 
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.members import Cluster
-from respraft.bootstrap.own import proves_no_writes
 from respraft.config.outside import OutsidePath
 from respraft.runtime.services import Services
 from respraft.services.backups.schedule import BackupSchedule
@@ -23,7 +21,7 @@ class Admin:
         self.cluster = cluster
         self.upgrade = Upgrade(node, services.bus.sender(Upgrade))
         self.skipping = Skipping(node)
-        self.persistence = Persistence(node, needs_log=partial(proves_no_writes, node))
+        self.persistence = Persistence(node)
         self.syncs = Syncs()
         self.backups = BackupSource(node.states)
         self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")

@@ -48,6 +48,7 @@ class File:
     OLDER_COPY = _row("older-copy", DATA)  # Peers have refused the directory as an older copy.
     ROLLED_BACK = _row("rolled-back", DATA)  # The node regains lost entries, and does not vote.
     LOG = _row("raft", DATA, SHOWS_NODE)  # The Raft log (`log.py`), with its payload files.
+    UNWRITTEN = _row("unwritten.json", DATA)  # The compacted entries of a lone founder had no write.
     SUSPECTS = _row("suspects.json", DATA)  # The entries that the node runs only in a worker.
     LOG_MARK = _row("log.mark", DATA, SHOWS_NODE)  # The number of the last acknowledged write.
     NEW_LOG_MARK = _row("log.mark.new", DATA)  # The first mark, until it is durable.

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from respraft.bootstrap import decision, facts, own, running_cluster
+from respraft.bootstrap import decision, facts, running_cluster, writes
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.inquiry import Inquiry
 from respraft.node.node import ConsensusNode
@@ -35,7 +35,25 @@ BELONGING_MUTATIONS: Final = (
         "no lone founder",
     ),
     _mutation(
-        "a node gives up its writes", own.has_writes, "words not in _NO_DATA", "False", "gives up its writes"
+        "a node gives up its writes",
+        writes._any_write,
+        "words not in _NO_DATA",
+        "False",
+        "gives up its writes",
+    ),
+    _mutation(
+        "a compaction hides a write",
+        writes.note_compaction,
+        "_any_write(entries)",
+        "False",
+        "gives up its writes",
+    ),
+    _mutation(
+        "a compaction counts as a write",
+        writes.has_writes,
+        "_noted_index(node) < base",
+        "True",
+        "does not rejoin",
     ),
     _mutation(
         "a node without a write stays out",

@@ -1,6 +1,5 @@
 """Carries out SAVE and RAFT.SNAPSHOT, and reports on the dump and the AOF that a node keeps for Redis."""
 
-from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -19,10 +18,8 @@ from respraft.status.pins import Pin
 class Persistence(Service):
     name = "files for Redis"
 
-    def __init__(self, node: ConsensusNode[Any], *, needs_log: Callable[[], bool] = lambda: False) -> None:
-        """`needs_log`: see `bootstrap.own.proves_no_writes`."""
+    def __init__(self, node: ConsensusNode[Any]) -> None:
         self._node = node
-        self._needs_log = needs_log
         self.dumps: Dumps | None = None
         """None: this node has no workers."""
         self.points: SavePoints | None = None
@@ -87,8 +84,7 @@ class Persistence(Service):
     def save(self, *, compact_all: bool = False) -> Deferred:
         """Flush the state and compact the log. The reply is OK when that is done.
 
-        Scripts send BGSAVE regularly. So only `compact_all` may cost an absent member a large snapshot,
-        or an empty node its right to join a cluster.
+        Scripts send BGSAVE regularly. So only `compact_all` may cost an absent member a large snapshot.
         """
         reply = Deferred()
 
@@ -97,11 +93,7 @@ class Persistence(Service):
             reply.resolve(OK)
 
         self.saves_in_progress += 1
-        if not compact_all and self._needs_log():
-            self._node.states.when_flushed(done)
-            flush_soon(self._node)
-        else:
-            self._node.compact(done, for_absent=not compact_all)
+        self._node.compact(done, for_absent=not compact_all)
         return reply
 
 

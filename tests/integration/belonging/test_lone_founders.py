@@ -11,6 +11,7 @@ from tests.integration.eventually import eventually
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 
 ALONE = {"init": True}
+SNAPSHOT = "RAFT.SNAPSHOT NOW"
 WAITS_LONG = {"reconnect_ms_max": 60_000}
 
 
@@ -88,9 +89,20 @@ def test_a_node_without_a_write_serves_nobody_until_it_can_join(tmp_path):
         assert cluster.ask(2, "GET", "lock") == b"first"
 
 
-def test_a_node_with_writes_goes_on_and_its_status_is_red(tmp_path):
+def test_a_node_without_a_write_joins_after_compactions_in_several_lives(tmp_path):
     with Grown(tmp_path) as cluster:
-        run_alone(cluster, 2, "SET own write", "DEL own")
+        run_alone(cluster, 1, "SET lock first")
+        run_alone(cluster, 2, SNAPSHOT, "PUBLISH channel message", SNAPSHOT)
+        run_alone(cluster, 2, SNAPSHOT)
+        launch_to_join(cluster.start(1), 2, 1)
+        cluster.wait_ready(2)
+        assert cluster.ask(2, "GET", "lock") == b"first"
+
+
+@pytest.mark.parametrize("compaction", ["PING", SNAPSHOT])
+def test_a_node_with_writes_goes_on_and_its_status_is_red(tmp_path, compaction):
+    with Grown(tmp_path) as cluster:
+        run_alone(cluster, 2, compaction, "SET own write", "DEL own", compaction, "PUBLISH c m", compaction)
         launch_to_join(cluster.start(1), 2, 1)
         cluster.wait_ready(2)
         status = in_process("status", address(cluster, 2))

@@ -74,6 +74,7 @@ class Disk:
     configuration: Configuration | None = None
     changes: int = 0
     writes: int = 0
+    compacted: int = 0
     is_restored: bool = False
     """Or loaded: its log begins with a gap."""
     is_lone_founder: bool = False
@@ -122,13 +123,13 @@ class Process:
         self.config = world.config_of(host)
         self.secret = self.config.cluster.secret.encode() or None
         self.callers = Callers(world.loop.time)
-        self.replica = self.membership = self
+        self.replica = self.membership = self.snapshots = self
         self.identity = SimpleNamespace(nonce=world.rng.getrandbits(63))
         self.log_store = SimpleNamespace(
             identity=lambda: SimpleNamespace(
                 incarnation=self.disk.incarnation, replaces=0, node_id=self.node_id
             ),
-            first_index=lambda: 1 + GAP_MIN * self.disk.is_restored,
+            first_index=lambda: 1 + self.disk.compacted + GAP_MIN * self.disk.is_restored,
             last_index=lambda: self.applied_index,
             state_number=lambda: 1 + self.disk.is_restored,
             entries=self._entries,
@@ -318,6 +319,11 @@ class Process:
     def commit(self) -> None:
         for each in self.followers():
             each.copy(self)
+
+    def compact(self) -> None:
+        if self.disk.compacted < self.applied_index:
+            self.before_compaction(self.disk.compacted, self.applied_index)
+            self.disk.compacted = self.applied_index
 
     def write(self) -> None:
         self.leading.disk.writes += 1

@@ -259,6 +259,8 @@ class BelongingSimulation:
                     node.leading = leader
         for node in [node for node in nodes if node.disk.is_lone_founder]:
             self._check_founder(node)
+            if self.seed % 3 == 0 and ticks % 20 == 0:
+                node.compact()
         for proxy in self._proxies:
             proxy.tick(writes=self._is_busy and ticks % 3 == 0)
         if ticks % 5 == 0:
@@ -356,7 +358,7 @@ class BelongingSimulation:
             self._refound(first, None)
         self.start(first)
         await asyncio.sleep(TICK_S)
-        self._snapshot = replace(first.disk, has_listened=True)
+        self._snapshot = replace(first.disk, has_listened=True, compacted=0)
         for host in others:
             host.join = (first.client,) if rng.random() < 0.7 else tuple(client_of(n) for n in (1, 2, 3))
         for host in others[: rng.choice((0, 1, 2, 2, 2, 2, 4))]:

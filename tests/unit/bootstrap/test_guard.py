@@ -8,7 +8,7 @@ from respraft.bootstrap import guard
 
 
 def test_entries_count_as_read_only_when_that_has_worked(monkeypatch):
-    def has_writes(_log, after):
+    def has_writes(_node, after):
         if failures:
             raise failures.pop()
         return after < 5

@@ -38,6 +38,7 @@ SAMPLES: Final = {
     "reset-user.json": b'{"user":"YQ==","password_hash":""}',
     "rolled-back": b'{"leader":1,"term":2,"index":3}',
     "suspects.json": b'[{"index":1,"term":2,"may_have_shown":true,"has_hung":false,"promise":null}]',
+    "unwritten.json": b'{"incarnation":1,"index":2}',
     "users.json": b'{"incarnation":1,"names":["YQ=="],"digest":"ab","has_file":true,"has_acl_file":false,'
     b'"keeps_stored":false,"awaits_start":false}',
     "witness.json": b'{"trunk":"a","history":"b","branchings":1}',
@@ -48,7 +49,14 @@ SAMPLES: Final = {
 
 REFUSE_START: Final = {"rejoin.json", "rolled-back", "suspects.json", "yielded.json"}
 LEAVE_DAMAGE_TO_CALLER: Final = {"new-cluster.json", "reset-user.json", "witness.json"}
-MAY_BE_UNREADABLE: Final = {"deaths.json", "exported.json", "found.json", "instance.json", "written.json"}
+MAY_BE_UNREADABLE: Final = {
+    "deaths.json",
+    "exported.json",
+    "found.json",
+    "instance.json",
+    "unwritten.json",
+    "written.json",
+}
 
 every_note = pytest.mark.parametrize("name", sorted(NOTES))
 
