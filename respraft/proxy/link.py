@@ -58,7 +58,7 @@ class Link:
         """Since when the opening of the link or an answer to PING is owed. Infinite: nothing is."""
         self._checkpoint = checkpoint
         self._queued_s = QUEUED_S * node.opening
-        self._witnessed_s = -math.inf  # When the node was first known to have run after `owed_s`.
+        self._confirmed_s = -math.inf  # When the node was first known to have run after `owed_s`.
         node.links += 1
         node.opening += 1
 
@@ -101,11 +101,11 @@ class Link:
         if node.alive_s <= self.owed_s + self._queued_s:
             return False
         # A node that wakes up may answer its probe before its links, but not twice.
-        if self._witnessed_s <= self.owed_s:
-            self._witnessed_s = node.heard_s
+        if self._confirmed_s <= self.owed_s:
+            self._confirmed_s = node.heard_s
         ahead_s = min(unanswered_bytes, wire.WINDOW_BYTES) / BYTES_PER_S
         patience_s = (node.patience_s + node.distance_s + ahead_s) * (1 << earlier_deaths)
         if not self.has_heard and self.stream.transport is not None:
             patience_s *= UNACCEPTED_FACTOR
-        is_witnessed = node.alive_s >= max(self._witnessed_s, self.owed_s + patience_s / 2)
-        return is_witnessed and read_s >= self.owed_s + patience_s
+        is_confirmed = node.alive_s >= max(self._confirmed_s, self.owed_s + patience_s / 2)
+        return is_confirmed and read_s >= self.owed_s + patience_s
