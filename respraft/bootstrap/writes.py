@@ -9,11 +9,9 @@ import contextlib
 from collections.abc import Iterable
 from typing import Any, Final
 
-import msgspec
-
 from respraft.bootstrap.own import founded_alone
 from respraft.node.node import ConsensusNode
-from respraft.raft.message import Entry, Index
+from respraft.raft.message import Entry, Index, SnapshotPoint
 from respraft.replica.payload import has_commands, kind_of, parse_commands
 from respraft.storage.files import File
 from respraft.storage.notes import ANY_FAILURE, Note
@@ -21,7 +19,7 @@ from respraft.storage.notes import ANY_FAILURE, Note
 _NO_DATA: Final = (
     [b"ACL", b"LOAD"],
     [b"ACL", b"DELUSER"],
-    [b"ACL", b"SETUSER", b"DEFAULT"],
+    [b"ACL", b"SETUSER", b"default"],
     [b"CONFIG", b"SET"],
     [b"SCRIPT", b"LOAD"],
     [b"SHORTAGE"],
@@ -34,24 +32,17 @@ _NO_DATA: Final = (
 READ_BYTES: Final = 1 << 20
 """One read of the log. A compaction waits for no more than that: a larger one counts as a write."""
 
-
-class Unwritten(msgspec.Struct, frozen=True):
-    """The log with this incarnation has no write up to this entry."""
-
-    incarnation: int
-    index: Index
-
-
-UNWRITTEN_NOTE: Final = Note(File.UNWRITTEN, Unwritten, ignores=ANY_FAILURE)
+UNWRITTEN_NOTE: Final = Note(File.UNWRITTEN, list[SnapshotPoint], ignores=ANY_FAILURE)
+"""Bases of the log that no write precedes: before and after a compaction, as a crash may leave either."""
 
 
 def has_writes(node: ConsensusNode[Any], after: Index = 0) -> bool:
     """Tell whether a client may have written anything after an index."""
     log = node.log_store
-    base = log.first_index() - 1
-    if after < base and _noted_index(node) < base:
+    base = log.base()
+    if after < base.index and not _is_unwritten(node, base):
         return True
-    index = max(after, base) + 1
+    index = max(after, base.index) + 1
     while index <= log.last_index():
         entries = log.entries(index, log.last_index() + 1, READ_BYTES)
         if _any_write(entries):
@@ -60,28 +51,26 @@ def has_writes(node: ConsensusNode[Any], after: Index = 0) -> bool:
     return False
 
 
-def note_compaction(node: ConsensusNode[Any], base: Index, last: Index) -> None:
-    """Note it if there is no write up to `last`. The entries after `base` are still in the log."""
-    log, data_dir = node.log_store, node.config.node.data_dir
-    if not founded_alone(node) or _noted_index(node) < base or log.last_index() < last:
-        return
-    entries = log.entries(base + 1, last + 1, READ_BYTES)
-    with contextlib.suppress(OSError):
-        if entries[-1].index == last and not _any_write(entries):
-            UNWRITTEN_NOTE.write(data_dir, Unwritten(log.identity().incarnation, last))
-        else:
-            UNWRITTEN_NOTE.remove(data_dir)
+def note_compaction(node: ConsensusNode[Any], base: SnapshotPoint, index: Index) -> None:
+    """Note it if there is no write up to `index`. The entries after `base` are still in the log."""
+    log = node.log_store
+    if founded_alone(node) and _is_unwritten(node, base) and index <= log.last_index():
+        entries = log.entries(base.index + 1, index + 1, READ_BYTES)
+        if (last := entries[-1]).index == index and not _any_write(entries):
+            points = [base, SnapshotPoint(last.index, last.term, last.time_ms)]
+            with contextlib.suppress(OSError):
+                UNWRITTEN_NOTE.write(node.config.node.data_dir, points)
 
 
-def _noted_index(node: ConsensusNode[Any]) -> Index:
-    note = UNWRITTEN_NOTE.read(node.config.node.data_dir)
-    return note.index if note is not None and note.incarnation == node.log_store.identity().incarnation else 0
+def _is_unwritten(node: ConsensusNode[Any], base: SnapshotPoint) -> bool:
+    """The time tells the entry from one of another log, or of a disk that was rolled back."""
+    return not base.index or base in (UNWRITTEN_NOTE.read(node.config.node.data_dir) or ())
 
 
 def _any_write(entries: Iterable[Entry]) -> bool:
     for entry in entries:
         for command in parse_commands(entry.payload)[0] if has_commands(kind_of(entry)) else ():
-            words = [word[:10].upper() for word in command[:3]]
+            words = [word[:10].upper() for word in command[:2]] + command[2:3]
             if words not in _NO_DATA and words[:2] not in _NO_DATA and words[:1] not in _NO_DATA:
                 return True
     return False

@@ -64,8 +64,8 @@ class Snapshots:
         self.installed_index: Index = 0
         """The last entry in the last snapshot that this process has installed; 0: none."""
         self._needed_by_archive: Callable[[], list[Index]] = list
-        self.before_compaction: Callable[[Index, Index], None] = lambda _base, _last: None
-        """Is called before the entries after `base` and up to `last` leave the log."""
+        self.before_compaction: Callable[[SnapshotPoint, Index], None] = lambda _base, _index: None
+        """Is called before the entries after `base` and up to `index` leave the log."""
         self.is_cramped = False
         """The log has taken half of its room."""
         self.retention: Final = Retention(config, core.log.base.index)
@@ -213,6 +213,6 @@ class Snapshots:
             for_absent=for_absent,
         )
         if index > core.log.base.index:
-            self.before_compaction(core.log.base.index, index)
+            self.before_compaction(core.log.base, index)
             core.compact_to(index)
             self._compaction.compacted(index)

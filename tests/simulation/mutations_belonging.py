@@ -51,7 +51,7 @@ BELONGING_MUTATIONS: Final = (
     _mutation(
         "a compaction counts as a write",
         writes.has_writes,
-        "_noted_index(node) < base",
+        "not _is_unwritten(node, base)",
         "True",
         "does not rejoin",
     ),

@@ -22,7 +22,7 @@ from respraft.peer.failure import cause_of_refusal
 from respraft.peer.handshake import FOR_INQUIRY, FOR_MESSAGES, NONCE_BYTES, REMOVED, Accepting, Dialing
 from respraft.peer.interface import Introduction, Objection
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import KIND_NORMAL, Entry
+from respraft.raft.message import KIND_NORMAL, Entry, SnapshotPoint
 from respraft.replica.membership.bootstrap import check_peer
 from respraft.replica.membership.conf_change import AddMember, next_id, wanted_members
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
@@ -129,7 +129,7 @@ class Process:
             identity=lambda: SimpleNamespace(
                 incarnation=self.disk.incarnation, replaces=0, node_id=self.node_id
             ),
-            first_index=lambda: 1 + self.disk.compacted + GAP_MIN * self.disk.is_restored,
+            base=self._base,
             last_index=lambda: self.applied_index,
             state_number=lambda: 1 + self.disk.is_restored,
             entries=self._entries,
@@ -193,9 +193,12 @@ class Process:
     def needs_login(self) -> bool:
         return bool(self.config.client.requirepass)
 
+    def _base(self) -> SnapshotPoint:
+        return SnapshotPoint(self.disk.compacted + GAP_MIN * self.disk.is_restored, 1, self.disk.incarnation)
+
     def _entries(self, first: int, end: int, _bytes_max: int) -> list[Entry]:
         return [
-            Entry(index, 1, 0, KIND_NORMAL, A_WRITE * (index > self.disk.changes))
+            Entry(index, 1, self.disk.incarnation, KIND_NORMAL, A_WRITE * (index > self.disk.changes))
             for index in range(first, end)
         ]
 
@@ -322,7 +325,7 @@ class Process:
 
     def compact(self) -> None:
         if self.disk.compacted < self.applied_index:
-            self.before_compaction(self.disk.compacted, self.applied_index)
+            self.before_compaction(self._base(), self.applied_index)
             self.disk.compacted = self.applied_index
 
     def write(self) -> None:

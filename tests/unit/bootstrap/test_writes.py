@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from respraft.bootstrap import writes
-from respraft.bootstrap.writes import READ_BYTES, UNWRITTEN_NOTE, Unwritten, has_writes, note_compaction
-from respraft.raft.message import KIND_NORMAL, Entry, HardState
+from respraft.bootstrap.writes import READ_BYTES, UNWRITTEN_NOTE, has_writes, note_compaction
+from respraft.raft.message import KIND_NORMAL, Entry, HardState, SnapshotPoint
 from respraft.replica.payload import PACKED_BYTES_MAX, Body
 from respraft.storage.log import open_log
 
@@ -31,7 +31,7 @@ def append(node, *commands):
 
 def compact(node, last, *, notes=True):
     if notes:
-        note_compaction(node, node.log_store.first_index() - 1, last)
+        note_compaction(node, node.log_store.base(), last)
     node.log_store.append(node.log_store.hard_state(), [], first_index=last + 1)
 
 
@@ -52,19 +52,28 @@ def test_a_compaction_by_an_older_release_counts_as_a_write_for_good(node):
     assert has_writes(node)
 
 
-def test_the_note_of_another_log_proves_nothing(node, tmp_path):
+@pytest.mark.parametrize("noted", [SnapshotPoint(1, 1, 777), SnapshotPoint(50, 1, 0)])
+def test_the_note_of_another_log_or_of_a_later_disk_hides_no_write(node, tmp_path, noted):
+    UNWRITTEN_NOTE.write(tmp_path, [SnapshotPoint(), noted])
     append(node, SET)
-    compact(node, 1)
-    UNWRITTEN_NOTE.write(tmp_path, Unwritten(node.log_store.identity().incarnation + 1, 1))
+    assert has_writes(node)
+    compact(node, 1, notes=False)
     assert has_writes(node)
 
 
-def test_a_note_that_is_newer_than_its_log_hides_no_write(node, tmp_path):
-    UNWRITTEN_NOTE.write(tmp_path, Unwritten(node.log_store.identity().incarnation, 50))
-    append(node, SET)
-    assert has_writes(node)
+def test_a_crash_between_the_note_and_its_compaction_invents_no_write(node):
+    append(node, PUBLISH, PUBLISH, PUBLISH)
     compact(node, 1)
-    assert has_writes(node)
+    note_compaction(node, node.log_store.base(), 2)
+    assert not has_writes(node)
+    compact(node, 3)
+    assert not has_writes(node)
+
+
+@pytest.mark.parametrize("user", [b"default", b"Default", b"ada"])
+def test_only_the_user_default_is_no_write(node, user):
+    append(node, [b"acl", b"setuser", user, b"on"])
+    assert has_writes(node) == (user != b"default")
 
 
 def test_what_is_too_long_for_one_read_counts_as_a_write(node):

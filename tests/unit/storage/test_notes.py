@@ -38,7 +38,7 @@ SAMPLES: Final = {
     "reset-user.json": b'{"user":"YQ==","password_hash":""}',
     "rolled-back": b'{"leader":1,"term":2,"index":3}',
     "suspects.json": b'[{"index":1,"term":2,"may_have_shown":true,"has_hung":false,"promise":null}]',
-    "unwritten.json": b'{"incarnation":1,"index":2}',
+    "unwritten.json": b"[[0,0,0],[5,1,1700000000000]]",
     "users.json": b'{"incarnation":1,"names":["YQ=="],"digest":"ab","has_file":true,"has_acl_file":false,'
     b'"keeps_stored":false,"awaits_start":false}',
     "witness.json": b'{"trunk":"a","history":"b","branchings":1}',
