@@ -63,7 +63,7 @@ class Runner:
         if self._loop.time() >= job.resumes_s:
             try:
                 return work()
-            except Exception as error:
+            except (Exception, asyncio.CancelledError) as error:  # As in `complete`.
                 self._note(job, error)
         return None
 

@@ -80,6 +80,16 @@ async def test_a_job_that_raises_is_logged_and_restarted_with_a_backoff(kind, ca
     assert runner.failed() == []
 
 
+@pytest.mark.parametrize("kind", KINDS)
+@instantly
+async def test_a_job_that_takes_the_result_of_a_cancelled_task_has_failed(kind):
+    runner, work, other = Runner(pytest.fail), Work(asyncio.CancelledError()), Work()
+    KINDS[kind](Jobs(runner, "sweeper"), work)
+    Jobs(runner, "bystander").every(0.5, other.call)
+    await asyncio.sleep(10)
+    assert (work.gaps, set(other.gaps), runner.failed()) == ([1, 2, 4], {0.5}, ["sweeper"])
+
+
 @pytest.mark.parametrize("kind", ["every", "repeat"])
 @instantly
 async def test_the_backoff_begins_anew_when_the_job_has_worked(kind):
