@@ -80,7 +80,6 @@ def of_server(
     digests = ConsistencyCheck(node, send=send(ConsistencyCheck), scan=node.machine.begin_scan)
     return [
         Consensus(node, collector.collect),
-        Founding(guard, lifecycle),
         # The ports come before anything that writes, so an address in use changes nothing on the disk.
         ports,
         HttpPort(server, collector, page),
@@ -94,6 +93,7 @@ def of_server(
         digests,
         FingerprintCheck(node, send=send(FingerprintCheck), give_up=digests.replace_state),
         BadReads(node.replica.deaths, node.machine.read_quarantine, send(BadReads)),
+        Founding(guard, lifecycle),
         # These can make the node unready, and the first reason is shown.
         server.groups,
         *_arrival(server, lifecycle, settings, note),
