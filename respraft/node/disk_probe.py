@@ -32,7 +32,15 @@ NAP_S: Final = 0.001
 
 
 class DiskProbes:
-    def __init__(self, health: Health, *, log: Path, state: Path, flush: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        health: Health,
+        *,
+        log: Path,
+        state: Path,
+        flush: Callable[[], int],
+        report_defect: Callable[[Exception], None],
+    ) -> None:
         """Probe nothing before `start`.
 
         Args:
@@ -40,12 +48,13 @@ class DiskProbes:
             log: The directory of the log.
             state: The directory that has a directory for each state.
             flush: Returns the number of the flush of the state that is under way, or 0. Called on a thread.
+            report_defect: Gets an unexpected exception, on a thread that then goes on.
         """
         self._health = health
         self._directories = {LOG: log, STATE: state}
         self._flush = flush
         self._stopped = threading.Event()
-        self._defect: Exception | None = None
+        self._report_defect = report_defect
 
     def start(self) -> None:
         """Start the threads."""
@@ -58,12 +67,6 @@ class DiskProbes:
         """Let the threads end. This does not wait for them, because they may hang."""
         self._stopped.set()
 
-    def raise_defect(self) -> None:
-        """Raise the last unexpected exception of a thread, once. The thread has gone on."""
-        defect, self._defect = self._defect, None
-        if defect is not None:
-            raise defect
-
     def _run(self, part: str) -> None:
         while not self._stopped.wait(PAUSE_S):
             try:
@@ -71,7 +74,7 @@ class DiskProbes:
             except Exception as error:
                 self._health.probe_ended(part, 0)
                 if not isinstance(error, OSError):
-                    self._defect = error
+                    self._report_defect(error)
 
     def _probe_until_stopped(self, part: str) -> None:
         health = self._health

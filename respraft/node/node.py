@@ -21,6 +21,7 @@ import secrets
 import shutil
 import sys
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Generic, NoReturn, TypeVar
@@ -132,6 +133,7 @@ class ConsensusNode(Generic[M]):
         self._refusal_logged_s = 0.0
         self._has_driver = False  # `listen` has created driver, network and states.
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
+        self._defects: deque[Exception] = deque(maxlen=1)  # The last one of the node's threads.
         self.callers: Final = Callers(time.monotonic)
         self.when_refused: Callable[[NodeId], None] = lambda _peer: None
         """Is called whenever the node at a peer's address refuses this one."""
@@ -208,6 +210,7 @@ class ConsensusNode(Generic[M]):
             log=data_dir / File.LOG,
             state=data_dir / File.STATES,
             flush=self._flush_under_way,
+            report_defect=self._defects.append,
         )
         self._has_driver = True
         if self.config.peer.listen:
@@ -239,7 +242,7 @@ class ConsensusNode(Generic[M]):
             lambda: self._keep_house(self.replica.status(), self._connected()),
             self._follow_level,
             self._rollback_note.update,
-            self._probes.raise_defect,
+            self._raise_defect,
         ]
 
     def fail_of_storage(self) -> None:
@@ -474,6 +477,7 @@ class ConsensusNode(Generic[M]):
         except BaseException:
             store.close()
             raise
+        store.reclaimer.report_defect = self._defects.append
         store.reclaimer.start()
         return ThreadedStateStore(store, ahead=ReadAhead(store.get_many), waits=DiskWaits(self._keep_alive))
 
@@ -574,6 +578,10 @@ class ConsensusNode(Generic[M]):
         self._probes.stop()
         await self.network.close()
         await self.states.close()
+
+    def _raise_defect(self) -> None:
+        if self._defects:
+            raise self._defects.pop()
 
     def _observe_disk(self) -> None:
         """Let the sizes of state, log and disk decide how much log is kept."""

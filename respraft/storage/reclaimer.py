@@ -143,6 +143,8 @@ class Reclaimer:
         self._is_idle = False
         self._stopped = threading.Event()
         self._threads = ThreadPoolExecutor(1, thread_name_prefix="respraft-state-compaction")
+        self.report_defect: Callable[[Exception], None] = lambda _defect: None
+        """Gets an unexpected exception of the thread, which then goes on."""
         self._looker = threading.Thread(target=self._run, name="respraft-reclaim", daemon=True)
 
     def start(self) -> None:
@@ -345,6 +347,10 @@ class Reclaimer:
             except Exception as error:  # If the disk has failed, the next write fails as well.
                 _log.warning("cannot free the disk space of deleted rows in %s: %s", self._path, error)
                 wait_s = REST_S_MAX
+                if type(error) is not Exception and not isinstance(
+                    error, OSError
+                ):  # rocksdict raises a bare one.
+                    self.report_defect(error)
 
     def _take_plan(self, now_s: float) -> ReclaimPlan | None:
         if not self._waiting:

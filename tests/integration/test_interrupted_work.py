@@ -82,3 +82,12 @@ def test_a_failed_move_is_cancelled_before_the_pause_and_done_later(tmp_path, mo
             flag.unlink()
             eventually(lambda: describe(Server(host="127.0.0.1", port=groups.port(2))).map.count_slots(2))
             assert target.get("foo") == b"1"
+
+
+def test_a_defect_in_reclaiming_disk_space_is_a_finding(tmp_path, monkeypatch):
+    plant(tmp_path, monkeypatch, "storage.reclaimer:Reclaimer", "reclaim").touch()
+    with Cluster(tmp_path, nodes=1) as cluster:
+        cluster.start()
+        eventually(
+            lambda: all(each in cluster.log_text(1) for each in ("[job_failed]", "KeyError: 'planted'"))
+        )

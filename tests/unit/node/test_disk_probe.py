@@ -21,7 +21,8 @@ def longest_wait(directory, *, grows):
         return int(sum(waits) < 4 * FILES)
 
     health = SimpleNamespace(probe_began=lambda _part: waits.append(0))
-    DiskProbes(health, log=directory, state=directory, flush=flush)._wait_for_progress()
+    probes = DiskProbes(health, log=directory, state=directory, flush=flush, report_defect=print)
+    probes._wait_for_progress()
     return max(waits)
 
 
