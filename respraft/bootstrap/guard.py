@@ -34,7 +34,6 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
 from respraft.runtime.services import Service
-from respraft.status.node_status import NodeStatus
 from respraft.status.node_view import NodeView
 from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
@@ -125,9 +124,13 @@ class ClusterGuard(Service):
             except ReplyError as error:
                 raise StartRefused(f"cannot found a cluster: {error.text}") from error
 
+    def is_lone_founder(self) -> bool:
+        """See `facts.is_lone_founder`."""
+        return founded_alone(self._node)
+
     def is_young(self) -> bool:
         """See `Decision.is_young`."""
-        return self._is_founding and founded_alone(self._node)
+        return self._is_founding and self.is_lone_founder()
 
     def doubt_ends_soon(self) -> bool:
         """Tell whether clients should wait beyond their usual limit."""
@@ -139,9 +142,6 @@ class ClusterGuard(Service):
     @property
     def unready(self) -> str:
         return self.doubt if self.is_in_doubt() else ""
-
-    def in_status(self, status: NodeStatus) -> NodeStatus:
-        return replace(status, is_lone_founder=True) if founded_alone(self._node) else status
 
     def in_view(self, view: NodeView) -> NodeView:
         if self._yielded is not None:

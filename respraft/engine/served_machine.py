@@ -40,6 +40,9 @@ class ServedMachine(Machine):
     def slots(self) -> Slots | None:
         return None
 
+    def imports(self) -> int:
+        return 0
+
     def has_indexes(self) -> bool:
         return False
 

@@ -41,11 +41,11 @@ class Service(BusReceiver):
 
     @property
     def unready(self) -> str:
-        """Why clients should not use this node, or "". The first reason in the list is shown."""
+        """Why clients should not use this node, or "". An exception is no reason: all nodes may have it."""
         return ""
 
     def in_status(self, status: NodeStatus) -> NodeStatus:
-        """Fill in fields of RAFT.STATUS. Other nodes act on them, so an exception fails that command."""
+        """Fill in fields for INFO and the health checks. After an exception they keep their defaults."""
         return status
 
     def in_view(self, view: NodeView) -> NodeView:
@@ -127,8 +127,8 @@ class Services:
     def status(self) -> NodeStatus:
         """Return the state of this node, and of the cluster as this node sees it."""
         status = node_status(self.node, self._host_bytes)
-        for service in self._asked["in_status"]:
-            status = service.in_status(status)
+        for service, job in self._asked["in_status"].items():
+            status = self._runner.attempt(job, partial(service.in_status, status)) or status
         return status
 
     def view(self, status: NodeStatus) -> NodeView:

@@ -13,7 +13,6 @@ from functools import partial
 from typing import Any
 
 from respraft.bootstrap.guard import ClusterGuard
-from respraft.bootstrap.own import founded_alone
 from respraft.compat import Compat, at_level
 from respraft.config import REPLICA, Config, parse_address
 from respraft.engine.catalog.table import CommandTable
@@ -203,7 +202,7 @@ class Server(Service):
             self.machine,
             self.subscriptions,
             node_id=lambda: self.node.node_id,
-            is_lone_founder=partial(founded_alone, self.node),
+            is_lone_founder=guard.is_lone_founder,
             is_in_doubt=guard.is_in_doubt,
             peer_port=parse_address(peer)[1] if peer and self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,

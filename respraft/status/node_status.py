@@ -146,7 +146,6 @@ class NodeStatus:
     peer_tls: str = ""
     origin: int = 0
     life: int = 0
-    is_lone_founder: bool = False
     members_committed: bool = True
     imports: int = 0
     """Running imports, whose keys only their sources expire."""

@@ -9,6 +9,7 @@ from tests.integration import defects
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
+from tests.integration.test_services import finding
 
 
 def plant(directory, monkeypatch, owner, name, *, lasts=False):
@@ -91,3 +92,13 @@ def test_a_defect_in_reclaiming_disk_space_is_a_finding(tmp_path, monkeypatch):
         eventually(
             lambda: all(each in cluster.log_text(1) for each in ("[job_failed]", "KeyError: 'planted'"))
         )
+
+
+def test_a_defect_in_status_fields_is_a_finding(tmp_path, monkeypatch):
+    flag = plant(tmp_path, monkeypatch, "services.groups:Groups", "in_status", lasts=True)
+    with Cluster(tmp_path, nodes=1) as cluster:
+        cluster.start()
+        flag.touch()
+        assert "node 1: sharding. " in finding(cluster.nodes[1].client_port, "job_failed", "node 1")
+        assert 'job_failed",severity="problem"} 1' in cluster.http(1, "/metrics")[1]
+        assert cluster.status(1)["lone_founder"], "a joining node chooses its cluster by this field"

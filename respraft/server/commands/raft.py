@@ -338,8 +338,8 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 
 
 def _status(server: ServerView) -> Reply:
-    node = server.stats.raft_status()
-    seeks = server.admin.guard.seeks if node.is_lone_founder else None
+    node, is_lone_founder = server.stats.raft_status(), server.admin.guard.is_lone_founder()
+    seeks = server.admin.guard.seeks if is_lone_founder else None
     return {
         b"node_id": node.node_id,
         b"replaces": _node(node.replaces),
@@ -364,7 +364,7 @@ def _status(server: ServerView) -> Reply:
         b"stall": node.stall.encode("ascii") or None,
         b"origin": b"%016x" % node.origin,
         b"life": b"%016x" % node.life,
-        b"lone_founder": node.is_lone_founder,
+        b"lone_founder": is_lone_founder,
         b"members_committed": node.members_committed,
         **({} if seeks is None else {b"seeks": [b"%016x" % origin for origin in seeks]}),
     }

@@ -127,7 +127,7 @@ def replicaof(server: ServerView, _client: ClientView, args: Args) -> LocalReply
 
 def _unless_importing(server: ServerView) -> Reply:
     """Only the importer can end an import well: it first copies the source's last writes."""
-    if server.stats.raft_status().imports:
+    if server.machine.imports():
         raise ReplyError(
             "ERR",
             "an import is running, so its source can still change and delete keys here. End `respraft "

@@ -393,6 +393,7 @@ class FakeServer(Upstream):
         self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
         self.output_limits = make_output_limits()
         self.drivers = Drivers()
+        self.admin.guard = SimpleNamespace(is_lone_founder=bool)
         self.admin.syncs = Syncs()
         self.admin.persistence = Persistence(
             SimpleNamespace(
