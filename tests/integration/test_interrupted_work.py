@@ -1,6 +1,8 @@
 """An exception in the middle of background work leaves nothing half done."""
 
 import msgspec
+import pytest
+import redis
 
 from respraft.cli.shard.groups import describe
 from respraft.keyspace.shard_map import Phase, Plan, SlotRange
@@ -102,3 +104,17 @@ def test_a_defect_in_status_fields_is_a_finding(tmp_path, monkeypatch):
         assert "node 1: sharding. " in finding(cluster.nodes[1].client_port, "job_failed", "node 1")
         assert 'job_failed",severity="problem"} 1' in cluster.http(1, "/metrics")[1]
         assert cluster.status(1)["lone_founder"], "a joining node chooses its cluster by this field"
+
+
+@pytest.mark.parametrize(
+    "owner", ["migration.dump_file:DumpFile.plan", "services.saving.dumps:Dumps._export"]
+)
+def test_a_defect_in_a_save_is_a_failed_save(tmp_path, monkeypatch, owner):
+    flag = plant(tmp_path, monkeypatch, *owner.rsplit(".", 1))
+    settings = {"storage": {"dbfilename": "dump.rdb"}}
+    with Cluster(tmp_path, nodes=1, settings=settings) as cluster, cluster.start().client(1) as client:
+        flag.touch()
+        with pytest.raises(redis.ResponseError, match="a defect of respraft"):
+            client.save()
+        assert client.info("persistence")["rdb_last_bgsave_status"] == "err"
+        assert client.save() and "KeyError: 'planted'" in cluster.log_text(1)

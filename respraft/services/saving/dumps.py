@@ -6,8 +6,8 @@ The caller has passed a read barrier, so the file has every write that was ackno
 import asyncio
 import logging
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -123,13 +123,14 @@ class Dumps:
             if is_polled and 0 <= (past_s := time.time() - self._before_s) < 1:
                 await asyncio.sleep(1.02 - past_s)  # The times of files lag by a tick of the kernel.
             changes = self.changes()
-            plan = await asyncio.to_thread(self.file.plan, is_asked=is_asked, with_dump=with_dump)
-            async with self._checkpoint() as path:
-                check()
-                exported = await self._export(path, plan, only_libraries=False)
-                kept = await asyncio.to_thread(self.file.replace, path, plan, is_asked=is_asked)
-            self._tell(plan, kept)
-            self._warn_of_losses(exported, always=is_asked)
+            with _defects_as_failures():
+                plan = await asyncio.to_thread(self.file.plan, is_asked=is_asked, with_dump=with_dump)
+                async with self._checkpoint() as path:
+                    check()
+                    exported = await self._export(path, plan, only_libraries=False)
+                    kept = await asyncio.to_thread(self.file.replace, path, plan, is_asked=is_asked)
+                self._tell(plan, kept)
+                self._warn_of_losses(exported, always=is_asked)
             self._has_failed, self._count, self._saved_changes = False, self._count + 1, changes
             return exported
 
@@ -164,9 +165,11 @@ class Dumps:
     @asynccontextmanager
     async def exported(self, *, only_libraries: bool = False) -> AsyncIterator[Path]:
         """Yield a new RDB file, which is removed afterwards. Raises one of `FAILURES`."""
-        async with self._checkpoint() as path:
-            self._warn_of_losses(await self._export(path, Plan(), only_libraries=only_libraries), always=True)
-            yield path
+        with _defects_as_failures():
+            async with self._checkpoint() as path:
+                exported = await self._export(path, Plan(), only_libraries=only_libraries)
+                self._warn_of_losses(exported, always=True)
+                yield path
 
     @asynccontextmanager
     async def _checkpoint(self) -> AsyncIterator[Path]:
@@ -241,6 +244,18 @@ class Dumps:
             reply.resolve(self.fail(error_of(error)))
         else:
             reply.resolve(OK)
+
+
+@contextmanager
+def _defects_as_failures() -> Iterator[None]:
+    """Otherwise a client would wait for ever, and INFO would call the save successful."""
+    try:
+        yield
+    except FAILURES:
+        raise
+    except Exception as defect:
+        _log.exception("a defect has ended a save. Report this traceback")
+        raise SnapshotFailed(f"a defect of respraft: {defect!r}") from defect
 
 
 def reason_of(failure: Exception) -> str:
