@@ -45,13 +45,15 @@ class Job:
 
 
 class Runner:
-    """Has the timers and the failures of all jobs of one node."""
+    """Has the timer and the failures of all jobs of one node."""
 
     def __init__(self, stop_node: Callable[[], None]) -> None:
         """`stop_node` is called while a storage error is handled."""
         self._loop = asyncio.get_running_loop()
         self._stop_node = stop_node
-        self._periodic: dict[float, dict[Job, Callable[[], object]]] = {}  # One timer for each period.
+        self._periodic: dict[float, dict[Job, Callable[[], object]]] = {}
+        self._due_s: dict[float, float] = {}  # Both are by period.
+        self._timer: asyncio.TimerHandle | None = None
         self._failed_s: dict[str, float] = {}
 
     def failed(self) -> list[str]:
@@ -82,19 +84,30 @@ class Runner:
     def schedule(self, job: Job, period_s: float, work: Callable[[], object]) -> Callable[[], object]:
         """Attempt `work` in each period. Return what ends that."""
         if period_s not in self._periodic:
-            self._periodic[period_s] = {}
-            self._loop.call_later(period_s, self._tick, period_s)
+            self._periodic[period_s], self._due_s[period_s] = {}, self._loop.time() + period_s
+            if period_s == min(self._periodic):
+                self._set_timer(period_s)
         self._periodic[period_s][job] = work
         return partial(self._periodic[period_s].pop, job)
 
-    def _tick(self, period_s: float) -> None:
-        if not (jobs := self._periodic[period_s]):
-            del self._periodic[period_s]
+    def _set_timer(self, delay_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later(delay_s, self._tick)
+
+    def _tick(self) -> None:
+        """Only the shortest period has a timer. The jobs of the others run at its nearest tick."""
+        self._periodic = {period_s: jobs for period_s, jobs in self._periodic.items() if jobs}
+        if not self._periodic:
             return
-        self._loop.call_later(period_s, self._tick, period_s)
-        for job in list(jobs):
-            if job in jobs:  # An earlier one may have stopped the node.
-                self.attempt(job, jobs[job])
+        now_s, shortest_s = self._loop.time(), min(self._periodic)
+        self._set_timer(shortest_s)
+        for period_s, jobs in list(self._periodic.items()):
+            if now_s >= self._due_s[period_s] - shortest_s / 2:
+                self._due_s[period_s] = now_s + period_s
+                for job in list(jobs):
+                    if job in jobs:  # An earlier one may have stopped the node.
+                        self.attempt(job, jobs[job])
 
     def _note(self, job: Job, error: BaseException) -> None:
         now_s = self._failed_s[job.name] = self._loop.time()
@@ -121,7 +134,7 @@ class Jobs:
         self._ends: list[Callable[[], object]] = []
 
     def every(self, period_s: float, work: Callable[[], object], *, at_once: bool = False) -> None:
-        """Call a function in each period. All jobs with the same period wake the node only once."""
+        """Call a function in each period. Only the shortest period of all jobs wakes the node."""
         assert not inspect.iscoroutinefunction(work), "`repeat` takes those"
         self._ends.append(self._runner.schedule(job := Job(self._name), period_s, work))
         if at_once:

@@ -140,6 +140,22 @@ async def test_jobs_of_one_period_share_their_wakes_and_cancelled_ones_cause_non
 
 
 @instantly
+async def test_only_the_shortest_period_wakes_the_node_and_the_others_go_on_without_it():
+    runner, loop, slow, fast = Runner(pytest.fail), asyncio.get_running_loop(), Work(), Work()
+    Jobs(runner, "slow").every(1, slow.call)
+    await asyncio.sleep(0.0625)
+    (jobs := Jobs(runner, "fast")).every(0.25, fast.call)
+    loop.wakes = 0
+    await asyncio.sleep(10.125)
+    assert (len(fast.times), slow.gaps, loop.wakes) == (40, [1] * 9, 40 + 1)
+    jobs.cancel()
+    await asyncio.sleep(2)
+    loop.wakes, slow.times = 0, []
+    await asyncio.sleep(10)
+    assert (slow.gaps, loop.wakes) == ([1] * 9, 10 + 1)
+
+
+@instantly
 async def test_a_retry_backs_off_and_lets_unexpected_errors_through():
     work, pauses = Work(OSError()), []
     asyncio.get_running_loop().call_later(10, setattr, work, "error", KeyError())
