@@ -47,7 +47,7 @@ def lines(node):
         ("MULTI; FT.AGGREGATE staff hush; EXEC", ['ann NOPERM "FT.AGGREGATE" "staff:*"']),
         ("FT.CREATE b PREFIX 1 b SCHEMA t TAG", ['ann NOPERM "FT.CREATE" "b*"']),
         ("EVAL redis.call('get','b') 0", ['ann NOPERM "GET" "b"']),
-        ("RAFT.ONCE id 2 FT.DROPINDEX staff", ['ann NOPERM "FT.DROPINDEX" "staff:*"']),
+        ("RAFT.ONCE other 1 FT.DROPINDEX staff", ['ann NOPERM "FT.DROPINDEX" "staff:*"']),
         ("AUTH ann hush2", ['ann WRONGPASS "AUTH"']),
         ("AUTH hush ann", ['(unknown user) WRONGPASS "AUTH"']),
     ],
