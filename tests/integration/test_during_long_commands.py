@@ -33,6 +33,9 @@ class Client(Connection):
         lines = self(f"INFO {section}").decode().splitlines()
         return dict(line.split(":", 1) for line in lines if ":" in line)
 
+    def killed_writes(self) -> int:
+        return int(self.info("raft")["raft_long_writes"].partition("killed=")[2].partition(",")[0])
+
     def sees(self, kind: str, name: str) -> None:
         """Wait until the node shows a long command."""
         eventually(lambda: f"kind={kind},name={name}," in self("INFO raft").decode(), what=f"a long {name}")
@@ -67,6 +70,7 @@ def connect(nodes: Cluster) -> Iterator[Connect]:
 def test_a_runaway_holds_up_only_writes_is_shown_and_is_killed(nodes: Cluster, connect: Connect) -> None:
     runner, other, blocked, impatient = connect(1), connect(2), connect(2), connect(IMPATIENT)
     assert other("CONFIG SET slowlog-log-slower-than 0") == other("SET before 1") == b"OK"
+    killed_before = other.killed_writes()
     blocked.send("BLPOP queue 0")
     runner.send(f"EVAL {RUNAWAY}")
     for client in (connect(1), other, impatient):
@@ -102,7 +106,7 @@ def test_a_runaway_holds_up_only_writes_is_shown_and_is_killed(nodes: Cluster, c
     assert other("SCRIPT KILL").startswith("error: NOTBUSY")
     assert any("hidden" in str(entry) for entry in other("SLOWLOG GET 100"))
     assert b"long write EVAL was stopped" in other("RAFT.EVENTS")
-    assert "killed=1" in other.info("raft")["raft_long_writes"]
+    assert other.killed_writes() == killed_before + 1
     assert "respraft_long_command_age_seconds{" not in nodes.http(2, "/metrics")[1]
 
 

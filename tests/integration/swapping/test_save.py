@@ -44,9 +44,10 @@ def told(client, *names):
     return [fields[f"rdb_{name}"] for name in names]
 
 
-def test_without_a_dump_none_is_written(node, client):
-    assert client.save() and not list(node.nodes[1].data.glob("*.rdb"))
-    assert "[save_without_dump]" in in_process("status", address(node, 1)).stdout
+def test_without_a_dump_none_is_written(tmp_path):
+    with Cluster(tmp_path, nodes=1) as node, node.start().client(1) as client:  # It has never seen a dump.
+        assert client.set("a", 1) and client.save() and not list(node.nodes[1].data.glob("*.rdb"))
+        assert "[save_without_dump]" in in_process("status", address(node, 1)).stdout
 
 
 @pytest.mark.compiled
