@@ -114,6 +114,7 @@ class Driver:
             report: Takes the effects of a turn, after its answers. True: earlier effects were missed.
             die: Ends the process. Called while an exception of the replica is handled. The replica may have
                 done half of a step, so its memory must not be used any more. What is on disk is intact.
+                That includes SystemExit, which a program's signal handler may raise at any moment.
             rest_ticks_max: See `REST_TICKS_MAX`.
         """
         self._now_ms = 0.0
@@ -247,7 +248,7 @@ class Driver:
             self._replica.receive(sender, incarnation, message)
         except Violation:
             raise
-        except Exception:
+        except BaseException:
             self._die()
 
     def keep_alive(self) -> None:
@@ -276,7 +277,7 @@ class Driver:
         self.wake()
         try:
             return self._replica.install_snapshot(install)
-        except Exception:
+        except BaseException:
             self._die()
 
     def _observe(self) -> None:
@@ -299,7 +300,7 @@ class Driver:
         begin_s = self._now_ms / 1000
         try:
             output = self._replica.take_output()
-        except Exception:
+        except BaseException:
             self._die()
         # Messages first: the peers can work on them while this node writes and applies.
         if output.messages:
@@ -309,7 +310,7 @@ class Driver:
         apply_s = self._monotonic_s()
         try:
             outcome = self._replica.finish_turn()
-        except Exception:
+        except BaseException:
             self._die()
         if outcome.applied:
             self._timings.apply_s.append(self._monotonic_s() - apply_s)
@@ -340,7 +341,7 @@ class Driver:
         """Answer the peers' messages. Return False if this takes a whole turn."""
         try:
             messages = self._replica.take_messages()
-        except Exception:
+        except BaseException:
             self._die()
         if messages:
             self._send(messages)
@@ -377,7 +378,7 @@ class Driver:
         self._timings.fsync_s.append(took_s)
         try:
             messages = self._replica.persisted(number)
-        except Exception:
+        except BaseException:
             self._die()
         if self._installing is not None:
             self._states.installed(self._installing)
@@ -412,7 +413,7 @@ class Driver:
             for _ in range(min(TICKS_PER_CALL_MAX, 1 + int(max(late_ms, 0.0) / TICK_MS))):
                 self._replica.tick()
             self._rest_ticks = min(self._rest_ticks_max, self._replica.idle_ticks()) if is_quiet else 0
-        except Exception:
+        except BaseException:
             self._die()
         self._next_tick_ms = max(self._next_tick_ms + TICK_MS, now_ms)
         delay_ms = max(0.0, self._next_tick_ms - now_ms)
