@@ -6,6 +6,7 @@ listen on the socket for clients.
 """
 
 import asyncio
+import contextlib
 import errno
 import socket
 from collections.abc import Callable, Sequence
@@ -48,6 +49,7 @@ class Listener:
         self.port = port
         self._remove_file = remove_file
         self._servers = servers
+        self._own_sockets: Sequence[socket.socket] = ()
 
     @classmethod
     async def open(
@@ -77,7 +79,9 @@ class Listener:
         """
         addresses = [address for each in (host, *more_hosts) for address in await resolver.resolve(each)]
         sockets = bound_sockets(list(dict.fromkeys(addresses)), port)
-        return await cls.on_sockets(accept, sockets, tls=tls, handles=handles)
+        listener = await cls.on_sockets(accept, sockets, tls=tls, handles=handles)
+        listener._own_sockets = sockets
+        return listener
 
     @classmethod
     async def on_sockets(
@@ -121,6 +125,10 @@ class Listener:
         if self._remove_file is not None:
             self._remove_file()
             self._remove_file = None
+        for listening in self._own_sockets:  # Or a forked child would keep the port.
+            with contextlib.suppress(OSError):
+                listening.shutdown(socket.SHUT_RD)
+        self._own_sockets = ()
         for server in self._servers:
             server.close()
 

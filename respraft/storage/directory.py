@@ -34,6 +34,7 @@ class DataDirectory:
             DirectoryInUse: Another process uses the directory.
             StorageFailed: The directory cannot be created or opened.
         """
+        self._pid = os.getpid()
         self.path = path.absolute()
         self.raft = self.path / File.LOG
         self.mark = self.path / File.LOG_MARK
@@ -53,7 +54,9 @@ class DataDirectory:
             ) from error
 
     def close(self) -> None:
-        """Unlock the directory."""
+        """Unlock the directory, although a forked child may still have the descriptor."""
+        if os.getpid() == self._pid:
+            fcntl.flock(self._lock, fcntl.LOCK_UN)
         os.close(self._lock)
 
 
