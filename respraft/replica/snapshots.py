@@ -87,7 +87,7 @@ class Snapshots:
         point, self._flushing = self._flushing, None
         if point is not None:
             self.durable = point
-            if self._compacts:
+            if self._compacts and not self.state_is_wrong:  # This node could send no snapshot.
                 self._compact_log(point.index)
 
     def flush_due(self) -> Callable[[], None] | None:

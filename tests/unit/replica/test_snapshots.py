@@ -233,3 +233,18 @@ def test_a_snapshot_contains_the_logs_time_and_the_expire_times() -> None:
     assert follower.machine.next_upkeep() == cluster.leader().machine.next_upkeep()
     cluster.advance(60_000)
     assert cluster.ask(follower.id, "GET brief") == [None]
+
+
+def test_a_node_that_gives_up_its_state_during_a_flush_keeps_its_log() -> None:
+    cluster = Cluster()
+    cluster.ask(1, "SET key value")
+    follower = cluster.followers()[0]
+    follower.flush_held = True
+    follower.replica.snapshots.want_flush()
+    cluster.settle()
+    assert follower.flush is not None
+    base = follower.core.log.base
+    follower.replica.give_up_state()
+    follower.flush_held = False
+    cluster.finish_flush(follower)
+    assert follower.core.log.base == base
