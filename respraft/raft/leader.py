@@ -135,7 +135,7 @@ def on_append_response(state: RaftState, response: AppendResponse) -> None:
         # here.
         hint_index = min(response.hint_index, log.last_index)
         peer.refused(response.reject_index, log.last_of_term_at_most(hint_index, response.hint_term))
-        if peer.next_index < log.first_index and not peer.snapshot:
+        if peer.next_index < _first_for(state, response.sender) and not peer.snapshot:
             peer.await_snapshot()
             state.snapshots.append(response.sender)
         if peer.snapshot:
@@ -144,7 +144,7 @@ def on_append_response(state: RaftState, response: AppendResponse) -> None:
     assert response.match_index <= log.last_index, "a peer confirmed entries that this log does not have"
     peer.acks.answered(response.match_index, state.clock.monotonic_ms)
     news = peer.accepted(response.match_index)
-    if peer.snapshot and peer.match_index >= log.base.index:
+    if peer.snapshot and peer.match_index >= _first_for(state, response.sender) - 1:
         peer.probe(peer.match_index + 1)  # The peer needs no snapshot any more.
     if news:
         advance_commit(state)
@@ -459,11 +459,12 @@ def _replicate(state: RaftState, peer_id: NodeId, peer: Progress) -> bool:
         _ask_for_base(state, peer_id, peer)
         return False
     log = state.log
-    if peer.next_index < log.first_index:
+    first_index = _first_for(state, peer_id)
+    if peer.next_index < first_index:
         # The log no longer has the entry that this peer seems to need next. The peer may have more than it
         # has confirmed to this leader. So first ask whether it has the base. If it refuses, it gets a
         # snapshot.
-        peer.probe(log.first_index)
+        peer.probe(first_index)
     base_index = peer.next_index - 1
     entries: list[Entry] = []
     if _takes_entries(state, peer):
@@ -483,7 +484,13 @@ def _replicate(state: RaftState, peer_id: NodeId, peer: Progress) -> bool:
 def _ask_for_base(state: RaftState, peer_id: NodeId, peer: Progress) -> None:
     """Ask a peer that waits for a snapshot whether it has the base. Its earlier answer may be lost."""
     peer.asked(state.ticks)
-    _send_append(state, peer_id, peer, state.log.base.index, [])
+    _send_append(state, peer_id, peer, _first_for(state, peer_id) - 1, [])
+
+
+def _first_for(state: RaftState, peer_id: NodeId) -> Index:
+    """Return the first entry that a peer may get. If it lacks the one before, it gets a snapshot."""
+    is_withheld = state.withholds_first_entry and peer_id not in state.quorum.voters
+    return max(state.log.first_index, 2) if is_withheld else state.log.first_index
 
 
 def _send_append(

@@ -151,6 +151,10 @@ class Snapshots:
 
     # Transfers to peers
 
+    def give_to_new_members(self, gives: bool) -> None:
+        """Say whether a new member begins with a snapshot even if the log has all entries."""
+        self._core.withholds_first_entry = gives
+
     def begun(self, peer: NodeId, index: Index) -> None:
         """Note that `peer` is being sent a snapshot which contains at least the entries up to `index`.
 
