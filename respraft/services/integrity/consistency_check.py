@@ -89,6 +89,8 @@ KEPT: Final = 4
 
 VERSION_CHARACTERS_MAX: Final = 100
 
+MANUAL: Final = '"When nodes have different data" in docs/recovery.md'
+
 WANTED: Final = b""
 """A bus message that asks the leader for a snapshot. All other bus messages have a digest."""
 
@@ -292,6 +294,8 @@ def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeI
 class ConsistencyCheck(Service):
     name = "consistency check"
     topic = b"D"  # Older releases send digests of whole states, with "d".
+    cause = "The cause is the memory or the disk of its host, or a defect of respraft"
+    manual = MANUAL
 
     def __init__(
         self,
@@ -312,6 +316,7 @@ class ConsistencyCheck(Service):
         self._node = node
         self._send_to = send
         self._scan = scan
+        self._version = self._version_of_rows()
         self._loop = asyncio.get_running_loop()
         self._compared_s = self._loop.time()  # When the last check began.
         self._digests = Digests(self._loop, self._computed, part_weight=part_weight)
@@ -333,6 +338,10 @@ class ConsistencyCheck(Service):
         self._was_wrong = False  # At the last look.
         self._transfers = 0  # Of leadership, since the state is wrong.
         node.replica.snapshots.compare(self._compare)
+
+    def _version_of_rows(self) -> str:
+        """See `Digest.version`."""
+        return version.VERSION
 
     def start(self, jobs: Jobs) -> None:
         self._remember()
@@ -391,7 +400,7 @@ class ConsistencyCheck(Service):
                 self._node.states.send(sender)
             return
         digest = decoded(_decode, data)
-        if digest.version != version.VERSION or not voters_of(self._node):
+        if digest.version != self._version or not voters_of(self._node):
             return
         if digest.index in self._received:
             self._take(sender, digest)
@@ -481,7 +490,7 @@ class ConsistencyCheck(Service):
         if index == self._reading:
             self._low = following
         node_id = self._node.node_id
-        own = Digest(version.VERSION, index, digest, is_last=not following)
+        own = Digest(self._version, index, digest, is_last=not following)
         data = _encode(own)
         configuration = self._node.replica.status().raft.configuration
         for peer in configuration.peers_of(node_id) if configuration is not None else ():
@@ -542,11 +551,7 @@ class ConsistencyCheck(Service):
         news = [node_id for node_id in verdict.wrong if node_id not in reported]
         if verdict.undecided and NOBODY not in reported:
             news = [NOBODY]
-            _log.critical(
-                "the nodes have different data after entry %d, and no majority has the same. No node can "
-                'know which data is right. See "When nodes have different data" in docs/recovery.md',
-                index,
-            )
+            self._report_tie(index)
         reported.update(news)
         if news:
             metrics.STATES_DIFFERENT.inc()
@@ -558,6 +563,14 @@ class ConsistencyCheck(Service):
         for node_id in news:
             self._report(node_id, index)
 
+    def _report_tie(self, index: Index) -> None:
+        _log.critical(
+            "the nodes have different data after entry %d, and no majority has the same. No node can know "
+            "which data is right. See %s",
+            index,
+            self.manual,
+        )
+
     def _report(self, node_id: NodeId, index: Index) -> None:
         is_own = node_id == self._node.node_id
         if node_id == NOBODY or (is_own and self._is_replaced(index)):  # Then a digest came late.
@@ -567,8 +580,7 @@ class ConsistencyCheck(Service):
             finding = f"{name} cannot read its data for the comparison after entry {index}. Check its disk"
         else:
             finding = (
-                f"the data of {name} differs from that of the majority after entry {index}. The cause is the "
-                "memory or the disk of its host, or a defect of respraft"
+                f"the data of {name} differs from that of the majority after entry {index}. {self.cause}"
             )
         level = logging.CRITICAL if is_own else logging.ERROR
         _log.log(level, "%s. It serves no clients until it has copied the data of the leader", finding)
