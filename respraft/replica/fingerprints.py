@@ -17,6 +17,9 @@ from respraft.raft.message import Index
 ENTRIES_KEPT: Final = 16_384
 """A node knows its fingerprints after at least this many of its last entries, for peers that are behind."""
 
+INCOMPARABLE: Final = -1
+"""A checksum that ends the series on this node, because its code gives results another form."""
+
 
 def encode_fingerprint(version: str, since: Index, value: int) -> bytes:
     """Return a fingerprint as the state stores it."""
@@ -33,12 +36,14 @@ class Fingerprints:
         """The entry that began the series. 0: this node has no fingerprints."""
         self.value = 0
         """The checksum so far. The applier changes it."""
+        self.closed: tuple[Index, Index, int] = (0, 0, 0)
+        """The first entry, the last entry and the last value of the previous series, if this node has it."""
         self._first: Index = 0
         self._values: list[int] = []  # After entry `_first`, and after each later one.
 
     def load(self, stored: bytes | None, index: Index) -> None:
         """Continue from what `encode` has returned. `index` is the last entry of that state."""
-        self.since = self.value = 0
+        self.end()
         parts = (stored or b"").split()
         if parts[:1] == [self.version.encode()]:
             self.since, self.value = int(parts[1]), int(parts[2])
@@ -50,8 +55,18 @@ class Fingerprints:
 
     def begin(self, index: Index) -> None:
         """Begin a series at the entry that is being applied."""
+        self.closed = (self.since, index - 1, self.value) if self.since else (0, 0, 0)
         self.since, self.value = index, 0
         self._first, self._values = index, []
+
+    def end(self) -> None:
+        """Have no fingerprints until the next series begins."""
+        self.since = self.value = 0
+        self.closed = (0, 0, 0)
+
+    def series_at(self, index: Index) -> Index:
+        """Return the first entry of the series from which `at` answers."""
+        return self.closed[0] if index == self.closed[1] else self.since
 
     def entry_applied(self) -> None:
         """Remember `value` as the fingerprint after the next entry."""
@@ -61,6 +76,8 @@ class Fingerprints:
             self._first += ENTRIES_KEPT
 
     def at(self, index: Index) -> int | None:
-        """Return the fingerprint after an entry of the present series. None: this node does not know it."""
+        """Return the fingerprint after an entry of the present series, or the one before. None: unknown."""
+        if index and index == self.closed[1]:
+            return self.closed[2]
         known = self.since and self._first <= index < self._first + len(self._values)
         return self._values[index - self._first] if known else None

@@ -26,7 +26,7 @@ from respraft.raft.message import Count, Index, NodeId
 from respraft.runtime.bus import Send, decoded
 from respraft.runtime.jobs import Jobs
 from respraft.runtime.services import Service
-from respraft.services.integrity.consistency_check import VERSION_CHARACTERS_MAX, judge
+from respraft.services.integrity.consistency_check import MANUAL, VERSION_CHARACTERS_MAX, judge
 from respraft.status import metrics
 from respraft.status.node_status import NodeStatus
 
@@ -72,6 +72,7 @@ class FingerprintCheck(Service):
         send: Send,
         give_up: Callable[[], None],
         clock_s: Callable[[], float] = time.monotonic,
+        manual: str = MANUAL,
     ) -> None:
         """Begin without peers.
 
@@ -80,12 +81,14 @@ class FingerprintCheck(Service):
             send: Sends a bus message.
             give_up: Stops serving clients until a snapshot has replaced the state.
             clock_s: Monotonic.
+            manual: Where the operator reads on.
         """
         self._node = node
         self._own = node.replica.fingerprints
         self._send_to = send
         self._give_up = give_up
         self._clock_s = clock_s
+        self._manual = manual
         self._connected: set[NodeId] = set()
         self._reported: Index = 0
         self._disputes: dict[Index, dict[NodeId, int]] = {}
@@ -114,6 +117,8 @@ class FingerprintCheck(Service):
         """Send the newest fingerprint, and raise the alarm if it is due."""
         index = self._node.replica.applied_index
         if index != self._reported:
+            if self._reported < self._own.closed[1]:  # Or the last writes of a series would go unchecked.
+                self._report(self._own.closed[1])
             self._reported = index
             self._report(index)
         limit_s = self._clock_s() - PATIENCE_S
@@ -123,8 +128,9 @@ class FingerprintCheck(Service):
             _log.critical(
                 "this node's fingerprint differs from that of node %d, and no majority has the same: writes "
                 "had different results. No node can know which data is right. Start the nodes that are down, "
-                'or see "When nodes have different data" in docs/recovery.md',
+                "or see %s",
                 overdue[0],
+                self._manual,
             )
         self.undecided = bool(overdue)
 
@@ -146,7 +152,10 @@ class FingerprintCheck(Service):
             return
         report = decoded(_decode, data)
         own = self._own_at(report.index)
-        if own is None or (report.version, report.since) != (self._own.version, self._own.since):
+        if own is None or (report.version, report.since) != (
+            self._own.version,
+            self._own.series_at(report.index),
+        ):
             return
         if report.value == own:
             self._differing.pop(sender, None)
@@ -167,7 +176,7 @@ class FingerprintCheck(Service):
     def _report(self, index: Index) -> None:
         value = self._own_at(index)
         if value is not None:
-            self._broadcast(_encode(Report(self._own.version, self._own.since, index, value)))
+            self._broadcast(_encode(Report(self._own.version, self._own.series_at(index), index, value)))
 
     def _broadcast(self, data: bytes) -> None:
         for peer in sorted(self._connected):

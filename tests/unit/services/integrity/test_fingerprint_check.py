@@ -116,6 +116,17 @@ def test_one_report_finds_the_node_whose_write_had_another_result(size, reporter
     assert checks.alarms() == []
 
 
+def test_a_write_just_before_a_comparison_is_checked_although_that_begins_a_new_series():
+    cluster = cluster_of()
+    checks = Checks(cluster)
+    falsify(cluster.nodes[2], b"SET", b"n", b"41")
+    ask(cluster, 1, "INCR n")
+    cluster.leader().replica.snapshots.propose_comparison()
+    ask(cluster, 1, "SET other 1")
+    assert len(set(newest(cluster))) == 1
+    assert checks.exchange() == [2]
+
+
 def test_an_idle_check_sleeps_until_it_has_something_to_report_or_to_wait_for(monkeypatch):
     monkeypatch.setattr(fingerprint_check, "REPORT_S", 0)
     cluster = cluster_of(2)
