@@ -268,6 +268,10 @@ class Compat:
         """A node closes its clients when it is told that it is about to be removed."""
         self.places_subscriptions: Final = level >= 8
         """There is PLACE, so a transaction changes subscriptions at its place in the log."""
+        self.logs_code: Final = level >= 8
+        """The log of a library's node says what the code of all members can do (`library/code.py`)."""
+        self.stores_more_values: Final = level >= 8
+        """The default snapshot of the library has the newer forms of `library/values.py`."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -18,13 +18,15 @@ from respraft.replica.answer import Answer
 from respraft.replica.bad_entries.ruling import Ruling
 from respraft.replica.bundle import Bundle
 from respraft.replica.feature_level import UnsupportedLevel, check_level, decode_level
-from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
+from respraft.replica.fingerprints import INCOMPARABLE, Fingerprints, encode_fingerprint
 from respraft.replica.membership.rollback_check import has_start_counter
 from respraft.replica.payload import (
     ABANDON_PAYLOAD,
+    CODE_PREFIX,
     COMPARE_PAYLOAD,
     CONTINUE_PREFIX,
     KIND_BATCH,
+    KIND_CODE,
     KIND_LEVEL,
     KIND_OFFSET,
     KIND_OPEN,
@@ -293,6 +295,9 @@ class Applier:
             offset_ms = newest_offset([entry], 0)
             self.clock_step = offset_ms - (self.machine.wall_offset_ms or 0), entry.time_ms
             self.machine.set_wall_offset(offset_ms)
+        if kind == KIND_CODE:
+            self.machine.use_code(entry.index, entry.time_ms, entry.payload[len(CODE_PREFIX) :])
+            self._add_to_fingerprint([], ())
         if kind == KIND_LEVEL:
             check_level(first, self._level_max)
             if at_level(first).fingerprints and not at_level(self.level).fingerprints:
@@ -383,10 +388,15 @@ class Applier:
             replies.pop()
             if not _of_writes(replies, reads):
                 self.unexecuted_index = entry.index
+        self._add_to_fingerprint(replies, reads)
+        return replies, is_too_long
+
+    def _add_to_fingerprint(self, replies: list[Reply], reads: Sequence[AttachedRead]) -> None:
         fingerprints = self.fingerprints
         if fingerprints.since:
             fingerprints.value = self.machine.checksum(_of_writes(replies, reads), fingerprints.value)
-        return replies, is_too_long
+            if fingerprints.value == INCOMPARABLE:
+                fingerprints.end()
 
     # A suspect entry. `Suspects` calls these methods in place of `apply`.
 

@@ -9,6 +9,7 @@
     VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
     OFFSET  kind u8 = 7 | Unix time less the log's time in ms, i64 | 0 u64 (`wall_offset.py`)
     RULING  kind u8 = 8 | index of the suspect u64 | ruling u64 | msgpack `Blame` or nil (`bad_entries/`)
+    CODE    kind u8 = 9 | 0 u64 | 0 u64 | what only the state machine reads (`library/code.py`)
 
 Forms of a body:
 
@@ -48,6 +49,7 @@ KIND_LONG: Final = 5
 KIND_VERDICT: Final = 6
 KIND_OFFSET: Final = 7
 KIND_RULING: Final = 8
+KIND_CODE: Final = 9
 
 FORM_ROWS: Final = 0
 FORM_COLUMNS: Final = 1
@@ -100,6 +102,9 @@ ABANDON_PAYLOAD: Final = _HEADER.pack(KIND_TIME, 2, 0)
 CONTINUE_PREFIX: Final = _HEADER.pack(KIND_TIME, 3, 0)
 """With a key, for an entry after which all nodes compare the next part of their states. Older releases only
 advance the time."""
+
+CODE_PREFIX: Final = _HEADER.pack(KIND_CODE, 0, 0)
+"""For an entry that tells a state machine of the library what the code of all members can do."""
 
 
 def is_comparison(payload: bytes) -> bool:
@@ -254,7 +259,7 @@ def parse_header(payload: bytes) -> tuple[int, int, int]:
         UnknownPayload: This version does not know the kind.
     """
     kind, first, second = read_header(payload)
-    if not KIND_BATCH <= kind <= KIND_RULING:
+    if not KIND_BATCH <= kind <= KIND_CODE:
         raise UnknownPayload(f"payload kind {kind} is not known to this version of respraft")
     return kind, first, second
 

@@ -70,7 +70,7 @@ from respraft.replica.message import (
     TransferRequest,
     WorkerReport,
 )
-from respraft.replica.payload import KIND_LONG, CountsFor, has_commands
+from respraft.replica.payload import CODE_PREFIX, KIND_LONG, CountsFor, has_commands
 from respraft.replica.proposer import Proposer
 from respraft.replica.readiness import Readiness
 from respraft.replica.reads.long_reads import LongReads
@@ -156,6 +156,8 @@ class Replica:
         held_level = config.cluster.feature_level_max
         self.level_raiser = LevelRaiser(core, identity.level, held_level)
         self.level_wait = LevelWait(core, min(identity.level, held_level or identity.level))
+        self.awaits_code = False
+        """While this is set, commands wait as in `level_wait` (`library/agreement.py`)."""
         self.wall_offset = WallOffset(core, self._applier)
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         self.deaths = Deaths(machine.activity.underway)
@@ -498,6 +500,12 @@ class Replica:
         """
         self._messages += self.leading.transfer.ask(self._core, to, client, self._now_ms)
 
+    def propose_code(self, code: bytes) -> bool:
+        """Append an entry for `Machine.use_code`. Return False if this node does not lead."""
+        if self._core.takes_proposals:
+            self._core.propose(CODE_PREFIX + code)
+        return self._core.takes_proposals
+
     def own_long_writes(self) -> list[Command]:
         """Return the long writes of this node's clients that are not applied."""
         return self._proposer.long_writes()
@@ -577,7 +585,7 @@ class Replica:
         is_suspect = self.suspects.is_active and self._advance_suspects()
         is_gated = self._proposer.gate_is_closed = self.gate.is_closed
         self._proposer.awaits_verdict = self.gate.awaits_verdict
-        leader = NOBODY if self.level_wait.active else core.leader
+        leader = NOBODY if self.level_wait.active or self.awaits_code else core.leader
         if core.transfer is None:
             self._proposer.flush(leader, core.term, self._now_ms)
         self._reads.ask(leader, self._now_ms)
@@ -677,6 +685,11 @@ class Replica:
     def applied_index(self) -> Index:
         """Return the last entry that was applied."""
         return self._applier.index
+
+    @property
+    def applied_term(self) -> int:
+        """Return the term of that entry."""
+        return self._applier.term
 
     @property
     def has_session(self) -> bool:

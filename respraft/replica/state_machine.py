@@ -261,6 +261,10 @@ class Machine:
         """Use this offset from the next entry on. It is a part of the run."""
         raise TypeError("the log has an offset to the wall clocks, but this state machine has none")
 
+    def use_code(self, index: int, time_ms: int, code: bytes) -> None:
+        """Apply an entry of the kind CODE. It is a part of the run, and `checksum` follows."""
+        raise TypeError("the log belongs to a program that uses respraft as a library")
+
     def abandon_history(self, time_ms: int, raises_revisions: bool) -> None:
         """Tell clients that what they have seen up to this time may be lost. It is a part of the run."""
         return
@@ -335,7 +339,8 @@ class Machine:
     def checksum(self, replies: list[Reply], value: int) -> int:
         """Continue the checksum `value` with what the writes of the last `apply` have produced.
 
-        `replies` are those of the writes. The result must be the same on every node whose state is right.
+        `replies` are those of the writes. The result must be the same on every node whose state is right,
+        or else `fingerprints.INCOMPARABLE`.
         """
 
     @abstractmethod

@@ -112,7 +112,7 @@ def test_a_body_can_be_used_for_several_payloads() -> None:
     assert parsed(first) == parsed(again)
 
 
-@pytest.mark.parametrize("payload", [b"", b"\x01short", b"\x09" + bytes(16), b"\x00" + bytes(16)])
+@pytest.mark.parametrize("payload", [b"", b"\x01short", b"\x0a" + bytes(16), b"\x00" + bytes(16)])
 def test_an_unknown_payload_is_an_error(payload: bytes) -> None:
     with pytest.raises(UnknownPayload):
         parse_header(payload)
