@@ -103,6 +103,7 @@ class ConsensusNode(Generic[M]):
         log_store: LogStore | None = None,
         failed: Callable[[BaseException], None] | None = None,
         arithmetic: int = 0,
+        check: Callable[[StateStore, LogStore], None] = lambda _store, _log_store: None,
     ) -> None:
         """Open the data directory and create the replica from it. Needs no event loop.
 
@@ -114,6 +115,7 @@ class ConsensusNode(Generic[M]):
             failed: Called once, on the loop, after the node has stopped because of a storage error or an
                 unexpected error. The node then answers no more clients. None: such an error ends the process.
             arithmetic: See `Identity.arithmetic`.
+            check: Sees state and log before the state machine does, and may raise StartRefused.
 
         Raises:
             StartRefused: The node must not start with this directory. Nothing was changed.
@@ -164,6 +166,7 @@ class ConsensusNode(Generic[M]):
             check_state(config.node.data_dir, number, log_store.first_index(), log_store.last_index())
             self._store: StateStore = self._open_state(number)
             opened.callback(self._close_state)
+            check(self._store, log_store)
             self.machine = machine(self._store)
             self._buffered = as_buffered(self.machine)
             self.replica = start_replica(config, self.log_store, self.machine)
@@ -557,19 +560,23 @@ class ConsensusNode(Generic[M]):
         """Stop after an exception inside the replica, whose state in memory may be wrong now."""
         error = sys.exception()
         assert error is not None, "called while an exception is handled"
-        self._fail(error)
+        self.fail(error)
         raise error
 
     def _fail_on_thread(self) -> None:
         """Stop after a failed log write or flush. Called on the thread of that write."""
         error = sys.exception()
         assert error is not None, "called while an exception is handled"
-        self._loop.call_soon_threadsafe(self._fail, error)
+        self._loop.call_soon_threadsafe(self.fail, error)
 
-    def _fail(self, error: BaseException) -> None:
+    def fail(self, error: BaseException) -> None:
+        """Stop without a flush, and call `failed`."""
         if self.failure is None and self._failed is not None:
             self.failure = error
-            _log.critical("the node stops because of an error: %s", error, exc_info=error)
+            if isinstance(error, Exception):
+                _log.critical("the node stops because of an error: %s", error, exc_info=error)
+            else:
+                _log.warning("%r has interrupted the node, so its next start replays the log", error)
             self.driver.stop()
             self._closing = self._loop.create_task(self._close_ends())
             self._failed(error)
