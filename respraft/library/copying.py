@@ -4,11 +4,10 @@ import copy
 from collections.abc import ItemsView, KeysView, ValuesView
 from enum import Enum
 from types import GeneratorType, MappingProxyType
-from typing import Any, Final
+from typing import Any
 
-from respraft.library.values import attributes_of, is_own, slots_of
-
-_IMMUTABLE: Final = frozenset((type(None), bool, int, float, str, bytes))
+from respraft.library.plain import SCALARS
+from respraft.library.records import attributes_of, is_own, slots_of
 
 
 def copy_of(value: Any, machine: type) -> Any:
@@ -17,7 +16,7 @@ def copy_of(value: Any, machine: type) -> Any:
     Unlike `copy.deepcopy` it takes any value. What cannot be copied is returned as it is, for example a lock
     or a file. So is an object without content, which callers can only compare by identity.
     """
-    return value if type(value) in _IMMUTABLE else _Copier(machine).copy(value)
+    return value if type(value) in SCALARS else _Copier(machine).copy(value)
 
 
 class _Copier:
@@ -27,7 +26,7 @@ class _Copier:
 
     def copy(self, value: Any) -> Any:
         kind = type(value)
-        if kind in _IMMUTABLE:
+        if kind in SCALARS:
             return value
         if id(value) in self._copies:
             return self._copies[id(value)][1]
