@@ -1,6 +1,6 @@
 """Which attributes of a state machine are its state, and what the default snapshot has of them.
 
-* **Attributes of the object** are state. They must be plain (`values.py`).
+* **Attributes of the object** are state. Below feature level 8 they must be plain (`plain.py`).
 * **Slots** are state, unless they hold a foreign object such as a lock.
 * **A mutable class attribute** (`items = []`) is a *default*. Each state machine gets a copy of its own, so
   that nodes in one process share nothing. A snapshot has the copy only if it was changed or replaced. So a
@@ -11,16 +11,30 @@ The snapshot is a map in MessagePack, from names to values.
 """
 
 import contextlib
+import dis
+import gc
+import inspect
 import logging
+import sys
+import threading
+from collections import Counter
 from collections.abc import Iterator, Sized
+from contextvars import ContextVar
 from typing import Any, Final
 from weakref import WeakKeyDictionary, finalize
 
 import msgspec
 
-from respraft.library.values import Form, check_plain, slots_of
+from respraft.library.declarations import is_declared
+from respraft.library.plain import KEEP_ALIVE, Parts, plain_parts
+from respraft.library.records import slots_of
+from respraft.library.values import Form, Scope, place_of
 
-_UNSET: Final = msgspec.Raw(msgspec.msgpack.encode(msgspec.msgpack.Ext(2, b"")))
+NEWER_FORMS: Final = ContextVar("newer_forms", default=True)
+"""Whether `encode_state` may write what releases before feature level 8 cannot read."""
+
+_UNSET_CODE: Final = 2
+_UNSET: Final = msgspec.msgpack.Ext(_UNSET_CODE, b"")
 """The value of an empty slot."""
 
 _copies: Final[dict[int, dict[str, Any]]] = {}
@@ -28,6 +42,12 @@ _copies: Final[dict[int, dict[str, Any]]] = {}
 
 _shared: Final[WeakKeyDictionary[type, set[str]]] = WeakKeyDictionary()
 """The class attributes for which `share_what_is_no_state` has decided."""
+
+DEEPER: Final = 4
+
+_recursion_lock: Final = threading.Lock()
+_recursion_limits: Final[list[int]] = []
+"""The program's own limit, once for each thread that decodes."""
 
 _log: Final = logging.getLogger("respraft.machine")
 
@@ -49,7 +69,7 @@ def share_what_is_no_state(machine: object) -> None:
     defaults = _defaults(kind)
     for name, value in _copies_of(machine).items():
         with contextlib.suppress(KeyError, TypeError):
-            defaults[name].encode(value)
+            defaults[name].encode_in(Scope(newer=is_declared(kind)), value)
             continue
         _shared.setdefault(kind, set()).add(name)
         setattr(kind, name, vars(machine).pop(name))
@@ -60,10 +80,13 @@ def without_unchanged_defaults(machine: object) -> Iterator[None]:
     """Take the copies that equal their default out of a state machine, for the time of a snapshot."""
     kind = type(machine)
     defaults = _defaults(kind)
+    uses = Counter(map(id, vars(machine).values()))
     unchanged = {
         name: vars(machine).pop(name)
         for name, value in _copies_of(machine).items()
-        if name in defaults and _equals_default(value, getattr(kind, name), defaults[name])
+        if name in defaults
+        and uses[id(value)] == 1
+        and _equals_default(value, getattr(kind, name), defaults[name])
     }
     try:
         yield
@@ -74,38 +97,118 @@ def without_unchanged_defaults(machine: object) -> Iterator[None]:
 def encode_state(machine: object) -> bytes:
     """Return the state of a state machine. Raises TypeError if an attribute cannot be stored."""
     kind = type(machine)
-    defaults = _defaults(kind)
-    state: dict[str, Any] = {}
-    for name, value in vars(machine).items():
-        if name in defaults:
-            state[name] = msgspec.Raw(defaults[name].encode(value))
-        else:
-            check_plain(value, name)
-            state[name] = value
+    state, forms = dict(vars(machine)), _defaults(kind)
     for name in slots_of(kind):
-        form = Form(kind, name)
-        if not hasattr(machine, name):
-            state[name] = _UNSET
-        elif not form.is_foreign(value := getattr(machine, name)):
-            state[name] = msgspec.Raw(form.encode(value))
-    return msgspec.msgpack.encode(state)
+        form = forms[name] = Form(kind, name)
+        value = getattr(machine, name, _UNSET)
+        # A slot with a datetime is no state in the programs of earlier releases.
+        if value is _UNSET or not form.is_foreign(value, newer=is_declared(kind)):
+            state[name] = value
+    with _without_collections():
+        parts = {name: plain_parts(value) for name, value in state.items() if value is not _UNSET}
+        if NEWER_FORMS.get():
+            return _in_newer_forms(kind, state, forms, parts)
+        for name, found in parts.items():
+            if name in forms:
+                state[name] = msgspec.Raw(forms[name].encode(state[name]))
+            elif found is None:
+                raise TypeError(
+                    f"attribute {name} contains more than None, bool, int, float, str, bytes, lists and "
+                    "dicts. The default snapshot() needs feature level 8 for that. Remove feature_level_max "
+                    "on all nodes, or override snapshot() and restore()"
+                )
+        return msgspec.msgpack.encode(state)
+
+
+def _in_newer_forms(
+    kind: type, state: dict[str, Any], forms: dict[str, Form], parts: dict[str, Parts | None]
+) -> bytes:
+    """Encode as a tree what is not plain, and then what shares an object with anything."""
+    scope, encoded = Scope(), dict(state)
+
+    def as_tree(name: str) -> None:
+        encoded[name] = msgspec.Raw((forms.get(name) or Form(kind, name)).encode_in(scope, state[name]))
+
+    plain = {name: found for name, found in parts.items() if found is not None and not found.repeats}
+    for name in [name for name in parts if name not in plain]:
+        as_tree(name)
+    uses = Counter(each for found in plain.values() for each in found.shared)
+    for name, found in list(plain.items()):
+        if any(uses[each] > 1 or each in scope.numbers for each in found.shared):
+            as_tree(name)
+            del plain[name]
+    try:
+        return msgspec.msgpack.encode(encoded)
+    except (OverflowError, UnicodeError):
+        for name in plain:
+            as_tree(name)
+        return msgspec.msgpack.encode(encoded)
+
+
+def decode_state(kind: type, encoded: bytes) -> dict[str, Any]:
+    """Return the attributes that `encode_state` has got. An empty slot has the value `...`."""
+    defaults, scope = _defaults(kind), Scope()
+    with _without_collections(), _deeper():
+        state = msgspec.msgpack.decode(encoded, type=dict[str, Any])
+        for name in sorted(state, key=lambda name: place_of(state[name])):
+            value, form = state[name], defaults.get(name) or Form(kind, name)
+            is_unset = isinstance(value, msgspec.msgpack.Ext) and value.code == _UNSET_CODE
+            state[name] = ... if is_unset else form.finish(scope, value)
+    return state
 
 
 def restore_state(machine: object, encoded: bytes) -> None:
     """Replace the state of a state machine. Slots that `encoded` does not name stay as they are."""
-    kind, own = type(machine), vars(machine)
-    defaults, slots = _defaults(kind), slots_of(kind)
-    state = msgspec.msgpack.decode(encoded, type=dict[str, msgspec.Raw])
+    own, slots = vars(machine), slots_of(type(machine))
     own.clear()
-    for name, raw in state.items():
-        form = defaults.get(name) or Form(kind, name)
+    KEEP_ALIVE.get()()
+    for name, value in decode_state(type(machine), encoded).items():
         if name not in slots:
-            own[name] = form.decode(raw)
-        elif raw != _UNSET:
-            slots[name].__set__(machine, form.decode(raw))
+            own[name] = value
+        elif value is not ...:
+            slots[name].__set__(machine, value)
         elif hasattr(machine, name):
             slots[name].__delete__(machine)
     take_defaults(machine)
+
+
+def may_delete(kind: type, name: str) -> bool:
+    """Tell whether a method of a class has a way to delete an attribute."""
+    return any(
+        (step.opname == "DELETE_ATTR" and step.argval == name)
+        or step.argval in ("delattr", "vars", "__dict__")
+        for each in kind.__mro__
+        for function in vars(each).values()
+        if inspect.isfunction(function) and function.__name__ not in ("__init__", "snapshot", "restore")
+        for step in dis.get_instructions(inspect.unwrap(function))
+    )
+
+
+@contextlib.contextmanager
+def _without_collections() -> Iterator[None]:
+    """The garbage collector would walk over a large state again and again, and find nothing."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@contextlib.contextmanager
+def _deeper() -> Iterator[None]:
+    """Decoding takes more frames than encoding, and must take whatever was encoded."""
+    with _recursion_lock:
+        _recursion_limits.append(_recursion_limits[0] if _recursion_limits else sys.getrecursionlimit())
+        sys.setrecursionlimit(DEEPER * _recursion_limits[0])
+    try:
+        yield
+    finally:
+        with _recursion_lock:
+            limit = _recursion_limits.pop()
+            if not _recursion_limits:
+                sys.setrecursionlimit(limit)
 
 
 class ClassWatch:

@@ -313,11 +313,11 @@ def test_a_value_that_cannot_be_stored_fails_the_snapshot_so_that_the_log_keeps_
         prices: list[Decimal] = []
 
         def apply(self, command: bytes, context: Context) -> None:
-            self.prices.append(Decimal(1))
+            self.prices.append(object())
 
     node = Node(Prices())
     node.write(b"")
-    with pytest.raises(SnapshotFailed, match="attribute prices contains a Decimal"):
+    with pytest.raises(SnapshotFailed, match="attribute prices contains a"):
         node.machine.flush()
 
 

@@ -50,7 +50,7 @@ def test_a_default_value_of_the_class_is_restored() -> None:
     assert machine.value == 0
 
 
-@pytest.mark.parametrize("value", [{1, 2}, (1, 2), object(), [{"deep": (1,)}], bytearray(b"x")])
+@pytest.mark.parametrize("value", [object(), [{"deep": (len,)}], {lambda: None}])
 def test_the_default_snapshot_names_an_attribute_that_it_cannot_store(value: object) -> None:
     machine = Machine()
     machine.field = value  # type: ignore[attr-defined]
