@@ -6,9 +6,11 @@
     │   ├── NotLeader            only the leader can do this; `leader` names it
     │   ├── NotMember            this node is not a member of a cluster
     │   ├── Busy                 too many commands are in progress on this node
-    │   ├── Loading              this node is still replaying its log
+    │   ├── Loading              this node is still replaying its log, or is copying the leader's state
     │   ├── ReadTimeout          no majority has confirmed the leader in time; for reads only
+    │   ├── NotUpgraded          some member does not have this method or argument yet
     │   ├── ChangeRefused        the members cannot be changed in this way
+    │   ├── Unreachable          a client could not connect or log in to any node
     │   └── Stopped              this node is not running
     ├── OutcomeUnknown       the command is executed once or never: read before you write again
     ├── ReplyLost            the command was executed once, but its reply is lost
@@ -54,15 +56,23 @@ class Busy(NotExecuted):
 
 
 class Loading(NotExecuted):
-    """This node has restarted and is still replaying its log."""
+    """This node is still replaying its log, or is copying the state of the leader."""
 
 
 class ReadTimeout(NotExecuted, TimeoutError):
     """No majority has confirmed the leader in time. The result could be stale, so there is none."""
 
 
+class NotUpgraded(NotExecuted):
+    """Some member does not have this method or argument yet, or is not connected. The message names it."""
+
+
 class ChangeRefused(NotExecuted):
     """The members cannot be changed in this way. The message says why."""
+
+
+class Unreachable(NotExecuted, ConnectionError):
+    """A client could not connect to any node, or the nodes refuse its password or its TLS."""
 
 
 class Stopped(NotExecuted):
@@ -80,9 +90,9 @@ class ReplyLost(Error):
 class CommandError(Error):
     """The state machine refuses a command.
 
-    A state machine raises this error before it changes anything. The caller of `write` or `read` gets it as
-    well. If a command raises any other exception, the caller also gets a CommandError. Then the node must
-    undo the command's changes, which costs as much as restoring a snapshot.
+    A state machine raises this error before it changes anything. The caller gets it as well, from a typed
+    method with its subclass and attributes. If a command raises any other exception, the caller also gets a
+    CommandError. Then the node must undo the command's changes, which costs as much as restoring a snapshot.
     """
 
     def __init__(self, text: str, code: str = "ERR") -> None:

@@ -3,14 +3,15 @@
     class Counter(respraft.Machine):
         value = 0
 
-        def apply(self, command, context):
-            self.value += int(command)
+        @respraft.write
+        def add(self, context: respraft.Context, amount: int) -> int:
+            self.value += amount
             return self.value
 
 Every node has one such object. Every committed command is applied to each of them, in the same order. The
 nodes have the same state only if the state machine follows these rules:
 
-* **Deterministic**: the result of `apply` depends only on the state machine, the command and the context. Use
+* **Deterministic**: the result of a write depends only on the state machine, the command and the context. Use
   `context.time_ms` instead of a clock, and `context.random` instead of `random`. Use no I/O. Do not iterate
   over a set: its order differs between nodes.
 * **Complete**: `snapshot` yields the whole state. Anything else is lost at a restart.
@@ -21,16 +22,19 @@ If a command raises an exception, it changes nothing, on any node. Raise `Comman
 anything: that costs nothing. After any other exception the node restores the state from a snapshot
 (`adapter.py`). A MemoryError stops the node, because it may occur on this node only.
 
-`commands.py` turns methods into commands for Redis clients.
+`declarations.py` has the decorators, and `commands.py` turns methods into commands for Redis clients.
 """
 
 import copy
+import dataclasses
+import inspect
 import random
 from collections.abc import Iterable
 from typing import Any, ClassVar, Final, Self
 
 from respraft.library.attributes import encode_state, restore_state, take_defaults
 from respraft.library.commands import DECLARED, OwnCommand
+from respraft.library.declarations import KIND, check_versions, marked
 from respraft.library.errors import CommandError
 
 PIECE_BYTES: Final = 1 << 20
@@ -38,19 +42,26 @@ PIECE_BYTES: Final = 1 << 20
 
 
 class Context:
-    """The index, the time and the random numbers for a command."""
+    """The index, the time, the version and the random numbers for a command."""
 
-    __slots__ = ("_draws", "_seed", "index", "time_ms")
+    __slots__ = ("_draws", "_seed", "index", "time_ms", "version")
 
-    def __init__(self, index: int, time_ms: int, seed: int | None) -> None:
+    def __init__(self, index: int, time_ms: int, seed: int | None = 0, version: int = 1) -> None:
+        """Make one yourself to call a method in a unit test. `seed` is that of `random`."""
         self.index: int = index
         """For a write, the index of its log entry. Several commands may share an entry. For a read, the index
         of the last applied entry."""
         self.time_ms: int = time_ms
         """The current time in milliseconds since 1970. For a write it is the time of the log, which never
         decreases. For a read it may be later, by the clock of this node."""
+        self.version: int = version
+        """The version that the cluster uses. It is below that of the class until all members have this
+        one."""
         self._seed = seed
         self._draws: random.Random | None = None
+
+    def __repr__(self) -> str:
+        return f"Context(index={self.index}, time_ms={self.time_ms}, version={self.version})"
 
     @property
     def random(self) -> random.Random:
@@ -61,14 +72,42 @@ class Context:
 
 
 class Machine:
-    """The base class of state machines. Its attributes are the state. Override the methods that you need."""
+    """The base class of state machines. Its attributes are the state.
+
+    Declare methods with `write` and `read`, or override `apply` and `read` to get bytes.
+
+    `class Bank(Machine, version=2)` declares that behaviour has changed; the default is 1. The code must
+    behave as each earlier version did while `context.version` names that one. With `oldest_version=2` it
+    need not, and the node refuses an older state. A subclass inherits both numbers.
+    """
+
+    # Only `own_commands` is public: programs may use any other name.
+    __code_version__: ClassVar[int] = 1
+    __oldest_version__: ClassVar[int] = 1
+    __declared__: ClassVar[bool] = False
 
     own_commands: ClassVar[tuple[OwnCommand, ...]] = ()
     """The methods that are Redis commands, sorted by name."""
 
-    def __init_subclass__(cls, **options: Any) -> None:
+    def __init_subclass__(
+        cls, *, version: int | None = None, oldest_version: int | None = None, **options: Any
+    ) -> None:
         super().__init_subclass__(**options)
+        cls.__code_version__ = cls.__code_version__ if version is None else version
+        cls.__oldest_version__ = cls.__oldest_version__ if oldest_version is None else oldest_version
+        check_versions(cls, cls.__code_version__, cls.__oldest_version__)
+        for method in (cls.apply, cls.restore):
+            if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
+                raise TypeError(
+                    f"{method.__qualname__} must not be async: a node does not await it. Do I/O outside the "
+                    "state machine"
+                )
+        typed = marked(cls, KIND)
+        cls.__declared__ = bool(typed) or cls.__code_version__ > 1
         found = {each.spec.name: each for each in cls.own_commands}
+        for name, each in found.items():
+            if each.function.__name__ in typed:  # Redis clients get the same method as `call`.
+                found[name] = dataclasses.replace(each, function=getattr(cls, each.function.__name__))
         for value in vars(cls).values():
             declared = getattr(value, DECLARED, None)
             if isinstance(declared, OwnCommand):
@@ -102,17 +141,16 @@ class Machine:
             CommandError: The state machine refuses the query.
         """
         name = query.decode("utf-8", "replace")
-        value = None if name.startswith("_") else getattr(self, name, None)
-        if value is None or callable(value):
+        value = ... if name.startswith("_") else getattr(self, name, ...)
+        if value is ... or callable(value):
             raise CommandError(f"this machine has no attribute {name!r}")
         return copy.deepcopy(value)
 
     def snapshot(self) -> Iterable[bytes]:
         """Yield the whole state, in pieces of a few MiB at most.
 
-        The default stores all attributes. They may contain None, bool, int of 64 bits, float, str and bytes,
-        and lists and dicts of those. If two attributes share an object, each gets its own copy in `restore`.
-        Slots, and attributes with a mutable default in the class, may contain more (docs/library.md).
+        The default stores all attributes. They may contain what a typed method can take, the containers of
+        `collections`, and objects of your own classes. Objects that are shared stay shared.
 
         Raises:
             TypeError: An attribute contains anything else. Override `snapshot` and `restore` then.
