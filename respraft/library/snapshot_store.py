@@ -2,6 +2,7 @@
 
     g                           number of the current snapshot, 8 bytes; missing before the first one
     m | name                    values of the replica as of the snapshot: applied index, sessions...
+                                and of the adapter: `code`, `initial`
     s | number | place          a piece of a snapshot; both numbers have 8 bytes, big-endian
 
 A snapshot may be too large for one write. So its pieces are written in several steps, under the next number.
