@@ -30,6 +30,10 @@ class StateDirectories:
         """Return the directory of state `number`. It may not exist yet."""
         return self._states / str(number)
 
+    def numbered(self) -> list[Path]:
+        """Return the current state, and those that a crash has left."""
+        return _numbered(self._states)
+
     def with_rows(self) -> list[Path]:
         """Return the states and the copies of states that have rows on disk."""
         parents = (self._states, self._checkpoints, self._workers)

@@ -17,6 +17,7 @@ import secrets
 import time
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from respraft.bootstrap.decision import Act, decide
@@ -25,6 +26,7 @@ from respraft.cli.node.entry_time import entries_up_to, wall_offset_ms, written_
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
+from respraft.library.directory import is_of_library
 from respraft.node.rollback_note import ROLLBACK_NOTE
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
@@ -41,6 +43,11 @@ from respraft.storage.users_note import keep_stored_users
 _SHARDED: Final = (
     "\nThis is a group of a sharded cluster. It serves nothing until you run `respraft shard repair` with "
     "one node of each group."
+)
+
+_OF_LIBRARY: Final = (
+    "Next: start your program with the same configuration, and look at the data. Then add nodes with "
+    "set_members, each with a new id, an empty directory, and this node in `join`. The old nodes are refused."
 )
 
 
@@ -112,6 +119,7 @@ def recover(config: Config) -> str:
     with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
         survivor = _look(config, log)
         is_sharded = logged_moves(config, log).is_sharded
+        is_library = _is_library(config, log)
         identity, before = log.identity(), _newest(config, log)
         own = before.member(survivor.node_id)
         peer, client = config.announced
@@ -137,10 +145,12 @@ def recover(config: Config) -> str:
         )
         ROLLBACK_NOTE.remove(config.node.data_dir)  # No leader is left from which to regain anything.
         YIELDED_NOTE.remove(config.node.data_dir)
+    done = f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
+    if is_library:
+        return done + _OF_LIBRARY
     return (
-        f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
-        "Next: start it with `respraft server` and the same settings, and look at the data. Then add nodes: "
-        "start each with an empty data directory, without cluster.members, and with --join "
+        f"{done}Next: start it with `respraft server` and the same settings, and look at the data. Then add "
+        "nodes: start each with an empty data directory, without cluster.members, and with --join "
         f"{alone.client}. The old nodes are refused as they are; `respraft repair --rejoin --even-if-whole` "
         "prepares them."
     ) + (_SHARDED if is_sharded else "")
@@ -171,7 +181,12 @@ def _look(config: Config, log: LogStore) -> Survivor:
         has_moves=len(configuration.members) == 1 and bool(logged_moves(config, log).last_index),
     )
     if (decision := decide(Program.RECOVER, disk, Settings(), Heard())).act is Act.REFUSE:
-        raise RecoverRefused(decision.reason)
+        reason = decision.reason
+        raise RecoverRefused(
+            reason.replace("it with `respraft server`", "your program")
+            if _is_library(config, log)
+            else reason
+        )
     point = log.base()
     term, time_ms = point.term, point.time_ms
     if last >= log.first_index():
@@ -181,6 +196,10 @@ def _look(config: Config, log: LogStore) -> Survivor:
     return Survivor(
         identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment, disk
     )
+
+
+def _is_library(config: Config, log: LogStore) -> bool:
+    return is_of_library(partial(read_stopped, config.node.data_dir, log.state_number()), log)
 
 
 def _newest(config: Config, log: LogStore) -> Configuration:

@@ -16,6 +16,7 @@ one may hold the only copy of some writes.
 
 import contextlib
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,7 @@ import msgspec
 from respraft.bootstrap.decision import Act, decide
 from respraft.bootstrap.facts import Disk, Heard, Program, Settings
 from respraft.config import Config, ConfigError
+from respraft.library.directory import is_of_library
 from respraft.node.startup import check_state
 from respraft.raft.configuration import Configuration, Member
 from respraft.replica.applier import META_CONFIGURATION
@@ -38,7 +40,8 @@ from respraft.storage.log_options import log_options
 from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Rejoin, Yielded, is_given_up, set_aside
 from respraft.storage.rocksdb import is_damaged
 from respraft.storage.state import RocksStateStore, state_options
-from respraft.storage.state_files import read_stopped
+from respraft.storage.state_directory import StateDirectories
+from respraft.storage.state_files import read_row, read_stopped
 
 _READ_BYTES: Final = 8 << 20
 """Memory for reading an old state."""
@@ -66,6 +69,7 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         _check(Disk(), _note(config, contacts, None, None), insist)
     directory = DataDirectory(data_dir)
     try:
+        _refuse_library(data_dir)
         before, yielded = REJOIN_NOTE.read(data_dir), YIELDED_NOTE.read(data_dir)
         prepared = before is not None and _is_prepared(directory, config)
         disk = Disk(
@@ -86,6 +90,18 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         open_log(data_dir, 0, config.cluster.id, replaces=config.node.id).close()
     YIELDED_NOTE.remove(data_dir)
     return _report(config, note)
+
+
+def _refuse_library(data_dir: Path) -> None:
+    """Only a server can join by the note that a repair leaves."""
+    for path in StateDirectories(data_dir).numbered():
+        with contextlib.suppress(StartRefused, StorageFailed):  # The state may be what is damaged.
+            if not is_of_library(partial(read_row, path), None):
+                continue
+            raise RepairRefused(
+                f"{data_dir} belongs to a program that uses respraft as a library. Start a node with a new "
+                "id and an empty directory, and replace this one with set_members. Nothing was changed"
+            )
 
 
 def _check(disk: Disk, note: Rejoin, insist: bool) -> None:

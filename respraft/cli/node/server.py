@@ -34,6 +34,7 @@ from respraft.daemon.lifecycle import AGAIN, STOP_SIGNALS, Lifecycle, exit_at_on
 from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
+from respraft.library.directory import refuse_library
 from respraft.lua import libraries as lua_libraries
 from respraft.lua import state as lua_state
 from respraft.lua.arithmetic import fingerprint
@@ -117,7 +118,12 @@ def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
     finally:
         for number, action in usual.items():
             signal.signal(number, action)
-    return ConsensusNode(config, partial(_keyspace, config, workers), arithmetic=fingerprint())
+    return ConsensusNode(
+        config,
+        partial(_keyspace, config, workers),
+        arithmetic=fingerprint(),
+        check=lambda store, log: refuse_library(config.node.data_dir, store.get, log),
+    )
 
 
 def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:
