@@ -16,11 +16,13 @@ from respraft.version import VERSION
 from respraft.version import unsupported as _unsupported
 
 if TYPE_CHECKING:
-    from respraft.config import ConfigError, RaftConfig, StorageConfig
-    from respraft.library.async_node import AsyncNode
-    from respraft.library.blocking import Node
+    from respraft import testing as testing
+    from respraft.config import ConfigError, RaftConfig, StorageConfig, TlsConfig
+    from respraft.library.async_node import AsyncCalls, AsyncNode
+    from respraft.library.blocking import Calls, Node
     from respraft.library.commands import command
     from respraft.library.configuration import Configuration, Member
+    from respraft.library.declarations import read, upgrade, write
     from respraft.library.errors import (
         Busy,
         ChangeRefused,
@@ -33,14 +35,17 @@ if TYPE_CHECKING:
         NotExecuted,
         NotLeader,
         NotMember,
+        NotUpgraded,
         OutcomeUnknown,
         ReadTimeout,
         ReplyLost,
         SnapshotFailed,
         Stopped,
+        Unreachable,
     )
     from respraft.library.inspection import Entry, Status
     from respraft.library.machine import Context, Machine
+    from respraft.library.waiting import Lead
     from respraft.raft.message import Entry as RaftEntry
     from respraft.raft.message import HardState, Index, SnapshotPoint, Term
     from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StartRefused, StorageFailed
@@ -50,8 +55,10 @@ if TYPE_CHECKING:
 __version__: Final = VERSION
 
 __all__ = (
+    "AsyncCalls",
     "AsyncNode",
     "Busy",
+    "Calls",
     "ChangeRefused",
     "CommandError",
     "ConfigError",
@@ -62,6 +69,7 @@ __all__ = (
     "HardState",
     "Head",
     "Index",
+    "Lead",
     "Loading",
     "LogStatus",
     "LogStore",
@@ -76,6 +84,7 @@ __all__ = (
     "NotExecuted",
     "NotLeader",
     "NotMember",
+    "NotUpgraded",
     "OutcomeUnknown",
     "RaftConfig",
     "RaftEntry",
@@ -89,11 +98,16 @@ __all__ = (
     "StorageConfig",
     "StorageFailed",
     "Term",
+    "TlsConfig",
+    "Unreachable",
     "__version__",
     "after_append",
     "after_cut",
     "after_install",
     "command",
+    "read",
+    "upgrade",
+    "write",
 )
 
 _MODULES: Final = {
@@ -109,6 +123,13 @@ _MODULES: Final = {
     "Context": "library.machine",
     "Machine": "library.machine",
     "command": "library.commands",
+    "read": "library.declarations",
+    "upgrade": "library.declarations",
+    "write": "library.declarations",
+    "AsyncCalls": "library.async_node",
+    "Calls": "library.blocking",
+    "Lead": "library.waiting",
+    "TlsConfig": "config",
     "RaftEntry": "raft.message",
     "Index": "raft.message",
     "SnapshotPoint": "raft.message",
@@ -129,6 +150,8 @@ _MODULES: Final = {
 
 
 def __getattr__(name: str) -> Any:
+    if name == "testing":
+        return import_module("respraft.testing")
     if name not in __all__:
         raise AttributeError(f"module 'respraft' has no attribute {name!r}")
     if reason := _unsupported():

@@ -5,41 +5,56 @@
   snapshot. So the cost of snapshots is proportional to the work, and a restart replays no more than that.
 * **A failed command changes nothing.** Nobody knows what a method has changed before it raised an exception.
   So the node restores the last snapshot, and applies the later commands again. It keeps them in `_journal`.
-  Every node does the same. A CommandError promises that nothing was changed, and costs nothing.
+  Every node does the same. A CommandError promises that nothing was changed, and costs nothing. Its command
+  is kept all the same, because a node that has restarted has whatever it did change.
 * **All nodes have the same state.** If a command raises an exception only when it is applied again, the
   state machine is not deterministic, and the node stops.
 * **A failed snapshot stops nothing.** If `snapshot` raises an exception, the node logs it and tries again
   later. Nothing is lost, because the log keeps the commands. But until then no entries can be removed from
   the log.
 * **Callers cannot change the state.** They get copies of replies, made before the next command runs.
-
-In the log, the commands of `write` have an empty name, which no Redis client can send.
+* **Other code gets the same state.** An attribute that the `__init__` of a snapshot's writer did not set
+  keeps its initial value. The version rises at a log entry, which runs the upgrades (`code.py`).
 """
 
 import contextlib
 import logging
 import time
+import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import blake2b
-from typing import Any, Final
+from typing import Final, NamedTuple
 
-from respraft.commands.registry import lookup
-from respraft.compat import CURRENT
+import msgspec
+from msgspec.structs import replace
+
+from respraft.compat import CURRENT, at_level
 from respraft.engine.acl.users import Users
-from respraft.engine.catalog.definition import Kind
 from respraft.engine.command_stats import Meter
 from respraft.engine.served_machine import ServedMachine
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.record import DATABASES
-from respraft.library.attributes import ClassWatch, take_defaults, without_unchanged_defaults
-from respraft.library.commands import OwnCommand
+from respraft.library.attributes import (
+    NEWER_FORMS,
+    ClassWatch,
+    may_delete,
+    take_defaults,
+    without_unchanged_defaults,
+)
+from respraft.library.code import CannotExecute, Logged, decode_logged, encode
 from respraft.library.copying import copy_of
+from respraft.library.declarations import UPGRADE, is_declared, marked
+from respraft.library.dispatch import Dispatch, Run
 from respraft.library.errors import CommandError, SnapshotFailed
 from respraft.library.machine import Context
 from respraft.library.machine import Machine as OfUser
+from respraft.library.methods import REFUSED, RETURNED, Methods
+from respraft.library.plain import KEEP_ALIVE
+from respraft.library.records import slots_of
+from respraft.library.refusals import flattened
 from respraft.library.snapshot_store import SnapshotStore
-from respraft.library.values import slots_of
-from respraft.replica.applier import load_applied
+from respraft.replica.applier import META_APPLIED, load_applied
+from respraft.replica.fingerprints import INCOMPARABLE
 from respraft.replica.state_machine import (
     Command,
     CommittedBatch,
@@ -47,13 +62,15 @@ from respraft.replica.state_machine import (
     Effect,
     Reply,
 )
-from respraft.resp.errors import ReplyError, unknown_command
+from respraft.resp.errors import ReplyError
+from respraft.storage.interface import StartRefused
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.watchdog.activity import Activity
 
-NO_NAME: Final = b""
-"""The name of the commands of `write` and the queries of `read`."""
+META_CODE: Final = b"code"
+META_INITIAL: Final = b"initial"
+"""The names of the attributes that a new state machine had in the code that wrote the snapshot."""
 
 PLACE_BITS: Final = 20
 """The lowest bits of a seed contain the place of the command in its entry. The other bits contain the log
@@ -75,16 +92,63 @@ class NotDeterministic(Exception):
     """A command had another result when it was applied again. The node stops."""
 
 
+class _Step(NamedTuple):
+    """A command in the journal."""
+
+    run: Run
+    args: Command
+    entry: int
+    place: int
+    time_ms: int
+    version: int
+    is_refused: bool
+
+
+class Fresh(NamedTuple):
+    """A new state machine. It is the same on every node."""
+
+    pieces: Sequence[bytes]
+    names: frozenset[str]
+    """Of its attributes."""
+
+    @classmethod
+    def of(cls, machine: OfUser) -> "Fresh":
+        """Take the snapshot, if possible in a form that earlier releases can read. Raises SnapshotFailed."""
+        names = frozenset(vars(machine))
+        with contextlib.suppress(SnapshotFailed):
+            return cls(list(pieces_of(machine, newer=is_declared(type(machine)))), names)
+        return cls(list(pieces_of(machine)), names)
+
+    def store_as_first(self, store: StateStore, version: int | None) -> None:
+        """Write it to a store that has no snapshot, durably.
+
+        At the next start, a new state machine may not be empty: it may keep its rows in a file. And its code
+        may be another one.
+
+        Args:
+            store: The state of a node.
+            version: That of the code, if the log is empty. None: the log is from an earlier start.
+        """
+        snapshots = SnapshotStore(store)
+        if not snapshots.exists or (version is not None and snapshots.meta(META_APPLIED) is None):
+            meta = {META_CODE: encode(Logged(version=version or 1)), META_INITIAL: encode(sorted(self.names))}
+            snapshots.write(self.pieces, meta)
+            store.flush()
+
+
 class UserMachine(ServedMachine):
     """Applies log entries to a user's state machine, and stores its state."""
+
+    code: Logged
 
     def __init__(
         self,
         store: StateStore,
         machine: OfUser,
         *,
-        fresh: Sequence[bytes],
+        fresh: Fresh,
         journal_bytes_min: int = JOURNAL_BYTES_MIN,
+        stagger: float = 1.0,
         has_callers: Callable[[], bool] = lambda: True,
     ) -> None:
         """Restore the state machine from the store.
@@ -92,26 +156,43 @@ class UserMachine(ServedMachine):
         Args:
             store: Nobody else uses it from now on. The caller closes it.
             machine: Nobody else uses it from now on. Its state has no meaning.
-            fresh: The snapshot of a new state machine. It is the same on every node.
+            fresh: What it was at first.
             journal_bytes_min: See JOURNAL_BYTES_MIN.
+            stagger: A snapshot is due at this share of the usual size of the journal.
             has_callers: Tells whether a `write` or `read` waits on this node. If not, no reply is copied.
 
         Raises:
+            StartRefused: The state has a version that this code does not have.
             Exception: `restore` of the state machine raised it.
         """
         super().__init__(Meter(time.perf_counter))
         self._machine = machine
+        self.kind: Final = type(machine)
+        self.has_default_snapshot: Final = self.kind.snapshot is OfUser.snapshot
+        self.fresh: Final = fresh
+        self.dispatch: Final = Dispatch(machine, Methods(self.kind))
+        self.changed: Callable[[], None] = lambda: None
+        """Is called in the turn in which entries were applied, or the state was replaced."""
+        self.give_up: Callable[[], None] = lambda: None
+        """Is called if this node has begun with another state than its cluster."""
+        self.keep_alive: Callable[[], None] = lambda: None
+        """Is called between the steps of long work."""
+        self.observe: Callable[[Command, int, int, bool], None] | None = None
+        """Gets each command, its index and its time, and whether it is a write."""
+        self.can_snapshot = True
+        """The last snapshot has not failed."""
         self._activity = Activity()
         self._users = Users(Keyspace(MemoryStateStore()).users)
         self._users.compat = CURRENT
-        self._fresh = fresh
         self._has_callers = has_callers
-        self._class_watch = ClassWatch(type(machine))
-        self._own: Final[dict[bytes, OwnCommand]] = {each.spec.name: each for each in machine.own_commands}
+        self._class_watch = ClassWatch(self.kind)
+        self._has_newer_forms = is_declared(self.kind)
         self._journal_bytes_min = journal_bytes_min
-        self._journal: list[tuple[int, int, int, Command]] = []  # Index, place, time, command.
+        self._stagger = stagger
+        self._journal: list[_Step] = []
         self._journal_bytes = 0
         self._journal_bytes_max = journal_bytes_min
+        self._outcomes: list[bytes | None] = []  # Of the writes of the last entry.
         self._meta: dict[bytes, bytes] = {}  # Values that are newer than the snapshot.
         self._open(store)
 
@@ -132,31 +213,55 @@ class UserMachine(ServedMachine):
             raise TypeError("the log has subscriber counts, but this state machine has no keyspace")
         index, time_ms, commands = batch.index, batch.time_ms, batch.commands
         assert len(commands) < 1 << PLACE_BITS
+        self._outcomes = []
         replies: list[Reply] = []
         done = 0
         for position, _, args in batch.reads:
             replies += self._write_all(index, time_ms, commands, done, position)
-            replies.append(self._read(args, Context(index, time_ms, None)))
+            replies.append(self._read(args, index, time_ms))
             done = position
         replies += self._write_all(index, time_ms, commands, done, len(commands))
         return replies
 
+    def use_code(self, index: int, time_ms: int, code: bytes) -> None:
+        self._outcomes = []
+        logged, version = decode_logged(code), self.code.version
+        if logged.number != self.code.number + 1:
+            return
+        first = version if self.code.number else logged.first_version
+        if obstacle := self._obstacle(logged.version) or self._obstacle(first):
+            raise CannotExecute(obstacle)
+        if first != version and not self._has_checksum(logged.fresh):
+            self._is_foreign = True
+            self.give_up()
+        elif logged.version > first:
+            logged = self._upgrade(index, time_ms, first, logged)
+        self.code = logged
+        self._meta[META_CODE] = encode(logged)
+        self.dispatch.use(logged)
+
     def checksum(self, replies: list[Reply], value: int) -> int:
-        """Add nothing: the replies are any objects, which may look different on each node."""
-        return value
+        """Add the results of typed methods. Of other writes, only success or failure counts.
+
+        Their replies are any objects, which may look different on each node.
+        """
+        if None in self._outcomes:
+            return INCOMPARABLE
+        return zlib.crc32(b"".join(self._outcomes), value)  # type: ignore[arg-type]
 
     def expire(self, index: int, time_ms: int) -> int:
         self._index = index
         return 0
 
     def run_is_full(self) -> bool:
-        """Return False: the size of the commands bounds a run."""
-        return False
+        """The size of the commands bounds a run. It ends early only if the state is given up."""
+        return self._is_foreign
 
     def commit(self, meta: Mapping[bytes, bytes]) -> Sequence[Effect]:
         self._meta.update(meta)
-        if self._journal_bytes > self._journal_bytes_max and not self._try_snapshot():
+        if self._journal_bytes > self._stagger * self._journal_bytes_max and not self._try_snapshot():
             self._journal_bytes_max = 2 * self._journal_bytes
+        self.changed()
         return ()
 
     @property
@@ -169,7 +274,7 @@ class UserMachine(ServedMachine):
         return False
 
     def use_level(self, level: int) -> None:
-        """Do nothing: the level concerns commands of Redis."""
+        self._has_newer_forms = at_level(level).stores_more_values or is_declared(self.kind)
 
     def want_effects(self, kinds: int) -> None:
         """Do nothing: a user's state machine has no effects."""
@@ -178,11 +283,11 @@ class UserMachine(ServedMachine):
         value = self._meta.get(key)
         return self._snapshots.meta(key) if value is None else value
 
-    def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply] | None:
+    def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply]:
         until = time.monotonic() + READS_S_MAX
         replies: list[Reply] = []
         for _, args in commands:
-            replies.append(self._read(args, Context(self._index, now_ms, None)))
+            replies.append(self._read(args, self._index, now_ms))
             if time.monotonic() > until:
                 break
         return replies
@@ -213,35 +318,118 @@ class UserMachine(ServedMachine):
         """Replace the state by that of another node."""
         self._meta = {}
         self._clear_journal()
-        self._journal_bytes_max = self._journal_bytes_min
         self._open(state)
+        self.changed()
 
     def digest(self) -> bytes:
         digest = blake2b(digest_size=16)
-        for piece in pieces_of(self._machine):
+        for piece in self.pieces():
             digest.update(piece)
         return digest.digest()
 
+    def pieces(self) -> Iterator[bytes]:
+        """Yield a snapshot of the present state. Raises SnapshotFailed."""
+        with self._keeping_alive():
+            for piece in pieces_of(self._machine, newer=self._has_newer_forms):
+                self.keep_alive()
+                yield piece
+
+    def foreign_names(self) -> frozenset[str]:
+        """Return the attributes that the `__init__` of other code has set."""
+        return (self._initial or frozenset()) - self.fresh.names
+
     # -- State ---------------------------------------------------------------------------------------
+
+    @contextlib.contextmanager
+    def _keeping_alive(self) -> Iterator[None]:
+        before = KEEP_ALIVE.get()
+        KEEP_ALIVE.set(self.keep_alive)
+        try:
+            yield
+        finally:
+            KEEP_ALIVE.set(before)
 
     def _open(self, store: StateStore) -> None:
         self._store = store
         self._snapshots = SnapshotStore(store)
+        code, initial = self.meta(META_CODE), self.meta(META_INITIAL)
+        self.code = decode_logged(code) if code else Logged()
+        if obstacle := self._obstacle(self.code.version):  # Before `restore` sees what it does not know.
+            raise StartRefused(obstacle)
+        self.dispatch.use(self.code)
+        self._initial = frozenset(msgspec.msgpack.decode(initial)) if initial else None
+        self._is_foreign = False
         # The snapshot for undoing a command. None: the one in the store.
-        self._base = None if self._snapshots.exists else self._fresh
+        self._base = None if self._snapshots.exists else self.fresh.pieces
+        self.snapshot_bytes = 0
+        """The size of the last snapshot."""
         self._restore()
+        self._journal_bytes_max = max(self._journal_bytes_min, self.snapshot_bytes)
         self._index = load_applied(self)[0]
 
+    def _obstacle(self, version: int) -> str:
+        """Return why this code cannot work at a version, or ""."""
+        name, own, oldest = self.kind.__name__, self.kind.__code_version__, self.kind.__oldest_version__
+        if version > own:
+            return (
+                f"the cluster uses version {version} of the state machine, but {name} has version {own}. "
+                "Start this node with the newer code"
+            )
+        if version < oldest:
+            return (
+                f"the state has version {version}, but {name} has oldest_version={oldest}. First run code "
+                f"that has both on all nodes, and stop them with `stop` when they use version {oldest}"
+            )
+        return ""
+
     def _restore(self) -> None:
-        if self._base is None and slots_of(type(self._machine)):
-            self._machine.restore(iter(self._fresh))  # Snapshots of earlier releases lack the slots.
-        self._machine.restore(self._snapshots.pieces() if self._base is None else iter(self._base))
-        take_defaults(self._machine)  # The user's `restore` may have removed them.
+        machine = self._machine
+        if self._base is not None:
+            machine.restore(iter(self._base))
+        else:
+            if slots_of(self.kind):
+                machine.restore(iter(self.fresh.pieces))  # Snapshots of earlier releases lack the slots.
+            self._restore_stored()
+            if added := self._added_names():
+                machine.restore(iter(self.fresh.pieces))
+                values = {name: value for name, value in vars(machine).items() if name in added}
+                self._restore_stored()
+                vars(machine).update(values)
+        take_defaults(machine)  # The user's `restore` may have removed them.
+
+    def _restore_stored(self) -> None:
+        def counted(piece: bytes) -> bytes:
+            self.snapshot_bytes += len(piece)
+            return piece
+
+        self.snapshot_bytes = 0
+        with self._keeping_alive():
+            self._machine.restore(map(counted, self._snapshots.pieces()))
+        self.keep_alive()
+        take_defaults(self._machine)
+
+    def _added_names(self) -> set[str]:
+        """Return the attributes that the snapshot lacks because they are new. A command may delete others."""
+        missing = self.fresh.names - vars(self._machine).keys()
+        if self._initial is None:  # An earlier release has written the snapshot.
+            return {name for name in missing if not may_delete(self.kind, name)}
+        return set(missing - self._initial)
+
+    def _has_checksum(self, checksum: int) -> bool:
+        try:
+            return checksum_of(self.pieces()) == checksum
+        except SnapshotFailed:
+            return False
 
     def _write_snapshot(self) -> None:
         self._class_watch.check()
-        size = self._snapshots.write(pieces_of(self._machine), self._meta)
-        self._journal_bytes_max = max(self._journal_bytes_min, size)
+        self.keep_alive()
+        self.can_snapshot = False
+        initial = self.fresh.names | self.foreign_names().intersection(vars(self._machine))
+        meta = {**self._meta, META_INITIAL: encode(sorted(initial))}
+        self.snapshot_bytes = self._snapshots.write(self.pieces(), meta)
+        self._journal_bytes_max = max(self._journal_bytes_min, self.snapshot_bytes)
+        self.can_snapshot, self._initial = True, initial
         self._base = None
         self._meta = {}
         self._clear_journal()
@@ -260,23 +448,67 @@ class UserMachine(ServedMachine):
 
     def _undo(self) -> None:
         """Restore the state before the command that raised an exception."""
+        self.keep_alive()
         self._restore()
-        if not self._journal:
-            return
-        for index, place, time_ms, args in self._journal:
+        while (stray := self._replay()) is not None:
+            del self._journal[stray]
+            self._restore()
+        if 4 * self._journal_bytes > self.snapshot_bytes:  # Then a replay costs more than a snapshot.
+            with contextlib.suppress(SnapshotFailed):  # `commit` and `flush` log it.
+                self._base = list(self.pieces())
+                self._clear_journal()
+
+    def _replay(self) -> int | None:
+        """Apply the journal. Stop at a refused command that is not refused again, and return its position."""
+        for position, step in enumerate(self._journal):
+            self.keep_alive()
             try:
-                self._call(args, _context(index, place, time_ms), Kind.WRITE)
+                step.run(step.args, _context(step.entry, step.place, step.time_ms, step.version))
+            except MemoryError:
+                raise
             except Exception as error:
-                raise NotDeterministic(
-                    f"the machine is not deterministic: command {place} of log entry {index} succeeded at "
-                    f"first, but raises an exception when it is applied again: {error!r}"
-                ) from error
-        with contextlib.suppress(SnapshotFailed):  # `commit` and `flush` log it.
-            # The next undo needs no commands from the journal.
-            self._base = list(pieces_of(self._machine))
-            self._clear_journal()
+                if not step.is_refused:
+                    raise NotDeterministic(
+                        f"the machine is not deterministic: command {step.place} of log entry {step.entry} "
+                        f"succeeded at first, but raises an exception when it is applied again: {error!r}"
+                    ) from error
+                if isinstance(error, CommandError):
+                    continue
+            if step.is_refused:
+                return position
+        return None
 
     # -- Commands ------------------------------------------------------------------------------------
+
+    def _upgrade(self, index: int, time_ms: int, version: int, logged: Logged) -> Logged:
+        """Run the upgrades from `version` on. Return what the state has afterwards."""
+        steps = sorted(
+            (to, name) for name, to in marked(self.kind, UPGRADE).items() if version < to <= logged.version
+        )
+
+        def run(_args: Command, context: Context) -> tuple[None, bytes]:
+            for context.version, name in steps:
+                getattr(self._machine, name)(context)
+            return None, RETURNED
+
+        try:
+            run([], _context(index, 0, time_ms, version))
+        except MemoryError:
+            raise
+        except Exception:
+            _log.exception(
+                "the upgrade to version %d raised an exception, and is undone. The cluster stays at version "
+                "%d. It tries again when all members have restarted",
+                logged.version,
+                version,
+            )
+            self._undo()
+            self._outcomes.append(REFUSED)
+            return replace(logged, version=version)
+        self._journal.append(_Step(run, [], index, 0, time_ms, version, False))
+        self._journal_bytes += self.snapshot_bytes // 2 + COMMAND_OVERHEAD_BYTES  # It may touch everything.
+        _log.info("the cluster uses version %d of the state machine", logged.version)
+        return replace(logged, tried_by=[])
 
     def _write_all(
         self, index: int, time_ms: int, commands: Sequence[Command], start: int, end: int
@@ -285,11 +517,19 @@ class UserMachine(ServedMachine):
         return [self._write(index, place, time_ms, commands[place]) for place in range(start, end)]
 
     def _write(self, index: int, place: int, time_ms: int, args: Command) -> Reply:
+        if self.observe is not None:
+            self.observe(args, index, time_ms, True)
+        version = self.code.version
         try:
-            reply = self._call(args, _context(index, place, time_ms), Kind.WRITE)
-        except CommandError as error:
+            run = self.dispatch.find(args, is_write=True)
+        except (ReplyError, CommandError) as error:
+            self._outcomes.append(REFUSED)
             return ReplyError(error.code, error.text)
-        except MemoryError:
+        try:
+            reply, outcome = run(args, Context(index, time_ms, index << PLACE_BITS | place, version))
+        except CommandError as error:
+            reply, outcome = self._refusal(args, error, is_write=True), REFUSED
+        except (MemoryError, CannotExecute):
             raise
         except Exception as error:
             _log.warning(
@@ -299,28 +539,43 @@ class UserMachine(ServedMachine):
                 exc_info=True,
             )
             self._undo()
+            self._outcomes.append(REFUSED)
             return _unexpected(error)
-        self._journal.append((index, place, time_ms, args))
+        self._outcomes.append(outcome)
+        self._journal.append(_Step(run, args, index, place, time_ms, version, outcome is REFUSED))
         self._journal_bytes += sum(map(len, args)) + COMMAND_OVERHEAD_BYTES
-        return self._copy(args, reply)
+        return reply if args[0] or outcome is REFUSED else self._copy(reply)
 
-    def _read(self, args: Command, context: Context) -> Reply:
+    def _read(self, args: Command, index: int, time_ms: int) -> Reply:
+        if self.observe is not None:
+            self.observe(args, index, time_ms, False)
         try:
-            return self._copy(args, self._call(args, context, Kind.READ))
-        except CommandError as error:
+            run = self.dispatch.find(args, is_write=False)
+        except (ReplyError, CommandError) as error:
             return ReplyError(error.code, error.text)
+        try:
+            reply: Reply = run(args, Context(index, time_ms, None, self.code.version))[0]
+        except CommandError as error:
+            return self._refusal(args, error, is_write=False)
         except MemoryError:
             raise
         except Exception as error:
             _log.warning("a read raised an exception", exc_info=True)
             return _unexpected(error)
+        return reply if args[0] else self._copy(reply)
 
-    def _copy(self, args: Command, reply: Reply) -> Reply:
-        """Return the reply for a caller of `write` or `read`. Those for Redis clients are copies already."""
-        if args[0] != NO_NAME or not self._has_callers():
+    def _refusal(self, args: Command, error: CommandError, *, is_write: bool) -> Reply:
+        if self.dispatch.is_typed(args, is_write=is_write):
+            return REFUSED + flattened(error, self.kind)
+        # A subclass may not have called `__init__`.
+        return ReplyError(getattr(error, "code", "ERR"), getattr(error, "text", str(error)))
+
+    def _copy(self, reply: Reply) -> Reply:
+        """Return the reply for a caller of `write` or `read`. All others are copies already."""
+        if not self._has_callers():
             return reply
         try:
-            return copy_of(reply, type(self._machine))
+            return copy_of(reply, self.kind)
         except MemoryError:
             raise
         except Exception:
@@ -328,27 +583,11 @@ class UserMachine(ServedMachine):
             _log.warning("a reply cannot be copied, so its caller must not change it", exc_info=True)
             return reply
 
-    def _call(self, args: Command, context: Context, kind: Kind) -> Any:
-        """Execute one command. Raise its exceptions."""
-        name = args[0]
-        if name == NO_NAME:
-            return (self._machine.apply if kind is Kind.WRITE else self._machine.read)(args[1], context)
-        general = lookup(name)
-        if general is not None and general.kind is Kind.ANYWHERE and general.function is not None:
-            try:
-                return general.function(None, args)
-            except ReplyError as error:
-                raise CommandError(error.text, error.code) from None
-        own = self._own.get(name.upper())
-        # The node that received the command has checked it, but may run another version of the state machine.
-        if own is None or own.spec.kind is not kind or not own.spec.args_min <= len(args):
-            unknown = unknown_command(name, args[1:])
-            raise CommandError(unknown.text, unknown.code)
-        return own.call(self._machine, context, args)
 
-
-def pieces_of(machine: OfUser) -> Iterator[bytes]:
+def pieces_of(machine: OfUser, *, newer: bool = True) -> Iterator[bytes]:
     """Yield the pieces of a state machine's snapshot. Its exceptions become SnapshotFailed."""
+    before = NEWER_FORMS.get()
+    NEWER_FORMS.set(newer)
     try:
         with without_unchanged_defaults(machine):
             for piece in machine.snapshot():
@@ -359,10 +598,16 @@ def pieces_of(machine: OfUser) -> Iterator[bytes]:
         raise
     except Exception as error:
         raise SnapshotFailed(f"the machine could not create a snapshot: {error!r}") from error
+    finally:
+        NEWER_FORMS.set(before)
 
 
-def _context(index: int, place: int, time_ms: int) -> Context:
-    return Context(index, time_ms, index << PLACE_BITS | place)
+def checksum_of(pieces: Iterator[bytes] | Sequence[bytes]) -> int:
+    return zlib.crc32(b"".join(pieces))
+
+
+def _context(index: int, place: int, time_ms: int, version: int) -> Context:
+    return Context(index, time_ms, index << PLACE_BITS | place, version)
 
 
 def _unexpected(error: Exception) -> ReplyError:

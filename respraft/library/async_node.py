@@ -1,9 +1,8 @@
 """A node of a cluster in your own asyncio program. `blocking.py` has the same node for other programs.
 
-    node = respraft.AsyncNode(Counter(), respraft.Configuration(id=1, directory="data/1", members=members))
+    node = respraft.AsyncNode(Bank(), respraft.Configuration(id=1, directory="data/1", members=members))
     async with node:
-        print(await node.write(b"5"))
-        print(await node.read(b"value"))
+        print(await node.call(Bank.add, "ada", 5))
 
 Every node accepts writes and reads, and finds the leader by itself. An acknowledged write is on the disks of
 a majority, and is executed once on every node. Reads are linearizable: they see all writes that were
@@ -13,43 +12,63 @@ acknowledged before.
 import asyncio
 import contextlib
 import logging
-from collections.abc import Sequence
+import os
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from dataclasses import replace
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Concatenate, Final, Generic, Self
+
+import msgspec
 
 from respraft import assembly
-from respraft.config import Config
+from respraft.config import Config, ConfigError
 from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
 from respraft.engine.catalog.table import CommandTable
-from respraft.library.adapter import NO_NAME, UserMachine, pieces_of
+from respraft.library import waiting
+from respraft.library.adapter import Fresh, UserMachine
+from respraft.library.agreement import Agreement
 from respraft.library.attributes import share_what_is_no_state
-from respraft.library.call import Call, error_of, node_failed
+from respraft.library.call import Call, error_of, node_failed, typed_error
 from respraft.library.configuration import Configuration, Member
+from respraft.library.directory import refuse_server
+from respraft.library.dispatch import NO_NAME, NOT_YET
+from respraft.library.divergence import MANUAL, StateCheck
 from respraft.library.errors import (
+    Busy,
     ChangeRefused,
+    CommandError,
+    Loading,
+    NodeFailed,
     NoLeader,
     NotLeader,
     OutcomeUnknown,
+    ReadTimeout,
     SnapshotFailed,
     Stopped,
 )
 from respraft.library.inspection import Entry, Status, entry_of, status_of
-from respraft.library.machine import Machine
+from respraft.library.machine import Context, Machine
+from respraft.library.methods import COMMAND_BYTES_MAX, DEFINITIONS, Method, Methods
+from respraft.library.variables import M, P, R
+from respraft.library.waiting import Changes, Interruption, Lead, Watch
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import exposures
 from respraft.raft import ready as raft
 from respraft.raft.configuration import Member as RaftMember
 from respraft.raft.message import NOBODY, Index, NodeId
+from respraft.raft.quorum import Quorum
+from respraft.replica.answer import Refusal
 from respraft.replica.membership.conf_change import SetMembers
 from respraft.replica.membership.reconfiguration import ChangeDone
-from respraft.runtime.services import Services
+from respraft.resp.errors import ReplyError
+from respraft.runtime.jobs import until
+from respraft.runtime.services import Service, Services
 from respraft.server.commands.table import EVERY_SERVER
 from respraft.server.ports import ClientPorts
-from respraft.storage.interface import LogStore
-
-COMMAND_BYTES_MAX: Final = 64 << 20
-"""Maximum size of a command or query. Redis clients have the same limit."""
+from respraft.services.integrity.fingerprint_check import FingerprintCheck
+from respraft.storage.interface import DirectoryInUse, LogStore
+from respraft.storage.state_interface import StateStore
 
 COMMAND_OVERHEAD_BYTES: Final = 16
 """Added to the size of each command, for the limit on commands in progress."""
@@ -60,14 +79,24 @@ CHANGE_S: Final = 60.0
 DRAIN_S: Final = 5.0
 """How long a stopping node waits for commands in progress."""
 
+CATCH_UP_S: Final = 1.0
+"""How long it waits to apply all acknowledged writes, so that the next code need not."""
+
+PAUSE_S: Final = 0.02
+PAUSE_S_MAX: Final = 0.25
+"""Between two tries of a call that was not executed. The pause doubles."""
+
+STAGGER: Final = 0.3
+"""A node takes its snapshots earlier by up to this share, by its id. So nodes do not pause together."""
+
 _log: Final = logging.getLogger("respraft.library")
 
 
-class AsyncNode:
+class AsyncNode(Generic[M]):
     """A node of a cluster. Call all methods on the event loop on which you call `start`."""
 
     def __init__(
-        self, machine: Machine, configuration: Configuration, *, log_store: LogStore | None = None
+        self, machine: M, configuration: Configuration, *, log_store: LogStore | None = None
     ) -> None:
         """Prepare a node. It does nothing before `start`.
 
@@ -81,8 +110,18 @@ class AsyncNode:
         Raises:
             ConfigError: A value of the configuration is invalid. The message says what is valid.
             SnapshotFailed: The state machine could not create a snapshot.
+            TypeError: A typed method has an annotation that msgspec does not support.
             ValueError: A command of the state machine has the name of a command that every node has.
         """
+        if not isinstance(machine, Machine):
+            raise TypeError(
+                f"{machine!r} is no object of a subclass of respraft.Machine. Pass Bank(), not Bank"
+            )
+        if 0 < configuration.version_max < machine.__oldest_version__:
+            raise ConfigError(
+                "version_max is below the oldest_version of the state machine: raise or remove it"
+            )
+        self._methods = Methods(type(machine))
         own = [each.spec for each in machine.own_commands]
         taken = {spec.name for spec in EVERY_SERVER} & {spec.name for spec in own}
         if taken:
@@ -90,16 +129,25 @@ class AsyncNode:
             raise ValueError(
                 f"the machine cannot define {names}: every node already has a command with this name"
             )
-        self._table = CommandTable([*EVERY_SERVER, *own])
+        typed = [each for each in DEFINITIONS if all(each.name != spec.name for spec in own)]
+        self._table = CommandTable([*EVERY_SERVER, *own, *(typed if self._methods.by_name else ())])
         self._machine = machine
         share_what_is_no_state(machine)
-        self._fresh = list(pieces_of(machine))
+        self._fresh = Fresh.of(machine)
         self._configuration = configuration
-        self._config = _within_open_files(fitted(configuration.to_config(), host_bytes()))
+        self._stagger = 1 - STAGGER * (configuration.id * 0.618 % 1)
+        config = _within_open_files(fitted(configuration.to_config(), host_bytes()))
+        self._config = _flushing_earlier(config, self._stagger)
         self._log_store = log_store
         self._node: ConsensusNode[UserMachine] | None = None
         self._services: Services
+        self._changes: Changes
+        self._agreement: Agreement
+        self._checks: tuple[StateCheck, FingerprintCheck]
+        self._home: tuple[int, asyncio.AbstractEventLoop] | None = None  # Where it runs.
+        self._leads: dict[Lead, Interruption | None] = {}
         self._ports: ClientPorts | None = None
+        self._stopped: asyncio.Event | None = None
         self._calls: set[Call] = set()
         self._ended = "the node has not been started"  # Why it is not running.
 
@@ -113,6 +161,7 @@ class AsyncNode:
 
         Raises:
             StartRefused: The node must not use this directory. The message says why, and what to do.
+            ConfigError: The first members of a new cluster include a learner.
             StorageFailed: The directory cannot be opened.
             OSError: An address or the Unix socket is in use or not available.
         """
@@ -126,6 +175,7 @@ class AsyncNode:
                 self._user_machine,
                 log_store=self._log_store,
                 failed=self._failed,
+                check=self._prepare_directory,
             )
         )
         try:
@@ -133,13 +183,19 @@ class AsyncNode:
         except asyncio.CancelledError:
             opening.add_done_callback(_close_unused)
             raise
+        except DirectoryInUse:
+            raise DirectoryInUse(
+                f"data directory {self._config.node.data_dir} is in use by another process. Each node needs "
+                "its own. If a web server starts several workers, run the node in a process of its own, and "
+                "let the workers use respraft.Client"
+            ) from None
         for exposure in exposures(self._config):
             _log.warning("%s", exposure)
         self._services = services = Services(node)
         try:
             await node.listen()
             listed, self._ports = assembly.of_library(services, self._table)
-            services.add(listed)
+            services.add([*listed, *self._own_services(node)])
             await services.open()
             if node.replica.membership.joining:
                 node.contact({each.id: each.peer for each in self._configuration.join})
@@ -147,25 +203,35 @@ class AsyncNode:
         except BaseException:
             await self._close(node)
             raise
-        self._node = node
+        self._node, self._home = node, (os.getpid(), asyncio.get_running_loop())
 
     async def stop(self) -> None:
-        """Finish calls in progress, flush the state and close all files.
+        """Finish calls in progress, flush the state, compact the log and close all files.
 
         If this node is the leader, another node becomes the leader first.
 
         Calls that are not finished in 5 seconds raise OutcomeUnknown. If the node is not running, this does
         nothing.
         """
+        if self._home is not None and self._home[0] != os.getpid():
+            return
         node, self._node = self._node, None
         if node is None:
+            if self._stopped is not None and not self._stopped.is_set():
+                await self._stopped.wait()
             return
-        self._ended = "the node has been stopped"
-        if node.failure is None:
-            await self._drain(node)
-        for call in list(self._calls):
-            call.fail(OutcomeUnknown("the node was stopped before it had the reply"))
-        await self._close(node)
+        self._ended, self._stopped = "the node has been stopped", asyncio.Event()
+        self._end_leads()
+        try:
+            if node.failure is None:
+                await self._drain(node)
+        finally:  # Also if the caller is cancelled.
+            for call in list(self._calls):
+                call.fail(OutcomeUnknown("the node was stopped before it had the reply"))
+            try:
+                await self._close(node)
+            finally:
+                self._stopped.set()
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -177,6 +243,72 @@ class AsyncNode:
         await self.stop()
 
     # -- Commands ------------------------------------------------------------------------------------
+
+    async def call(
+        self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a typed method, and return a copy of its result: `await node.call(Bank.add, "ada", 5)`.
+
+        A write is executed once on every node. A read sees all writes that were acknowledged before. The node
+        calls its own method with the name of `method`, which may also have `command` and annotations.
+
+        Raises:
+            TypeError: The arguments do not fit the annotations. Nothing was executed.
+            CommandError: The method refused the call or raised an exception. Nothing was changed.
+            NotUpgraded: Some member does not have the method or an argument yet.
+            NotExecuted, OutcomeUnknown, ReplyLost, NodeFailed, ValueError: See `write` and `read`.
+        """
+        found = self._methods.find(method)
+        return await self._call(found, found.pack(args, kwargs), None, stale=False)  # type: ignore[no-any-return]
+
+    def watch(
+        self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> AsyncGenerator[R, None]:
+        """Yield the result of a typed read, and then each changed one: `async for x in node.watch(...)`.
+
+        The first result is linearizable, so it waits for a leader. The node repeats the read after it has
+        applied entries, and once a second. It skips results that a slow consumer has missed, and never goes
+        back. A node that is cut off yields nothing new.
+
+        Raises:
+            CommandError: The method refused the call or raised an exception. This ends the iteration.
+            NotMember, NodeFailed, Stopped: This node does not serve any more.
+        """
+        return AsyncCalls(self, None, stale=False).watch(method, *args, **kwargs)
+
+    def using(self, *, timeout: float | None = None, stale: bool = False) -> "AsyncCalls[M]":
+        """Return an object whose `call` and `watch` have options: `node.using(timeout=1).call(...)`.
+
+        Args:
+            timeout: How many seconds to wait. For `watch`, that concerns the first result.
+            stale: A read accepts a state that is up to `max_stale_ms` old, and needs no leader.
+        """
+        return AsyncCalls(self, timeout, stale=stale)
+
+    @contextlib.asynccontextmanager
+    async def leading(self) -> AsyncIterator[Lead]:
+        """Wait until this node leads, and run a block while it does: `async with node.leading() as lead`.
+
+        The state then has all committed writes. When the node loses the leadership or stops, the block is
+        cancelled, and the `async with` ends without an exception.
+
+        Raises:
+            NotMember, NodeFailed, Stopped: This node does not serve any more.
+        """
+        lead, limit = await self._next_lead(), asyncio.timeout(None)
+        try:
+            async with limit:
+                interruption = self._leads[lead] = Interruption(lead, limit)
+                with contextlib.closing(interruption):
+                    yield lead
+        except TimeoutError as error:
+            if not limit.expired() or type(error) is not TimeoutError:
+                raise
+        except (Stopped, NodeFailed):  # A call in the block may learn of it before the block is cancelled.
+            if lead.active:
+                raise
+        finally:
+            self._end_lead(lead)
 
     async def write(self, command: bytes, timeout: float | None = None) -> Any:
         """Execute a command once on every node. Return what `Machine.apply` returned on this node.
@@ -193,9 +325,10 @@ class AsyncNode:
                 never. If you send it again, it may be executed twice.
             ReplyLost: The command was executed once, while this node was not connected.
             NodeFailed: This node has failed and stopped. The command is executed once, or never.
+            TypeError: The command is not bytes.
             ValueError: The command is longer than 64 MiB.
         """
-        return await self._execute(command, timeout, write=True)
+        return await self._with_bytes(command, timeout, write=True, stale=False)
 
     async def read(self, query: bytes, timeout: float | None = None, *, stale: bool = False) -> Any:
         """Return what `read` of the state machine returns on this node.
@@ -214,7 +347,7 @@ class AsyncNode:
             NodeFailed: This node has failed and stopped.
             ValueError: The query is longer than 64 MiB.
         """
-        return await self._execute(query, timeout, write=False, stale=stale)
+        return await self._with_bytes(query, timeout, write=False, stale=stale)
 
     async def transfer_leadership(self, to: NodeId | None = None) -> None:
         """Make another node the leader. Writes and reads in progress continue without an error.
@@ -271,6 +404,22 @@ class AsyncNode:
         if done.code:
             raise ChangeRefused(done.text)
 
+    async def discard_state(self, timeout: float = CHANGE_S) -> None:
+        """Replace the state of this node by a copy of the leader's. This settles a tie (`Status.diverged`).
+
+        If this node leads, another one becomes the leader first.
+
+        Args:
+            timeout: How many seconds the copy may take.
+
+        Raises:
+            ChangeRefused: No other node leads, or has sent its state in time. This node keeps its own.
+            NodeFailed, Stopped: This node is not running.
+        """
+        self._running()
+        await self._checks[0].discard(timeout)
+        self._running()
+
     # -- Views ---------------------------------------------------------------------------------------
 
     def leader(self) -> NodeId | None:
@@ -279,7 +428,7 @@ class AsyncNode:
         Raises:
             Stopped: The node is not running.
         """
-        leader = self._running().replica.leader
+        leader = self._viewed().replica.leader
         return None if leader == NOBODY else leader
 
     def status(self) -> Status:
@@ -288,7 +437,9 @@ class AsyncNode:
         Raises:
             Stopped: The node is not running.
         """
-        return status_of(self._running())
+        node = self._viewed()
+        states, fingerprints = self._checks
+        return status_of(node, diverged=states.differs or fingerprints.undecided)
 
     def entry(self, index: Index) -> Entry:
         """Return a committed entry of the log.
@@ -297,19 +448,82 @@ class AsyncNode:
             NoSuchEntry: The log of this node does not contain the entry. The message says what it contains.
             Stopped: The node is not running.
         """
-        return entry_of(self._running(), index)
+        return entry_of(self._viewed(), index)
 
     # -- Internals -----------------------------------------------------------------------------------
 
-    def _user_machine(self, store: Any) -> UserMachine:
-        return UserMachine(store, self._machine, fresh=self._fresh, has_callers=lambda: bool(self._calls))
+    def _prepare_directory(self, store: StateStore, log: LogStore) -> None:
+        configuration, machine, is_new = self._configuration, self._machine, not log.last_index()
+        refuse_server(
+            self._config.node.data_dir, store.get, log, {each.spec.name for each in machine.own_commands}
+        )
+        if learners := [each.id for each in configuration.members if not each.voter]:
+            text = (
+                f"member {learners[0]} has voter=False, but the first members of a cluster are all voters. "
+                "Leave it out of members, and add it with set_members"
+            )
+            if is_new:
+                raise ConfigError(text)
+            _log.warning("%s. Unless that was done, it has a vote", text)
+        if is_new and 0 < configuration.version_max < machine.__code_version__ and configuration.members:
+            _log.warning(
+                "version_max holds back only an upgrade. A new cluster begins with the version of its code"
+            )
+        self._fresh.store_as_first(store, machine.__code_version__ if is_new else None)
 
-    def _running(self) -> ConsensusNode[UserMachine]:
+    def _user_machine(self, store: StateStore) -> UserMachine:
+        return UserMachine(
+            store,
+            self._machine,
+            fresh=self._fresh,
+            stagger=self._stagger,
+            has_callers=lambda: bool(self._calls),
+        )
+
+    def _own_services(self, node: ConsensusNode[UserMachine]) -> list[Service]:
+        send, call_soon = self._services.bus.sender, asyncio.get_running_loop().call_soon
+        changes = self._changes = Changes(node)
+        version_max = self._configuration.version_max
+        agreement = self._agreement = Agreement(
+            node, send=send(Agreement), version_max=version_max, call_soon=call_soon
+        )
+        states = StateCheck(node, send=send(StateCheck))
+        fingerprints = FingerprintCheck(
+            node, send=send(FingerprintCheck), give_up=states.replace_state, manual=MANUAL
+        )
+        self._checks = states, fingerprints
+
+        def changed() -> None:
+            agreement.changed()
+            changes.notify()
+
+        node.machine.changed, node.machine.keep_alive = changed, node.driver.keep_alive
+        return [agreement, states, fingerprints, changes]
+
+    def _viewed(self) -> ConsensusNode[UserMachine]:
         if self._node is None:
             raise Stopped(self._ended)
         if self._node.failure is not None:
             raise node_failed(self._node.failure)
         return self._node
+
+    def _running(self) -> ConsensusNode[UserMachine]:
+        node = self._viewed()
+        if self._home != (os.getpid(), asyncio.get_running_loop()):
+            raise RuntimeError(
+                "the node runs on another event loop, or in another process, so it could never answer here. "
+                "In threads use respraft.Node, and in other processes respraft.AsyncClient"
+            )
+        return node
+
+    def _serving(self, node: ConsensusNode[UserMachine] | None = None) -> ConsensusNode[UserMachine]:
+        """Return the node if waiting for it makes sense. `node` is the one of an earlier call."""
+        running = self._running()
+        if node not in (None, running):
+            raise Stopped("the node has been stopped")
+        if running.replica.membership.removed or running.replica.membership.refused:
+            raise error_of(Refusal.NO_CLUSTER, running)
+        return running
 
     @staticmethod
     def _found(node: ConsensusNode[UserMachine], own: Member) -> None:
@@ -318,30 +532,110 @@ class AsyncNode:
         except raft.AlreadyStarted as refusal:
             raise ChangeRefused(str(refusal)) from None
 
-    async def _execute(
-        self, command: bytes, timeout: float | None, *, write: bool, stale: bool = False
-    ) -> Any:
-        if len(command) > COMMAND_BYTES_MAX:
-            raise ValueError(
-                f"the command has {len(command)} bytes, but at most {COMMAND_BYTES_MAX} are allowed"
-            )
-        command = bytes(command)  # The caller may change a bytearray while the node waits for a leader.
-        loop = asyncio.get_running_loop()
-        seconds = self._configuration.timeout_s if timeout is None else timeout
-        until = loop.time() + seconds
+    def _deadline(self, timeout: float | None) -> float:
+        return asyncio.get_running_loop().time() + (
+            self._configuration.timeout_s if timeout is None else timeout
+        )
+
+    async def _with_bytes(self, command: bytes, timeout: float | None, *, write: bool, stale: bool) -> Any:
+        if not hasattr(command, "__bytes__"):
+            try:
+                memoryview(command).release()
+            except TypeError:
+                raise TypeError(
+                    f"write and read take bytes, not {type(command).__name__}. To pass Python values, use a "
+                    "method with @respraft.write or @respraft.read, and `call`"
+                ) from None
+        # The caller may change a bytearray while the node waits for a leader.
+        args = [NO_NAME, bytes(command)]
+        reply = await self._execute(args, len(args[1]), self._deadline(timeout), write=write, stale=stale)
+        if isinstance(reply, ReplyError):
+            raise CommandError(reply.text, reply.code)
+        return reply
+
+    async def _call(self, method: Method, command: list[bytes], timeout: float | None, *, stale: bool) -> Any:
+        """Execute a typed method. Wait while this node loads, or the method is about to be logged."""
+        until_s, pause_s, write = self._deadline(timeout), PAUSE_S, method.is_write
+        size = len(command[1]) + len(command[2]) + len(command[3])
         while True:
-            call = Call(self._running(), loop.create_future(), len(command) + COMMAND_OVERHEAD_BYTES)
-            call.submit([NO_NAME, command], write=write, stale=stale)
-            timer = loop.call_at(until, call.expire_write if write else call.expire_read)
+            try:
+                reply = await self._execute(command, size, until_s, write=write, stale=stale and not write)
+            except Loading:
+                if asyncio.get_running_loop().time() + 2 * pause_s > until_s:
+                    raise
+            else:
+                if not isinstance(reply, ReplyError):
+                    return method.outcome(reply)
+                if reply.code != NOT_YET or asyncio.get_running_loop().time() + 2 * pause_s > until_s:
+                    raise typed_error(reply)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    async def _execute(
+        self, args: list[bytes], size: int, until_s: float, *, write: bool, stale: bool
+    ) -> Any:
+        if size > COMMAND_BYTES_MAX:
+            raise ValueError(f"the command has {size} bytes, but at most {COMMAND_BYTES_MAX} are allowed")
+        loop = asyncio.get_running_loop()
+        while True:
+            call = Call(self._running(), loop.create_future(), size + COMMAND_OVERHEAD_BYTES)
+            call.submit(args, write=write, stale=stale)
+            timer = loop.call_at(until_s, call.expire_write if write else call.expire_read)
             try:
                 return await self._answer_of(call)
             except NoLeader:
                 # The node waits for a leader for a limited time (`client.park_ms`). The caller's timeout may
                 # be longer.
-                if loop.time() >= until:
+                if loop.time() >= until_s:
                     raise
             finally:
                 timer.cancel()
+
+    async def _pass_barrier(self) -> None:
+        """Wait until the state has all acknowledged writes. Raises what a read raises."""
+        await self._execute([b"PING"], 0, self._deadline(CATCH_UP_S), write=False, stale=False)
+
+    async def _next_result(
+        self, watch: Watch, timeout: float | None, *, stale: bool, lead: Lead | None = None
+    ) -> list[Any]:
+        """Wait for the next result of a watch, and return it in a list. That is empty if `lead` has ended."""
+        while lead is None or lead.active:
+            node = self._serving(watch.node)
+            if watch.node is None:
+                try:
+                    await self._call(watch.method, watch.command, timeout, stale=stale)
+                    watch.begin(node)
+                except (NoLeader, ReadTimeout, Loading, Busy):
+                    if timeout is not None:
+                        raise
+                    await self._changes.after(self._changes.count)
+            elif watch.count == self._changes.count:
+                await self._changes.after(watch.count)
+            else:
+                watch.count = self._changes.count
+                if results := watch.look():
+                    return results
+        return []
+
+    async def _next_lead(self) -> Lead:
+        node = self._serving()
+        await asyncio.sleep(0)  # A loop around an empty block must not hold the event loop.
+        while not waiting.leads(self._serving(node)):
+            await self._changes.after(self._changes.count)
+        self._leads[lead := Lead(node)] = None
+        return lead
+
+    def _end_lead(self, lead: Lead) -> None:
+        waiting.end(lead)
+        self._leads.pop(lead, None)
+
+    def _end_leads(self) -> None:
+        for lead, interruption in list(self._leads.items()):
+            self._end_lead(lead)
+            if interruption is not None and interruption.task is asyncio.current_task():
+                interruption.close()  # The block itself stops the node.
+            elif interruption is not None:
+                interruption.look()
 
     async def _answer_of(self, call: Call) -> Any:
         self._calls.add(call)
@@ -353,6 +647,8 @@ class AsyncNode:
     def _failed(self, error: BaseException) -> None:
         """End all calls, because the node has failed."""
         self._services.cancel_jobs()
+        self._end_leads()
+        self._changes.notify()
         for call in list(self._calls):
             call.fail(node_failed(error))
         if self._ports is not None:
@@ -366,6 +662,18 @@ class AsyncNode:
             await asyncio.wait(in_flight, timeout=DRAIN_S)
         if self._ports is not None:
             await self._ports.drain(DRAIN_S)
+        replica, barrier = node.replica, node.driver.reserve_barrier()
+
+        def has_caught_up() -> bool:
+            reached = {node.node_id, *replica.membership.linked}
+            has_quorum = Quorum(replica.membership.newest).has_quorum(reached) and replica.leader != NOBODY
+            is_sound = node.failure is None and not (
+                replica.snapshots.state_is_wrong or replica.membership.closed
+            )
+            return replica.passed_barrier >= barrier or not (has_quorum and is_sound)
+
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(until(has_caught_up, PAUSE_S / 4), CATCH_UP_S)
 
     async def _close(self, node: ConsensusNode[UserMachine]) -> None:
         if self._ports is not None:
@@ -374,10 +682,60 @@ class AsyncNode:
         try:
             await self._services.stop()
             await node.stop()
+            _compact(node)
         except SnapshotFailed as error:
             _log.error("%s. The next start replays the log instead", error, exc_info=error.__cause__)
         finally:
             node.close()
+
+
+class AsyncCalls(Generic[M]):
+    """What `AsyncNode.using` returns."""
+
+    def __init__(self, node: AsyncNode[M], timeout: float | None, *, stale: bool) -> None:
+        self._node = node
+        self._timeout = timeout
+        self._stale = stale
+
+    async def call(
+        self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """See `AsyncNode.call`."""
+        found = self._node._methods.find(method)
+        command = found.pack(args, kwargs)
+        return await self._node._call(found, command, self._timeout, stale=self._stale)  # type: ignore[no-any-return]
+
+    def watch(
+        self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> AsyncGenerator[R, None]:
+        """See `AsyncNode.watch`."""
+        found = self._node._methods.find(method)
+        watch = Watch(found, found.pack(args, kwargs))
+
+        async def results() -> AsyncGenerator[R, None]:
+            while True:
+                yield (await self._node._next_result(watch, self._timeout, stale=self._stale))[0]
+
+        return results()
+
+
+def _compact(node: ConsensusNode[UserMachine]) -> None:
+    """Remove the applied entries of a stopped node. Its next code might give them another meaning."""
+    log, replica = node.log_store, node.replica
+    is_flushed = node.failure is None and not replica.snapshots.state_is_wrong
+    if is_flushed and log.first_index() <= replica.applied_index <= log.last_index():
+        stored, index = log.hard_state(), replica.applied_index
+        log.append(
+            msgspec.structs.replace(stored, commit=max(stored.commit, index)), [], first_index=index + 1
+        )
+
+
+def _flushing_earlier(config: Config, share: float) -> Config:
+    raft = config.raft
+    entries, size = (
+        each if each < 1 << 14 else int(each * share) for each in (raft.compact_entries, raft.compact_bytes)
+    )
+    return replace(config, raft=replace(raft, compact_entries=entries, compact_bytes=size))
 
 
 def _within_open_files(config: Config) -> Config:

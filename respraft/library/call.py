@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from respraft.library.adapter import UserMachine
+from respraft.library.dispatch import NOT_UPGRADED, NOT_YET
 from respraft.library.errors import (
     Busy,
     ChangeRefused,
@@ -19,6 +20,7 @@ from respraft.library.errors import (
     NodeFailed,
     NoLeader,
     NotMember,
+    NotUpgraded,
     OutcomeUnknown,
     ReadTimeout,
     ReplyLost,
@@ -69,10 +71,7 @@ class Call:
             self.future.set_exception(error_of(answer.refusal, self.node))
             return
         reply = answer.replies[0] if answer.replies else None
-        if isinstance(reply, ReplyError):
-            self.future.set_exception(CommandError(reply.text, reply.code))
-        else:
-            self.future.set_result(reply)
+        self.future.set_result(reply)
 
     def abort(self) -> None:
         """End the call because `answer` has raised an exception."""
@@ -89,13 +88,21 @@ def error_of(refusal: Refusal, node: ConsensusNode[UserMachine] | None) -> Error
     if refusal is Refusal.NO_CLUSTER:
         refused = node.replica.status().refused if node is not None else None
         return NotMember(refused or "this node is not a member of a cluster")
+    if refusal is Refusal.LOADING and node is not None and node.replica.snapshots.state_is_wrong:
+        return Loading("this node is copying the state of the leader; nothing was executed")
     kind, text = _ERRORS[refusal]
     return kind(text)
 
 
+def typed_error(reply: ReplyError) -> Error:
+    """Return the caller's error for an error reply to a typed method. Its own refusals have another form."""
+    is_unlogged = reply.code in (NOT_UPGRADED, NOT_YET)
+    return NotUpgraded(reply.text) if is_unlogged else CommandError(reply.text, reply.code)
+
+
 def node_failed(error: BaseException) -> NodeFailed:
     """Return the error for all calls to a node that has failed."""
-    failed = NodeFailed(f"the node has failed and stopped: {error}")
+    failed = NodeFailed(f"the node has failed and stopped: {str(error) or repr(error)}")
     failed.__cause__ = error
     return failed
 

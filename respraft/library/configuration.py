@@ -1,7 +1,8 @@
 """The configuration of a node of the library."""
 
+import socket
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from respraft.config import (
@@ -16,7 +17,9 @@ from respraft.config import (
     PeerConfig,
     RaftConfig,
     StorageConfig,
+    TlsConfig,
 )
+from respraft.config.schema import OFF, REQUIRED
 from respraft.raft.message import NodeId
 
 
@@ -27,9 +30,10 @@ class Member:
     id: NodeId
     """1 or higher. Never use an id again for another data directory."""
     peer: str
-    """The address for other nodes, as host:port."""
+    """The address for other nodes, as host:port. The only member of a cluster may have port 0: any free
+    one."""
     client: str = NO_ADDRESS
-    """The address for Redis clients, as host:port. Without one the node serves no Redis clients."""
+    """The address for `Client` and Redis clients, as host:port. Without one the node serves neither."""
     voter: bool = True
     """False: a learner, which receives the log but does not vote. The first members of a cluster must be
     voters."""
@@ -83,26 +87,35 @@ class Configuration:
     """The permissions of that socket, such as 770. 0: as the umask says."""
 
     client_password: str = field(default="", repr=False)
-    """The password for Redis clients. Without it, the node serves only clients on the same host."""
+    """The password for `Client` and Redis clients. Without it, the node serves only clients on the same
+    host."""
+
+    client_tls: TlsConfig | None = None
+    """The certificate of the client port, which then accepts only TLS."""
 
     client_trust_network: bool = False
     """Serve Redis clients on other hosts without a password."""
 
     timeout_s: float = 3.0
-    """How long `write` and `read` wait if the call sets no timeout, in seconds."""
+    """How long `call`, `write` and `read` wait if they get no timeout, in seconds."""
 
     max_stale_ms: int = 5000
-    """How old the state may be for a `read` with `stale=True`, in milliseconds."""
+    """How old the state may be for a read with `stale=True`, in milliseconds."""
 
     feature_level_max: int = 0
     """The feature level does not rise above this while any member sets it, so you can go back to the earlier
     release of respraft. To end an upgrade, restart each node without it. 0: no limit."""
 
+    version_max: int = 0
+    """The version of the state machine does not rise above this while any member sets it, so you can go back
+    to your earlier code. To end an upgrade, restart each node without it. It does not hold back new methods,
+    nor the version of a new cluster. 0: no limit."""
+
     raft: RaftConfig = field(default_factory=RaftConfig)
     """Heartbeats, election timeouts and sizes of batches. Use the same values on all nodes."""
 
     storage: StorageConfig = field(default_factory=StorageConfig)
-    """Memory for RocksDB."""
+    """Memory for RocksDB, and how often the nodes compare their states."""
 
     def to_config(self) -> Config:
         """Return this configuration in the form of the server's configuration.
@@ -110,7 +123,10 @@ class Configuration:
         Raises:
             ConfigError: A value is invalid. The message names it, and says what is valid.
         """
-        own = next((member for member in self.members if member.id == self.id), None)
+        if self.version_max < 0:
+            raise ConfigError(f"version_max is {self.version_max}: use a version, or 0 for no limit")
+        members = [_with_port(each, is_alone=len(self.members) == 1) for each in self.members]
+        own = next((member for member in members if member.id == self.id), None)
         if own is None and self.members:
             listed = ", ".join(str(member.id) for member in self.members)
             raise ConfigError(
@@ -131,6 +147,7 @@ class Configuration:
                 requirepass=self.client_password,
                 trust_network=self.client_trust_network,
                 max_stale_ms=self.max_stale_ms,
+                tls=OFF if self.client_tls is None else REQUIRED,
             ),
             peer=PeerConfig(
                 listen=self.peer_listen or (own.peer if own else NO_ADDRESS), trust_network=self.trust_network
@@ -142,10 +159,36 @@ class Configuration:
                 secret_optional=self.secret_optional,
                 feature_level_max=self.feature_level_max,
                 members=tuple(
-                    MemberConfig(id=member.id, peer=member.peer, client=member.client)
-                    for member in self.members
+                    MemberConfig(id=member.id, peer=member.peer, client=member.client) for member in members
                 ),
             ),
             raft=self.raft,
             storage=self.storage,
+            tls=self.client_tls or TlsConfig(),
         )
+
+
+def reserved_port(host: str) -> socket.socket:
+    """Return a socket that keeps a free port from other programs. A node can listen there all the same."""
+    family, *_, address = socket.getaddrinfo(host.strip("[]"), 0, type=socket.SOCK_STREAM)[0]
+    reserved = socket.socket(family)
+    try:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(address)
+    except OSError:
+        reserved.close()
+        raise
+    return reserved
+
+
+def _with_port(member: Member, *, is_alone: bool) -> Member:
+    host, _, port = member.peer.rpartition(":")
+    if port != "0":
+        return member
+    if not is_alone:
+        raise ConfigError(
+            f"peer of member {member.id} has port 0, at which no other node could find it. Name a port. For "
+            "a test, respraft.testing.Cluster chooses free ports"
+        )
+    with reserved_port(host) as reserved:
+        return replace(member, peer=f"{host}:{reserved.getsockname()[1]}")

@@ -3,14 +3,21 @@
 from dataclasses import dataclass
 from typing import Any
 
-from respraft.library.adapter import NO_NAME
 from respraft.library.configuration import Member
+from respraft.library.dispatch import NO_NAME
 from respraft.library.errors import NoSuchEntry
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, NOBODY, Index, NodeId, Term
 from respraft.raft.message import Entry as RaftEntry
-from respraft.replica.payload import KIND_LEVEL, KIND_OPEN, has_commands, parse_commands, parse_header
+from respraft.replica.payload import (
+    KIND_CODE,
+    KIND_LEVEL,
+    KIND_OPEN,
+    has_commands,
+    parse_commands,
+    parse_header,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +50,10 @@ class Status:
     """Time stamp of the last applied entry, in milliseconds since 1970."""
     refused: str | None
     """Why the cluster refuses this node. None: it does not."""
+    version: int = 1
+    """The version of the state machine that the cluster uses."""
+    diverged: bool = False
+    """This node has found that its state differs from that of another voter, and that is not settled yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,8 +68,8 @@ class Entry:
     """The leader's time stamp, in milliseconds since 1970. It never decreases from entry to entry."""
     kind: str
     """commands; members (a new configuration); session (a node has begun to send commands); level (the
-    cluster uses what a new release can do); time (only the time stamp matters); or noop (the first entry of a
-    new leader)."""
+    cluster uses what a new release or new code can do); time (only the time stamp matters); or noop (the
+    first entry of a new leader)."""
     commands: tuple[tuple[bytes, ...], ...] = ()
     """For kind commands: the arguments of each command. A command of `write` has one. A Redis command begins
     with its name. If a batch is in the log twice, only the first one was executed."""
@@ -66,7 +77,7 @@ class Entry:
     """For kind members: the new members."""
 
 
-def status_of(node: ConsensusNode[Any]) -> Status:
+def status_of(node: ConsensusNode[Any], *, diverged: bool) -> Status:
     """Return the status of a node."""
     state = node.replica.status()
     raft = state.raft
@@ -84,6 +95,8 @@ def status_of(node: ConsensusNode[Any]) -> Status:
         applied_index=state.applied_index,
         log_time_ms=state.log_time_ms,
         refused=state.refused,
+        version=node.machine.code.version,
+        diverged=diverged,
     )
 
 
@@ -107,7 +120,7 @@ def _entry(entry: RaftEntry) -> Entry:
         kind, members = "members", _members(Configuration.decode(entry.payload))
     elif entry.payload:
         payload_kind = parse_header(entry.payload)[0]
-        kind = {KIND_OPEN: "session", KIND_LEVEL: "level"}.get(payload_kind, "time")
+        kind = {KIND_OPEN: "session", KIND_LEVEL: "level", KIND_CODE: "level"}.get(payload_kind, "time")
         if has_commands(payload_kind):
             kind, commands = "commands", _commands(entry.payload)
     return Entry(

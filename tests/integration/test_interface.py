@@ -1,5 +1,6 @@
 """A program that was written against a release keeps working: all that the release has offered is here."""
 
+import ast
 import json
 import os
 import re
@@ -31,6 +32,13 @@ def declared(code: Path) -> set[str]:
     script = (FIXTURES / "interface.py").read_bytes()
     ended = subprocess.run([sys.executable, "-"], cwd=code, input=script, stdout=subprocess.PIPE, check=True)
     return {*json.loads(ended.stdout), *re.findall(r"alert: \w+", (code / "conf/alerts.yml").read_text())}
+
+
+def needs_less(line: str, present: set[str]) -> bool:
+    """Tell whether a line lists the required arguments of a function that now requires only some of them."""
+    name, word, before = line.partition(" needs ")
+    now = [each.removeprefix(name + word) for each in present if word and each.startswith(name + word)]
+    return any({*ast.literal_eval(each)} <= {*ast.literal_eval(before)} for each in now)
 
 
 def fields(name: str, value: object) -> Iterator[str]:
@@ -84,7 +92,7 @@ def test_the_flags_settings_library_and_alerts_of_a_release_exist(
 ) -> None:
     old = declared(code_of(COMMITS[release], tmp_path))
     assert {"respraft server --node-id VALUE", "respraft.Node.write", "alert: RespraftNoLeader"} <= old
-    assert sorted(old - declared_now) == []
+    assert sorted(line for line in old - declared_now if not needs_less(line, declared_now)) == []
 
 
 @every_release

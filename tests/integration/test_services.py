@@ -19,7 +19,7 @@ from tests.integration.ports import free_ports
 NAMES = {
     each.name
     for each in Service.__subclasses__()
-    if each is not OneJob and each.__module__.startswith("respraft.")
+    if each is not OneJob and each.__module__.startswith("respraft.") and ".library." not in each.__module__
 } | {"release of memory"}
 
 

@@ -212,6 +212,7 @@ SHORT_TASKS: Final = {
     "bootstrap/inquiry.py": "one question",
     "cli/proxy/dialer.py": "one dial",
     "library/async_node.py": "opens the directory",
+    "library/blocking.py": "one call",
     "net/tls.py": "one handshake",
     "node/node.py": "closes a failed node",
     "node/snapshots.py": "one snapshot",

@@ -210,7 +210,7 @@ class SimulatedNode:
     """A simulated node."""
 
     machine_type, workers_type = WatchedMachine, SimulatedWorkers
-    loop_type = SimulatedLoop
+    loop_type, states_type = SimulatedLoop, SimulatedStates
 
     log: DiskLog
     core: WatchedCore
@@ -554,7 +554,7 @@ class SimulatedNode:
         self.room = Room(self, self._loop)
         self.space = Space(self, self._loop)
         self.core.watch_cut = self.space.cut
-        self.states_thread = SimulatedStates(self)
+        self.states_thread = self.states_type(self)
         return Driver(
             loop=self._loop,
             clocks=SimulatedClocks(self),

@@ -38,9 +38,11 @@ class Space:
             or not at_level(min(world.faults.levels)).reports_health
         ):
             return
+        # A new member of the library begins with a snapshot, whatever the log has.
+        first = max(node.core.log.base.index, int(node.core.withholds_first_entry))
         for peer in map(world.nodes.get, node.core.configuration.peers_of(node.id)):
             if peer is not None and hasattr(peer, "core") and not peer.has_claimed_more:
-                assert not node.core.log.base.index <= peer.core.last_index < index, (
+                assert not first <= peer.core.last_index < index, (
                     f"n{node.id} removes entries up to {index}, which n{peer.id} has missed"
                 )
 

@@ -11,8 +11,7 @@ from typing import Any
 
 import pytest
 
-from respraft.engine.command_stats import Meter
-from respraft.library.adapter import UserMachine, pieces_of
+from respraft.library.adapter import Fresh, UserMachine
 from respraft.library.commands import command
 from respraft.library.machine import Context, Machine
 from respraft.replica.state_machine import (
@@ -24,8 +23,8 @@ from respraft.replica.state_machine import (
 from respraft.resp.replies import OK
 from respraft.storage.state_interface import StateStore
 from tests.simulation.client import COUNTERS, REGISTERS
-from tests.simulation.machine import Batch
 from tests.simulation.simulation import run_seed
+from tests.simulation.user_machines import ONLY_OWN_CALLS, NoReference, WatchedUserMachine
 
 JOURNAL_BYTES: int = 4000
 """Small, so that snapshots are also written between flushes."""
@@ -79,53 +78,21 @@ class Registers(Machine):
         raise ValueError("only half of it")
 
 
-class WithDatabases(UserMachine):
+class WithDatabases(WatchedUserMachine):
     """Adds databases as a part of the key, and a failing command after each batch."""
 
-    meter = Meter()  # For blocked clients, of which there are none.
-    batch = None
-
-    def apply(self, batch: CommittedBatch) -> list[Reply]:
-        index, time_ms, commands, databases = batch.index, batch.time_ms, batch.commands, batch.databases
-        places = databases or [0] * len(commands)
+    def execute(self, batch: CommittedBatch) -> list[Reply]:
+        index, time_ms, commands = batch.index, batch.time_ms, batch.commands
+        places = batch.databases or [0] * len(commands)
         placed = [_placed(database, args) for database, args in zip(places, commands, strict=True)]
         placed_reads = [(position, 0, _placed(database, args)) for position, database, args in batch.reads]
-        replies = super().apply(CommittedBatch(index, time_ms, placed, (), placed_reads))
-        super().apply(CommittedBatch(index, time_ms, [[b"FAIL"]]))
-        self.batch = Batch(commands, databases, [b""] * len(commands), [], (0, 0))
+        replies = super().execute(CommittedBatch(index, time_ms, placed, (), placed_reads))
+        super().execute(CommittedBatch(index, time_ms, [[b"FAIL"]]))
         return replies
-
-    def expire(self, index, time_ms):
-        batch, self.batch = self.batch, None
-        self.watch_entry(index, time_ms, batch)
-        return super().expire(index, time_ms)
 
     def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply] | None:
         placed = [(0, _placed(database, args)) for database, args in commands]
         return super().read(placed, log_time_ms, now_ms)
-
-    def check_tally(self):
-        """A user's state machine has no caches to recount."""
-
-
-class NoReference:
-    """The reference is a keyspace. Nodes with a user's state machine are compared with each other, by
-    digest."""
-
-    def __init__(self, *_args, **_options):
-        self.index = 0
-
-    def applied(self, _node, index, _time_ms, _batch):
-        self.index = max(self.index, index)
-
-    def reported(self, _node, _indexes, effects):
-        assert not effects
-
-    def compare_rows(self, _node, _index):
-        pass
-
-    def compare_replays(self, _entries):
-        pass
 
 
 def _placed(database: int, args: Command) -> Command:
@@ -135,7 +102,7 @@ def _placed(database: int, args: Command) -> Command:
 
 def new_machine(store: StateStore, **_: object) -> UserMachine:
     machine = Registers()
-    return WithDatabases(store, machine, fresh=list(pieces_of(machine)), journal_bytes_min=JOURNAL_BYTES)
+    return WithDatabases(store, machine, fresh=Fresh.of(machine), journal_bytes_min=JOURNAL_BYTES)
 
 
 @pytest.mark.parametrize("block", [0, *(pytest.param(block, marks=pytest.mark.slow) for block in (1, 2, 3))])
@@ -146,13 +113,13 @@ def test_clusters_with_a_users_state_machine_pass_all_checks(
     # It would log thousands of failures.
     monkeypatch.setattr(logging.getLogger("respraft.machine"), "disabled", True)
     monkeypatch.setattr("tests.simulation.node.SimulatedNode.machine_type", staticmethod(new_machine))
-    monkeypatch.setattr("tests.simulation.simulation.Reference", NoReference)
+    monkeypatch.setattr("tests.simulation.simulation.Simulation.reference_type", NoReference)
     monkeypatch.setattr("tests.simulation.client.KEYS", keys)
     monkeypatch.setattr("tests.simulation.simulation.KEYS", keys)
     monkeypatch.setattr("respraft.library.adapter.READS_S_MAX", float("inf"))
     commands = lives = installs = 0
     for seed in range(block * 10, block * 10 + 5):
-        result = run_seed(seed, overrides={"all_types": 0.0, "accounts": 0.0, "churn": 0.0, "workers": 0})
+        result = run_seed(seed, overrides=ONLY_OWN_CALLS)
         assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
         commands += result.commands
         lives += result.lives

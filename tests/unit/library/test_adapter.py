@@ -4,10 +4,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import pytest
 
-from respraft.library.adapter import NotDeterministic, UserMachine, pieces_of
+from respraft.library.adapter import Fresh, NotDeterministic, UserMachine, pieces_of
 from respraft.library.commands import command
 from respraft.library.errors import CommandError, SnapshotFailed
 from respraft.library.machine import Context, Machine
+from respraft.library.plain import STEP
 from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import PONG
@@ -66,7 +67,7 @@ class Replicated:
     def __init__(self, store: MemoryStateStore | None = None, **options: int) -> None:
         self.store = store or MemoryStateStore()
         self.user = Ledger()
-        self.machine = UserMachine(self.store, self.user, fresh=list(pieces_of(self.user)), **options)
+        self.machine = UserMachine(self.store, self.user, fresh=Fresh.of(self.user), **options)
         self.index = int(self.machine.meta(b"index") or 0)
 
     def apply(self, *words: bytes) -> list[object]:
@@ -126,6 +127,25 @@ def test_undoing_has_the_same_result_from_any_snapshot() -> None:
     assert all(state == states[0] for state in states)
 
 
+def test_a_long_snapshot_and_its_undo_keep_the_node_alive_for_its_peers() -> None:
+    class Large(Machine):
+        def __init__(self) -> None:
+            self.rows = [[number] for number in range(20 * STEP)]
+
+        def apply(self, command: bytes, context: Context) -> None:
+            raise KeyError
+
+    user, signs = Large(), []
+    machine = UserMachine(MemoryStateStore(), user, fresh=Fresh.of(user))
+    machine.keep_alive = lambda: signs.append(1)
+    machine.commit({b"any": b""})
+    machine.flush()
+    assert len(signs) > 20
+    signs.clear()
+    machine.apply(CommittedBatch(1, 1, [[b"", b""]]))
+    assert len(signs) >= 3
+
+
 def test_a_command_error_needs_no_undo() -> None:
     node = Replicated()
     node.user.breaks = True  # An undo would create a snapshot.
@@ -141,7 +161,7 @@ def test_a_memory_error_stops_the_node() -> None:
 def test_a_machine_that_is_not_deterministic_stops_the_node() -> None:
     node = Replicated()
     node.apply(b"a")
-    node.machine._call = lambda *args: (_ for _ in ()).throw(ValueError("differs"))  # type: ignore[method-assign]
+    node.user.apply = lambda *args: (_ for _ in ()).throw(ValueError("differs"))
     with pytest.raises(NotDeterministic, match=r"command 0 of log entry 1 .* applied again: ValueError"):
         node.apply(b"bad")
 
@@ -162,7 +182,7 @@ def test_after_a_crash_the_log_continues_from_the_snapshot() -> None:
 
 def test_a_start_replaces_the_state_of_a_used_machine() -> None:
     node = Replicated()
-    fresh = list(pieces_of(Ledger()))
+    fresh = Fresh.of(Ledger())
     node.apply(b"a")
     again = UserMachine(MemoryStateStore(), node.user, fresh=fresh)
     assert again.read([(0, [b"", b""])], 0, 0) == [""]

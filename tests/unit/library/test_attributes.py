@@ -17,7 +17,7 @@ from typing import Any, ClassVar, NamedTuple
 import msgspec
 import pytest
 
-from respraft.library.adapter import UserMachine, pieces_of
+from respraft.library.adapter import Fresh, UserMachine, pieces_of
 from respraft.library.attributes import share_what_is_no_state
 from respraft.library.errors import SnapshotFailed
 from respraft.library.machine import Context, Machine
@@ -33,7 +33,7 @@ class Node:
         self.user: Any = user
         self.store = store or MemoryStateStore()
         share_what_is_no_state(user)
-        self.machine = UserMachine(self.store, user, fresh=list(pieces_of(user)))
+        self.machine = UserMachine(self.store, user, fresh=Fresh.of(user))
 
     def write(self, *commands: bytes) -> list[Any]:
         replies = self.machine.apply(CommittedBatch(1, 1, [[b"", command] for command in commands]))
@@ -313,11 +313,11 @@ def test_a_value_that_cannot_be_stored_fails_the_snapshot_so_that_the_log_keeps_
         prices: list[Decimal] = []
 
         def apply(self, command: bytes, context: Context) -> None:
-            self.prices.append(object())
+            self.prices.append(Decimal(1))
 
     node = Node(Prices())
     node.write(b"")
-    with pytest.raises(SnapshotFailed, match="attribute prices contains a"):
+    with pytest.raises(SnapshotFailed, match="attribute prices contains a Decimal"):
         node.machine.flush()
 
 

@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.library.adapter import UserMachine, pieces_of
+from respraft.library.adapter import Fresh, UserMachine
 from respraft.library.errors import CommandError
 from respraft.library.machine import Context, Machine
 from respraft.replica.state_machine import CommittedBatch
@@ -50,7 +50,7 @@ class Replica:
 
     def start(self) -> None:
         user = Fragile()
-        fresh = list(pieces_of(user))
+        fresh = Fresh.of(user)
         self.machine = UserMachine(self.store, user, fresh=fresh, journal_bytes_min=self.journal_bytes_min)
         self.index = int(self.machine.meta(b"index") or 0)
 

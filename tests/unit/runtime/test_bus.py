@@ -114,7 +114,9 @@ def test_numbers_that_no_node_sends_are_refused(changes: list[tuple[int, bytes, 
 
 
 def test_the_topics_that_other_releases_send_stay():
-    assert {each.topic: each.__name__ for each in receivers(BusReceiver) if each.topic}.items() >= {
+    assert {
+        each.topic: each.__name__ for each in receivers(BusReceiver) if vars(each).get("topic")
+    }.items() >= {
         b"a": "Announcer",
         b"b": "BadReads",
         b"D": "ConsistencyCheck",
@@ -135,12 +137,13 @@ def test_the_topics_that_other_releases_send_stay():
 
 
 def test_no_topic_has_two_meanings():
-    topics = [b"d", *[each.topic for each in receivers(BusReceiver) if each.topic]]  # "d" is retired.
+    retired = b"d"
+    topics = [retired, *[each.topic for each in receivers(BusReceiver) if vars(each).get("topic")]]
     assert sorted(topics) == sorted(set(topics))
 
 
 def receivers(base):
-    importlib.import_module("respraft.assembly")
+    importlib.import_module("respraft.library.async_node")  # It imports the assembly, and has services too.
     for each in base.__subclasses__():
         if each.__module__.startswith("respraft."):
             yield from (each, *receivers(each))
