@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from respraft.config import ConfigError, RaftConfig, StorageConfig, TlsConfig
     from respraft.library.async_node import AsyncCalls, AsyncNode
     from respraft.library.blocking import Calls, Node
+    from respraft.library.client import AsyncClient, Client
     from respraft.library.commands import command
     from respraft.library.configuration import Configuration, Member
     from respraft.library.declarations import read, upgrade, write
@@ -56,10 +57,12 @@ __version__: Final = VERSION
 
 __all__ = (
     "AsyncCalls",
+    "AsyncClient",
     "AsyncNode",
     "Busy",
     "Calls",
     "ChangeRefused",
+    "Client",
     "CommandError",
     "ConfigError",
     "Configuration",
@@ -128,6 +131,8 @@ _MODULES: Final = {
     "write": "library.declarations",
     "AsyncCalls": "library.async_node",
     "Calls": "library.blocking",
+    "AsyncClient": "library.client",
+    "Client": "library.client",
     "Lead": "library.waiting",
     "TlsConfig": "config",
     "RaftEntry": "raft.message",
