@@ -1,6 +1,6 @@
-"""Tests for your own implementation of `respraft.LogStore`. Each is a function that takes a `LogHome`.
+"""For the tests of a program: `Cluster`, `check_machine`, and tests for your own `respraft.LogStore`.
 
-With pytest:
+Each of the latter is a function that takes a `LogHome`. With pytest:
 
     import pytest
     from respraft.testing import LOG_STORE_TESTS
@@ -22,6 +22,8 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
+from respraft.library.determinism import check_machine as check_machine  # noqa: PLC0414
+from respraft.library.local_cluster import Cluster as Cluster  # noqa: PLC0414
 from respraft.raft.message import KIND_NORMAL, Entry, HardState, SnapshotPoint
 from respraft.storage.interface import LogStore, NodeIdentity
 

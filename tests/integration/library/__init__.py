@@ -1,0 +1,1 @@
+"""Nodes of the library in one process, and their clients."""
