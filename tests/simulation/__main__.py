@@ -19,6 +19,7 @@ from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.belonging.run import BelongingSimulation
 from tests.simulation.full_disks import FullDiskSimulation
+from tests.simulation.library.run import LibrarySimulation
 from tests.simulation.move_faults import CRASHES
 from tests.simulation.mutations import MUTATIONS, SEEDS_FILE
 from tests.simulation.mutations_belonging import BELONGING_MUTATIONS
@@ -27,6 +28,7 @@ from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_distance import DISTANCE_MUTATIONS
 from tests.simulation.mutations_elections import ELECTION_MUTATIONS
 from tests.simulation.mutations_full_disks import FULL_DISK_MUTATIONS
+from tests.simulation.mutations_library import LIBRARY_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_procedures import PROCEDURE_MUTATIONS
@@ -69,6 +71,7 @@ ALL_MUTATIONS: Final = (
     *PROXY_MUTATIONS,
     *RESTORE_MUTATIONS,
     *FULL_DISK_MUTATIONS,
+    *LIBRARY_MUTATIONS,
 )
 KINDS: Final[dict[str, type[Run]]] = {
     "conformance": RecordedSimulation,
@@ -81,12 +84,13 @@ KINDS: Final[dict[str, type[Run]]] = {
     "restores": RestoreSimulation,
     "accidents": AccidentSimulation,
     "full_disks": FullDiskSimulation,
+    "library": LibrarySimulation,
     "bad_entries": BadEntrySimulation,
 }
 """By their options."""
 SHARDED_EVERY: Final = 10
-"""Without an option, one in so many seeds also runs as a sharded cluster, with bad entries, and with
-full disks."""
+"""Without an option, one in so many seeds also runs as a sharded cluster, with bad entries, with full
+disks, and with the library."""
 
 
 def main() -> int:
@@ -110,6 +114,7 @@ def main() -> int:
     kinds.add_argument("--restores", action="store_true", help="run backups, archives and restores")
     kinds.add_argument("--accidents", action="store_true", help="of --restores, only clones and lost backups")
     kinds.add_argument("--full-disks", action="store_true", help="run transactions on nearly full disks")
+    kinds.add_argument("--library", action="store_true", help="run typed state machines in mixed versions")
     kinds.add_argument("--bad-entries", action="store_true", help="add entries that hang or crash nodes")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
@@ -131,6 +136,7 @@ def main() -> int:
             ("sharded:", ShardedSimulation),
             ("with bad entries:", BadEntrySimulation),
             ("with full disks:", FullDiskSimulation),
+            ("with the library:", LibrarySimulation),
         ):
             print(title)
             verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, other))
@@ -175,6 +181,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     proxied: Counter[str] = Counter()
     restores: Counter[str] = Counter()
     full_disks: Counter[str] = Counter()
+    library: Counter[str] = Counter()
     suspects: Counter[str] = Counter()
     crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
@@ -199,6 +206,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         proxied += result.proxied
         restores += result.restores
         full_disks += result.full_disks
+        library += result.library
         moves += result.moves
         crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
@@ -219,6 +227,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         ("proxies", proxied),
         ("backups", restores),
         ("on nearly full disks", full_disks),
+        ("library", library),
     ):
         if counts:
             print(f"{title}:", ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))

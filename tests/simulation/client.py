@@ -19,6 +19,7 @@ from respraft.commands.registry import KEYSPACE
 from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction
+from respraft.library.methods import CALL, QUERY
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
@@ -139,6 +140,8 @@ def _as_command(operation: AccountOperation) -> Command:
 
 def is_write(command: Command) -> bool:
     """Tell whether a command goes through the log."""
+    if command[0] in (CALL, QUERY):
+        return command[0] == CALL
     if command[0] == TRANSACTION:
         return any(is_write(tuple(each)) for each in decode_transaction(list(command)).commands)
     definition = KEYSPACE.check(list(command))

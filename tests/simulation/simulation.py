@@ -131,6 +131,7 @@ class Result:
     proxied: Counter[str] = field(default_factory=Counter)  # Replies, resumes, and closes by their cause.
     restores: Counter[str] = field(default_factory=Counter)  # Restores, refusals and deletions.
     full_disks: Counter[str] = field(default_factory=Counter)  # Operations during a shortage, by their end.
+    library: Counter[str] = field(default_factory=Counter)  # Upgrades, stops, mistakes, heals and undos.
     belonging: Counter[str] = field(default_factory=Counter)  # Accidents with disks, and what nodes did.
     quorums: Counter[str] = field(default_factory=Counter)  # Those that served alone, and cut changes.
 
@@ -200,6 +201,7 @@ class Simulation:
 
     core_type: type[WatchedCore] = WatchedCore
     node_type, network_type, operator_type = SimulatedNode, Network, Operator
+    reference_type = Reference
 
     def __init__(
         self,
@@ -336,7 +338,8 @@ class Simulation:
     def boot(self) -> None:
         """Start the nodes and the clients."""
         self.say(self.settings())
-        self.reference = Reference(self.seed, self.switch, self.long_commands.cut, probes=self._has_all_types)
+        cut = self.long_commands.cut
+        self.reference = self.reference_type(self.seed, self.switch, cut, probes=self._has_all_types)
         for node in self.nodes.values():
             self.chaos.boot(node)
         for client in (*self.clients, *self.workers):
