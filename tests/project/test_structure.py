@@ -107,7 +107,7 @@ BANNED_WORDS: Final = re.compile(r"Manager|Handler|Helper|\butils?\b|_utils?\b|\
 FOREIGN_WORDS: Final = re.compile(
     r"contextmanager|TimerHandle\b|StreamHandler|add_signal_handler|remove_signal_handler|"
     r"set_exception_handler|call_exception_handler|BaseHTTPRequestHandler|Abstract(Async)?ContextManager|"
-    r"attribute_handlers|faulthandler"
+    r"attribute_handlers|faulthandler|importlib\.util"
 )
 
 
