@@ -13,15 +13,15 @@ from tools.markdown import link, size, table
 from tools.source import find, members, one_line, source
 
 _FIRST: Final = {
-    "Nodes": ("AsyncNode", "Node", "Status", "Entry"),
-    "State machines": ("Machine", "Context", "command"),
-    "Settings": ("Configuration", "Member", "RaftConfig", "StorageConfig"),
+    "Nodes": ("AsyncNode", "Node", "AsyncCalls", "Calls", "Lead", "Status", "Entry"),
+    "Clients": ("Client", "AsyncClient"),
+    "State machines": ("Machine", "Context", "write", "read", "upgrade", "command"),
+    "Settings": ("Configuration", "Member", "RaftConfig", "StorageConfig", "TlsConfig"),
 }
 """The other public names are errors, or belong to a log store."""
 
 _INTERNAL: Final = (
     "Configuration.to_config",
-    "Context.__init__",
     "Machine.own_commands",
     "RaftConfig.heartbeat_ticks",
     "RaftConfig.election_ticks",
@@ -37,7 +37,7 @@ def library_reference() -> str:
     sections = {**_FIRST, "Errors": (), "Log stores": ("LogStore", *sorted({*respraft.__all__} - placed))}
     texts = {title: [_entry("respraft", name) for name in names] for title, names in sections.items()}
     texts["Errors"] = [table(("error", "base classes", "meaning"), map(_error, errors))]
-    sections["respraft.testing"] = ("LogHome", "LOG_STORE_TESTS")
+    sections["respraft.testing"] = ("Cluster", "check_machine", "LogHome", "LOG_STORE_TESTS")
     texts["respraft.testing"] = [
         *(_entry("respraft.testing", name) for name in sections["respraft.testing"]),
         "".join(f"- `{check.__name__}`\n" for check in LOG_STORE_TESTS),
@@ -79,6 +79,7 @@ def _entry(package: str, name: str) -> str:
     if isinstance(statement, ast.ClassDef):
         owner = getattr(import_module(package), name)
         found = [each for each in _members(module, statement) if f"{name}.{each[0]}" not in _INTERNAL]
+        found.sort(key=lambda each: each[0] != "__init__")  # It may be that of a base.
         fields = [_field(module, owner, *each) for each in found if not isinstance(each[1], _Function)]
         parts.append(table(("field", "type", "default", "meaning"), fields) if fields else "")
         for method, function, text in found:
@@ -95,8 +96,8 @@ def _members(module: str, definition: ast.ClassDef) -> Iterator[tuple[str, ast.s
             yield from (each for each in members(statement.body) if each[2] and each[0][0] != "_")
         if name == "__init__" or name[0] != "_":
             yield name, statement, docstring
-    for base in map(ast.unparse, definition.bases):
-        if base not in (*respraft.__all__, "Protocol", "NamedTuple", "msgspec.Struct"):
+    for base in [ast.unparse(each).partition("[")[0] for each in definition.bases]:
+        if base not in (*respraft.__all__, "Generic", "Protocol", "NamedTuple", "msgspec.Struct"):
             base_module, statement, _ = find(module, base)
             assert isinstance(statement, ast.ClassDef)
             yield from _members(base_module, statement)

@@ -38,7 +38,7 @@ def members(body: list[ast.stmt]) -> Iterator[tuple[str, ast.stmt, str]]:
 
 def find(module: str, name: str) -> tuple[str, ast.stmt, str]:
     """Follow the imports of a name. Return its module, its statement and its docstring."""
-    for each, statement, docstring in members(parse(module).body):
+    for each, statement, docstring in reversed(list(members(parse(module).body))):  # Overloads come first.
         if each == name:
             return module, statement, docstring
     for node in ast.walk(parse(module)):
