@@ -18,6 +18,7 @@
 """
 
 import contextlib
+import decimal
 import logging
 import time
 import zlib
@@ -185,6 +186,7 @@ class UserMachine(ServedMachine):
         self._users = Users(Keyspace(MemoryStateStore()).users)
         self._users.compat = CURRENT
         self._has_callers = has_callers
+        self._arithmetic = decimal.getcontext().copy()
         self._class_watch = ClassWatch(self.kind)
         self._has_newer_forms = is_declared(self.kind)
         self._journal_bytes_min = journal_bytes_min
@@ -463,7 +465,7 @@ class UserMachine(ServedMachine):
         for position, step in enumerate(self._journal):
             self.keep_alive()
             try:
-                step.run(step.args, _context(step.entry, step.place, step.time_ms, step.version))
+                self._run(step.run, step.args, _context(step.entry, step.place, step.time_ms, step.version))
             except MemoryError:
                 raise
             except Exception as error:
@@ -480,6 +482,11 @@ class UserMachine(ServedMachine):
 
     # -- Commands ------------------------------------------------------------------------------------
 
+    def _run(self, run: Run, args: Command, context: Context) -> tuple[Reply, bytes | None]:
+        """Use the decimal context of the start. The event loop has that of whichever caller has woken it."""
+        with decimal.localcontext(self._arithmetic):
+            return run(args, context)
+
     def _upgrade(self, index: int, time_ms: int, version: int, logged: Logged) -> Logged:
         """Run the upgrades from `version` on. Return what the state has afterwards."""
         steps = sorted(
@@ -492,7 +499,7 @@ class UserMachine(ServedMachine):
             return None, RETURNED
 
         try:
-            run([], _context(index, 0, time_ms, version))
+            self._run(run, [], _context(index, 0, time_ms, version))
         except MemoryError:
             raise
         except Exception:
@@ -526,7 +533,7 @@ class UserMachine(ServedMachine):
             self._outcomes.append(REFUSED)
             return ReplyError(error.code, error.text)
         try:
-            reply, outcome = run(args, Context(index, time_ms, index << PLACE_BITS | place, version))
+            reply, outcome = self._run(run, args, _context(index, place, time_ms, version))
         except CommandError as error:
             reply, outcome = self._refusal(args, error, is_write=True), REFUSED
         except (MemoryError, CannotExecute):
@@ -554,7 +561,7 @@ class UserMachine(ServedMachine):
         except (ReplyError, CommandError) as error:
             return ReplyError(error.code, error.text)
         try:
-            reply: Reply = run(args, Context(index, time_ms, None, self.code.version))[0]
+            reply: Reply = self._run(run, args, Context(index, time_ms, None, self.code.version))[0]
         except CommandError as error:
             return self._refusal(args, error, is_write=False)
         except MemoryError:

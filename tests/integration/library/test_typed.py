@@ -1,6 +1,7 @@
 """Typed methods on real nodes."""
 
 import asyncio
+import decimal
 import re
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
@@ -119,3 +120,25 @@ def test_the_program_of_the_readme_counts_on(tmp_path, monkeypatch, capsys):
     for _ in range(2):
         exec(program.replace(":7100", ":0"), {"__name__": __name__})
     assert capsys.readouterr().out == "5\n10\n"
+
+
+class Prices(respraft.Machine):
+    def __init__(self):
+        self.prices = []
+
+    @respraft.write
+    def round(self, context, price: decimal.Decimal) -> list[str]:
+        self.prices.append(str(price.quantize(decimal.Decimal("0.01"))))
+        decimal.getcontext().rounding = decimal.ROUND_DOWN
+        return self.prices
+
+
+def test_methods_compute_with_the_decimal_context_of_the_start_whoever_calls(tmp_path):
+    price = decimal.Decimal("0.125")
+    with decimal.localcontext(rounding=decimal.ROUND_HALF_UP), alone(Prices(), tmp_path) as node:
+        node.call(Prices.round, price)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(node.call, Prices.round, price).result()
+        assert decimal.getcontext().rounding == decimal.ROUND_HALF_UP
+        with decimal.localcontext(rounding=decimal.ROUND_FLOOR):
+            assert node.call(Prices.round, price) == ["0.13"] * 3
