@@ -536,8 +536,13 @@ class UserMachine(ServedMachine):
             reply, outcome = self._run(run, args, _context(index, place, time_ms, version))
         except CommandError as error:
             reply, outcome = self._refusal(args, error, is_write=True), REFUSED
-        except (MemoryError, CannotExecute):
+        except CannotExecute:
             raise
+        except MemoryError as error:  # It cannot count as a failed command: other nodes may execute it.
+            raise MemoryError(
+                f"command {place} of log entry {index} needs more memory than this node has. Give it more. "
+                "If no node can execute the command, start all with code that raises CommandError for it"
+            ) from error
         except Exception as error:
             _log.warning(
                 "command %d of log entry %d raised an exception, and its changes are undone",
@@ -564,8 +569,6 @@ class UserMachine(ServedMachine):
             reply: Reply = self._run(run, args, Context(index, time_ms, None, self.code.version))[0]
         except CommandError as error:
             return self._refusal(args, error, is_write=False)
-        except MemoryError:
-            raise
         except Exception as error:
             _log.warning("a read raised an exception", exc_info=True)
             return _unexpected(error)

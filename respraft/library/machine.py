@@ -20,7 +20,7 @@ nodes have the same state only if the state machine follows these rules:
 
 If a command raises an exception, it changes nothing, on any node. Raise `CommandError` before you change
 anything: that costs nothing. After any other exception the node restores the state from a snapshot
-(`adapter.py`). A MemoryError stops the node, because it may occur on this node only.
+(`adapter.py`). A MemoryError in a write stops the node, because it may occur on this node only.
 
 `declarations.py` has the decorators, and `commands.py` turns methods into commands for Redis clients.
 """

@@ -37,6 +37,8 @@ class Ledger(Machine):
         return len(self.words)
 
     def read(self, query: bytes, context: Context) -> object:
+        if query == b"out of memory":
+            raise MemoryError
         if query == b"bad":
             raise ValueError("no such thing")
         return " ".join(self.words)
@@ -154,8 +156,13 @@ def test_a_command_error_needs_no_undo() -> None:
 
 
 def test_a_memory_error_stops_the_node() -> None:
-    with pytest.raises(MemoryError):
+    with pytest.raises(MemoryError, match="command 0 of log entry 1 .* raises CommandError"):
         Replicated().apply(b"out of memory")
+
+
+def test_a_memory_error_in_a_read_is_only_an_error_of_its_caller() -> None:
+    [reply] = Replicated().machine.read([(0, [b"", b"out of memory"])], 0, 0)
+    assert reply.text.startswith("MemoryError")
 
 
 def test_a_machine_that_is_not_deterministic_stops_the_node() -> None:
