@@ -12,6 +12,7 @@ The reply is `+` and the result, or `-` and the refusal (`refusals.py`).
 
 import inspect
 import typing
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from hashlib import blake2b
@@ -27,6 +28,8 @@ from respraft.library.canonical import digest_of
 from respraft.library.commands import DECLARED, WRITE
 from respraft.library.declarations import KIND, marked
 from respraft.library.errors import CommandError, ReplyLost
+from respraft.library.plain import SCALARS
+from respraft.library.records import fields_of, is_record
 from respraft.library.refusals import rebuilt
 
 CALL: Final = b"RAFT.CALL"
@@ -109,7 +112,9 @@ class Method:
         signature, decode = self._shapes.get(tuple(values)) or self.shape(tuple(values))
         try:
             payload = _encode(values)
-            decode(payload)
+            decoded = decode(payload)
+            if not SCALARS.issuperset(map(type, values.values())) and _encode(decoded) != payload:
+                _check_subclasses(values, decoded)
         except (TypeError, OverflowError, UnicodeError, RecursionError, msgspec.MsgspecError) as error:
             raise TypeError(f"an argument of {self.name} does not fit its annotation: {error}") from None
         return [*self._words, payload, signature]
@@ -188,6 +193,31 @@ def hashes_in(name: str, signature: str) -> dict[str, str]:
     """Return the part of the caller's `Method.hashes` that a signature has."""
     first, *words = signature.split(" ")
     return {name: first} | {f"{name}.{each.partition('=')[0]}": each.partition("=")[2] for each in words}
+
+
+def _check_subclasses(sent: object, decoded: object) -> None:
+    """Raise TypeError if a record has become one of its base class, which has fewer fields."""
+    before, after = Counter(_records_in(sent)), Counter(_records_in(decoded))
+    for kind in before - after:
+        for base in filter((after - before).get, kind.__mro__):
+            if lost := [name for name in fields_of(kind) if name not in fields_of(base)]:
+                raise TypeError(
+                    f"a {kind.__name__} would arrive as {base.__name__}, without its field {lost[0]}. For "
+                    "several classes, annotate a union of tagged Structs"
+                )
+
+
+def _records_in(value: Any) -> Iterator[type]:
+    parts: Iterable[object] = ()
+    if is_record(type(value)):
+        yield type(value)
+        parts = [getattr(value, name, None) for name in fields_of(type(value))]
+    elif isinstance(value, dict):
+        parts = value.items()
+    elif isinstance(value, list | tuple | set | frozenset):
+        parts = value
+    for each in parts:
+        yield from _records_in(each)
 
 
 def _hash(description: object) -> str:

@@ -161,3 +161,20 @@ def test_a_refusal_may_be_an_error_of_the_system_too():
     class Denied(respraft.CommandError, PermissionError): ...
 
     assert type(rebuilt(flattened(Denied("no"), Shop), Shop)) is Denied
+
+
+@dataclass
+class Gift(Item):
+    card: str
+
+
+@dataclass
+class Favourite(Item):
+    pass
+
+
+def test_an_object_of_a_subclass_is_refused_if_it_would_lose_a_field():
+    for item in (Gift("a", [], "hello"), Item("box", [Gift("a", [], "hello")])):
+        with pytest.raises(TypeError, match="a Gift would arrive as Item, without its field card"):
+            ORDER.pack((item,), {})
+    assert ORDER.pack((Favourite("a", []),), {}) == ORDER.pack((ITEM,), {})
