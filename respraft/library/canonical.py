@@ -17,7 +17,15 @@ from typing import Any, Final
 
 from respraft.library import scalars
 from respraft.library.plain import SCALARS
-from respraft.library.records import Constant, attributes_of, defaults_of, fields_of, is_own, is_record
+from respraft.library.records import (
+    Constant,
+    attributes_of,
+    defaults_of,
+    fields_of,
+    is_own,
+    is_record,
+    tag_of,
+)
 
 _CYCLE: Final = b"cycle"
 
@@ -55,6 +63,10 @@ def _own(attributes: Mapping[str, Any], kind: type) -> dict[str, Any]:
     }
 
 
+def _hashed(parts: Iterable[bytes]) -> bytes:
+    return b"#" + blake2b(b",".join(parts), digest_size=16).digest()
+
+
 class _Walk:
     def __init__(self, machine: type, has_order: bool, has_defaults: bool) -> None:
         self._machine = machine
@@ -69,8 +81,7 @@ class _Walk:
             return (hex(value) if kind is int else ascii(value)).encode()
         if id(value) not in self._done:
             self._done[id(value)] = value, _CYCLE
-            joined = b",".join(self._parts(value, kind))
-            self._done[id(value)] = value, b"#" + blake2b(joined, digest_size=16).digest()
+            self._done[id(value)] = value, _hashed(self._parts(value, kind))
         elif self._done[id(value)][1] is _CYCLE:
             raise RecursionError
         return self._done[id(value)][1]
@@ -101,7 +112,7 @@ class _Walk:
             self._defaults[kind] = {name: self._of_default(each) for name, each in defaults_of(kind).items()}
         defaults = {} if self._has_defaults else self._defaults[kind]
         digests = {name: self.digest(each) for name, each in fields.items()}
-        return [
+        return [tag_of(kind).encode()] + [
             name.encode() + b"=" + each
             for name, each in sorted(digests.items())
             if each != defaults.get(name)
@@ -111,4 +122,6 @@ class _Walk:
         """Return the digest of a default. No factory of the program runs: it may read a clock."""
         if isinstance(factory, Constant) or factory in (list, dict, set, frozenset, tuple, bytearray, deque):
             return digest_of(factory(), self._machine)
-        return self.digest(object()) if isinstance(factory, type) and is_record(factory) else None
+        return (
+            _hashed([tag_of(factory).encode()]) if isinstance(factory, type) and is_record(factory) else None
+        )

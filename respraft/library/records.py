@@ -60,6 +60,12 @@ def fields_of(kind: type) -> tuple[str, ...]:
     )
 
 
+def tag_of(kind: type) -> str:
+    """Return what tells a Struct from the others of a union, or ""."""
+    tag = kind.__struct_config__.tag if issubclass(kind, msgspec.Struct) else None
+    return "" if tag is None else repr(tag)
+
+
 def blank(kind: type) -> Any:
     """Return an object without attributes. A Struct has no `__new__`, and its constructor runs user code."""
     return _allocate(kind, 0) if issubclass(kind, msgspec.Struct) else object.__new__(kind)
@@ -122,7 +128,7 @@ def defaults_of(kind: type) -> dict[str, Callable[[], Any]]:
 
 
 def layouts_beside(machine: type) -> list[tuple[str, ...]]:
-    """Return the fields of each record in the module of a class, and in the own modules that it uses."""
+    """Return tag and fields of each record in the module of a class, and in the own modules that it uses."""
     waiting, seen, layouts = [each.__module__ for each in machine.__mro__], set[str](), set[tuple[str, ...]]()
     while waiting:
         name = waiting.pop()
@@ -134,7 +140,7 @@ def layouts_beside(machine: type) -> list[tuple[str, ...]]:
             for kind in kinds:
                 with suppress(Exception):  # A metaclass may have any attribute.
                     waiting.append(str(kind.__module__))
-                    layouts.update([tuple(map(str, fields_of(kind)))] if is_record(kind) else ())
+                    layouts.update([(tag_of(kind), *map(str, fields_of(kind)))] if is_record(kind) else ())
             waiting += [each.__module__ for each in values if type(each) is FunctionType]
             waiting += [each.__name__ for each in values if type(each) is ModuleType]
     return sorted(layouts)

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import pytest
 
 import respraft
@@ -149,3 +150,30 @@ def test_a_block_passes_on_its_own_errors_and_may_stop_its_node(tmp_path):
             assert is_over
 
     asyncio.run(run())
+
+
+class Started(msgspec.Struct, tag=True):
+    job: str
+
+
+class Stopped(Started):
+    pass
+
+
+def test_a_watch_sees_a_result_that_changes_only_its_class(tmp_path):
+    class Runner(respraft.Machine):
+        is_over = False
+
+        @respraft.write
+        def end(self, context) -> None:
+            self.is_over = True
+
+        @respraft.read
+        def state(self, context) -> Started | Stopped:
+            return Stopped("a") if self.is_over else Started("a")
+
+    with ThreadPoolExecutor() as pool, alone(Runner(), tmp_path) as node:
+        states = node.watch(Runner.state)
+        assert next(states) == Started("a")
+        node.call(Runner.end)
+        assert pool.submit(next, states).result(20) == Stopped("a")
