@@ -31,14 +31,14 @@ _CYCLE: Final = b"cycle"
 
 
 def digest_of(value: object, machine: type, *, has_order: bool = False, has_defaults: bool = False) -> bytes:
-    """Return the digest of a value of a state machine of this class. All values with a cycle are equal.
+    """Return the digest of a value of a state machine of this class.
 
     With `has_order`, the order of a dict counts. With `has_defaults`, all fields of a record do.
     """
     try:
         return _Walk(machine, has_order, has_defaults).digest(value)
     except RecursionError:
-        return _CYCLE
+        return _FlatWalk(machine, has_order, has_defaults).digest_of_all(value)
 
 
 def digests_of_state(state: Mapping[str, Any], machine: type, *, has_order: bool = False) -> dict[str, bytes]:
@@ -125,3 +125,24 @@ class _Walk:
         return (
             _hashed([tag_of(factory).encode()]) if isinstance(factory, type) and is_record(factory) else None
         )
+
+
+class _FlatWalk(_Walk):
+    """For a value with a cycle. It sees which objects there are, and their scalars, but not their links."""
+
+    def digest_of_all(self, value: Any) -> bytes:
+        self._objects = {id(value): value}
+        self._waiting = [value]
+        found = set[bytes]()
+        while self._waiting:
+            each = self._waiting.pop()
+            found.add(_hashed(self._parts(each, type(each))))
+        return _hashed([_CYCLE, *sorted(found)])
+
+    def digest(self, value: Any) -> bytes:
+        if type(value) in SCALARS or type(value) in scalars.POSITIONS or isinstance(value, Enum):
+            return super().digest(value)
+        if id(value) not in self._objects:
+            self._objects[id(value)] = value
+            self._waiting.append(value)
+        return _CYCLE

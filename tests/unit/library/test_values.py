@@ -280,3 +280,15 @@ def test_an_attribute_that_equals_its_class_default_is_left_out_of_the_digests()
 
     assert digests_of_state({"count": 0}, Defaults) == {}
     assert digests_of_state({"count": 1}, Defaults).keys() == {"count"}
+
+
+def test_a_digest_shows_a_difference_in_a_value_with_a_cycle_and_still_ignores_order():
+    def tree(*names):
+        root = Job({})
+        root.first.update({name: Job(Decimal(ord(name)), root) for name in names})
+        return root
+
+    assert digest_of(tree("a", "b"), Holder) == digest_of(tree("b", "a"), Holder)
+    other = tree("a", "b")
+    other.first["b"].first += 1
+    assert len({digest_of(each, Holder) for each in (tree("a", "b"), tree("a", "c"), other)}) == 3
