@@ -219,10 +219,13 @@ class ClassWatch:
         self._kind = kind
         self._before = self._look()
 
+    def changed(self) -> list[str]:
+        now = self._look()
+        return [name for name, before in self._before.items() if now.get(name) != before]
+
     def check(self) -> None:
         """Warn of each attribute that has changed, once."""
-        now = self._look()
-        for name in [name for name, before in self._before.items() if now.get(name) != before]:
+        for name in self.changed():
             del self._before[name]
             _log.warning(
                 "%s.%s has changed in the class, where it is no part of the state: it is neither stored nor "

@@ -33,7 +33,8 @@ _CYCLE: Final = b"cycle"
 def digest_of(value: object, machine: type, *, has_order: bool = False, has_defaults: bool = False) -> bytes:
     """Return the digest of a value of a state machine of this class.
 
-    With `has_order`, the order of a dict counts. With `has_defaults`, all fields of a record do.
+    With `has_order`, the order of a dict counts, and so do the attributes that a record does not declare.
+    With `has_defaults`, all of its fields do.
     """
     try:
         return _Walk(machine, has_order, has_defaults).digest(value)
@@ -100,7 +101,8 @@ class _Walk:
         if isinstance(value, bytearray):
             return [bytes(value)]
         if is_record(kind):  # Other code may have left attributes that this class does not declare.
-            return self._fields(kind, {name: getattr(value, name, None) for name in fields_of(kind)})
+            others = _own(attributes_of(value), kind) if self._has_order else {}
+            return self._fields(kind, others | {name: getattr(value, name, None) for name in fields_of(kind)})
         if isinstance(value, list | tuple | deque | array | UserList):
             return [b"[", *map(self.digest, value)]
         if kind is SimpleNamespace or (is_own(kind, self._machine) and not callable(value)):

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from respraft.library.adapter import Fresh, UserMachine
+from respraft.library.attributes import ClassWatch
 from respraft.library.canonical import digest_of
 from respraft.library.code import Logged, encode
 from respraft.library.divergence import digests_of
@@ -110,6 +111,7 @@ def _replayed(kind: type[Machine], task: Task) -> Iterator[Seen]:
     machine.use_code(0, 0, encode(Logged(1, version, names, machine.dispatch.results, first_version=version)))
     before = digests_of(machine, has_order=True)
     yield Seen(before)
+    of_class = ClassWatch(kind)
     for place, call in enumerate(task.calls):
         try:
             outcome, is_refused = _run(machine, call)
@@ -123,6 +125,9 @@ def _replayed(kind: type[Machine], task: Task) -> Iterator[Seen]:
                     "Raise CommandError before any change" if call.is_write else "Only a write may do that"
                 )
                 yield Seen(state, problem=f"{why}, but changes {changed}. {remedy}")
+                return
+            if call.is_write and (changed := ", ".join(of_class.changed())):
+                yield Seen(state, problem=f"changes {changed} in the class, which is no part of the state")
                 return
             if task.restores and call.is_write:
                 machine.commit({b"place": b"%d" % place})

@@ -1,6 +1,7 @@
 """`check_machine` names the first call that could make nodes differ."""
 
 import contextlib
+import itertools
 import random
 import subprocess
 import sys
@@ -16,6 +17,8 @@ from tests.integration.library.machines import Bank, Memo
 
 
 class Careless(Bank):
+    numbers = itertools.count()
+
     def __init__(self):
         super().__init__()
         self.counts = defaultdict(int)
@@ -32,6 +35,11 @@ class Careless(Bank):
             case "late refusal":
                 self.memos.append(1)
                 raise respraft.CommandError("no")
+            case "undeclared":
+                self.memos.append(Memo("a"))
+                self.memos[-1].token = random.random()
+            case "class":
+                next(self.numbers)
             case "lock":
                 self.memos.append(threading.Lock())
         return f"{context.random.random()} {context.time_ms}"
@@ -68,6 +76,8 @@ def test_a_deterministic_machine_passes():
         (Careless.do, "clock", r"call 2, do\(what='clock'\), is not deterministic: balances differs"),
         (Careless.do, "random", "call 2, .* its result differs between processes"),
         (Careless.do, "order", "call 2, .* balances differs between processes"),
+        (Careless.do, "undeclared", "call 2, .* memos differs between processes"),
+        (Careless.do, "class", "call 2, .* changes numbers in the class"),
         (Careless.do, "late refusal", "call 2, .* is refused, but changes memos"),
         (Careless.do, "lock", "call 2, .* without a snapshot: attribute memos contains a lock"),
         (Careless.count, "a", r"call 2, count\(name='a'\), is a read, but changes counts"),
