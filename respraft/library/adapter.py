@@ -23,8 +23,9 @@ import logging
 import time
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -54,6 +55,7 @@ from respraft.library.plain import KEEP_ALIVE
 from respraft.library.records import slots_of
 from respraft.library.refusals import flattened
 from respraft.library.snapshot_store import SnapshotStore
+from respraft.library.values import UPGRADE_AHEAD
 from respraft.replica.applier import META_APPLIED, load_applied
 from respraft.replica.fingerprints import INCOMPARABLE
 from respraft.replica.state_machine import (
@@ -85,6 +87,8 @@ COMMAND_OVERHEAD_BYTES: Final = 250
 
 READS_S_MAX: Final = 0.005
 """How long the reads of one call may take together. The first one always runs."""
+
+T = TypeVar("T")
 
 _log: Final = logging.getLogger("respraft.machine")
 
@@ -342,14 +346,8 @@ class UserMachine(ServedMachine):
 
     # -- State ---------------------------------------------------------------------------------------
 
-    @contextlib.contextmanager
-    def _keeping_alive(self) -> Iterator[None]:
-        before = KEEP_ALIVE.get()
-        KEEP_ALIVE.set(self.keep_alive)
-        try:
-            yield
-        finally:
-            KEEP_ALIVE.set(before)
+    def _keeping_alive(self) -> contextlib.AbstractContextManager[None]:
+        return _setting(KEEP_ALIVE, self.keep_alive)
 
     def _open(self, store: StateStore) -> None:
         self._store = store
@@ -405,7 +403,7 @@ class UserMachine(ServedMachine):
             return piece
 
         self.snapshot_bytes = 0
-        with self._keeping_alive():
+        with self._keeping_alive(), _setting(UPGRADE_AHEAD, self.code.version < self.kind.__code_version__):
             self._machine.restore(map(counted, self._snapshots.pieces()))
         self.keep_alive()
         take_defaults(self._machine)
@@ -596,10 +594,8 @@ class UserMachine(ServedMachine):
 
 def pieces_of(machine: OfUser, *, newer: bool = True) -> Iterator[bytes]:
     """Yield the pieces of a state machine's snapshot. Its exceptions become SnapshotFailed."""
-    before = NEWER_FORMS.get()
-    NEWER_FORMS.set(newer)
     try:
-        with without_unchanged_defaults(machine):
+        with _setting(NEWER_FORMS, newer), without_unchanged_defaults(machine):
             for piece in machine.snapshot():
                 if not isinstance(piece, bytes):
                     raise TypeError(f"snapshot() yields a {type(piece).__name__} instead of bytes")
@@ -608,8 +604,16 @@ def pieces_of(machine: OfUser, *, newer: bool = True) -> Iterator[bytes]:
         raise
     except Exception as error:
         raise SnapshotFailed(f"the machine could not create a snapshot: {error!r}") from error
+
+
+@contextlib.contextmanager
+def _setting(variable: ContextVar[T], value: T) -> Iterator[None]:
+    before = variable.get()
+    variable.set(value)
+    try:
+        yield
     finally:
-        NEWER_FORMS.set(before)
+        variable.set(before)
 
 
 def checksum_of(pieces: Iterator[bytes] | Sequence[bytes]) -> int:

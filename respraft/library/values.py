@@ -35,7 +35,8 @@ import sys
 from abc import ABC
 from array import array
 from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, defaultdict, deque
-from collections.abc import Container, Hashable, Iterable, Iterator
+from collections.abc import Collection, Container, Hashable, Iterable, Iterator
+from contextvars import ContextVar
 from enum import Enum, Flag
 from itertools import chain, count, islice, repeat
 from operator import attrgetter
@@ -52,6 +53,7 @@ from respraft.library.records import (
     attributes_of,
     blank,
     defaults_of,
+    fields_of,
     is_own,
     is_record,
     slots_of,
@@ -60,6 +62,9 @@ from respraft.storage.interface import StartRefused
 
 MANY: Final = 8
 """Fewer items are not worth a column."""
+
+UPGRADE_AHEAD: Final = ContextVar("upgrade_ahead", default=False)
+"""Whether the state that is decoded has a lower version than the code."""
 
 _KINDS: Final[tuple[type, ...]] = (
     *(list, dict, set, tuple, frozenset, bytearray),
@@ -101,6 +106,7 @@ class Scope:
         self.unfilled: list[tuple[Any, Any, Any]] = []
         """Arguments of `_fill` that wait for the end of a tree: a key may have no hash before."""
         self.bases: dict[type, Any] = {}
+        self.checked: set[type] = set()
         self.dropped: set[tuple[type, str]] = set()
 
 
@@ -338,6 +344,7 @@ class Form:
         if form == _RECORDS:
             values = list(map(blank, repeat(kind, parts[1])))
             self._scope.made += values
+            self._check_fields(kind, parts[2])
             self._set(kind, values, {name: self._values(each) for name, each in parts[2].items()})
             self._set(kind, values, _missing(kind, parts[2], len(values)))
             return values
@@ -379,12 +386,28 @@ class Form:
         early = {
             name: [None if _is_numbered(tree) else self._value(tree)] for name, tree in attributes.items()
         }
+        self._check_fields(kind, attributes)
         if early or base is object:
             self._set(kind, [value], early | (_missing(kind, attributes, 1) if base is object else {}))
         for name, tree in attributes.items():
             if _is_numbered(tree):
                 self._set(kind, [value], {name: [self._value(tree)]})
         return value
+
+    def _check_fields(self, kind: type, stored: Collection[str]) -> None:
+        """Look at the first stored object of a record's class. Raises MissingClass if it would lose data."""
+        if kind in self._scope.checked:
+            return
+        self._scope.checked.add(kind)
+        if not is_record(kind) or issubclass(kind, tuple):
+            return
+        lost = [] if kind.__dictoffset__ else [name for name in stored if name not in slots_of(kind)]
+        gained = [name for name in fields_of(kind) if name not in stored]
+        if lost and (gained or UPGRADE_AHEAD.get()):
+            raise MissingClass(
+                f"{kind.__name__} has no field {lost[0]}, but attribute {self._name} has values for it. Keep "
+                "it until all nodes use this code and its version, and remove it in the next release"
+            )
 
     def _set(self, kind: type, values: list[Any], columns: dict[str, list[Any]]) -> None:
         """Give objects attributes. Their class may have lost some."""

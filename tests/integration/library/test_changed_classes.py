@@ -1,0 +1,61 @@
+"""New code whose classes do not fit the stored state loses nothing: it works, or its start is refused."""
+
+import sys
+
+import msgspec
+import pytest
+
+import respraft
+from respraft.library.values import MANY
+from tests.integration.library.machines import alone
+
+
+class Rows(respraft.Machine):
+    def __init__(self):
+        self.rows = []
+
+    @respraft.write
+    def add(self, context, count: int) -> None:
+        self.rows += [sys.modules[__name__].Row(5) for _ in range(count)]
+
+    @respraft.read
+    def last(self, context) -> str:
+        return repr(self.rows[-1])
+
+
+class LaterRows(Rows, version=2):
+    pass
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    """Start a program that has this class of rows, add some, and return the last one."""
+
+    def run(row, machine=Rows, count=0):
+        row.__module__ = __name__
+        monkeypatch.setattr(sys.modules[__name__], "Row", row, raising=False)
+        with alone(machine(), tmp_path) as node:
+            node.call(Rows.add, count)
+            return node.call(Rows.last)
+
+    return run
+
+
+def struct(*names):
+    return msgspec.defstruct("Row", [(name, int, 0) for name in names])
+
+
+@pytest.mark.parametrize("count", [1, MANY])
+@pytest.mark.parametrize(("names", "machine"), [(["cents", "age"], Rows), (["age"], LaterRows)])
+def test_a_field_that_is_renamed_or_that_an_upgrade_may_need_is_not_dropped(run, names, machine, count):
+    run(struct("euros", "age"), count=count)
+    with pytest.raises(respraft.StartRefused, match="Row has no field euros.* Keep it"):
+        run(struct(*names), machine)
+    assert run(struct("euros", "age")) == "Row(euros=5, age=0)"
+
+
+def test_a_field_can_be_removed_after_the_upgrade(run, caplog):
+    run(struct("euros"), count=1)
+    assert run(struct("euros", "cents"), LaterRows) == "Row(euros=5, cents=0)"
+    assert run(struct("cents"), LaterRows) == "Row(cents=0)"
+    assert "Row has no field euros, so its stored values are dropped" in caplog.text
