@@ -32,10 +32,11 @@ import contextlib
 import importlib
 import logging
 import sys
+import time
 from abc import ABC
 from array import array
 from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, defaultdict, deque
-from collections.abc import Collection, Container, Hashable, Iterable, Iterator
+from collections.abc import Callable, Collection, Container, Hashable, Iterable, Iterator
 from contextvars import ContextVar
 from enum import Enum, Flag
 from itertools import chain, count, islice, repeat
@@ -46,10 +47,13 @@ from typing import Any, Final, Generic
 import msgspec
 
 from respraft.library import scalars
+from respraft.library.canonical import digest_of
+from respraft.library.declarations import is_declared
 from respraft.library.plain import KEEP_ALIVE, SCALARS, STEP, plain_parts
 from respraft.library.records import (
     ALIAS,
     CACHED_HASH,
+    Constant,
     attributes_of,
     blank,
     defaults_of,
@@ -395,7 +399,7 @@ class Form:
         return value
 
     def _check_fields(self, kind: type, stored: Collection[str]) -> None:
-        """Look at the first stored object of a record's class. Raises MissingClass if it would lose data."""
+        """Look at the first stored object of a record's class. Raises MissingClass if it does not fit."""
         if kind in self._scope.checked:
             return
         self._scope.checked.add(kind)
@@ -408,6 +412,13 @@ class Form:
                 f"{kind.__name__} has no field {lost[0]}, but attribute {self._name} has values for it. Keep "
                 "it until all nodes use this code and its version, and remove it in the next release"
             )
+        defaults = defaults_of(kind) if is_declared(self._machine) else {}
+        for name in gained:
+            if name in defaults and _varies(defaults[name], self._machine):
+                raise MissingClass(
+                    f"the new field {name} of {kind.__name__} has a default that differs each time, so each "
+                    "node would invent its own. Give it a constant default, and fill it in an upgrade"
+                )
 
     def _set(self, kind: type, values: list[Any], columns: dict[str, list[Any]]) -> None:
         """Give objects attributes. Their class may have lost some."""
@@ -449,6 +460,14 @@ def _missing(kind: type, stored: Container[str], count: int) -> dict[str, list[A
     """Return the defaults of the fields that a class has gained, for so many objects."""
     defaults = defaults_of(kind).items()
     return {name: [default() for _ in range(count)] for name, default in defaults if name not in stored}
+
+
+def _varies(factory: Callable[[], object], machine: type) -> bool:
+    if isinstance(factory, Constant):
+        return False
+    first = digest_of(factory(), machine)
+    time.sleep(0.001)  # So that a clock shows.
+    return digest_of(factory(), machine) != first
 
 
 def _have_hashes(keys: list[Any]) -> bool:

@@ -1,6 +1,8 @@
 """New code whose classes do not fit the stored state loses nothing: it works, or its start is refused."""
 
 import sys
+import uuid
+from dataclasses import field, make_dataclass
 
 import msgspec
 import pytest
@@ -59,3 +61,13 @@ def test_a_field_can_be_removed_after_the_upgrade(run, caplog):
     assert run(struct("euros", "cents"), LaterRows) == "Row(euros=5, cents=0)"
     assert run(struct("cents"), LaterRows) == "Row(cents=0)"
     assert "Row has no field euros, so its stored values are dropped" in caplog.text
+
+
+def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run):
+    def with_id(factory):
+        return make_dataclass("Row", ["euros", ("id", object, field(default_factory=factory))])
+
+    run(make_dataclass("Row", ["euros"]), count=1)
+    with pytest.raises(respraft.StartRefused, match="new field id of Row .* in an upgrade"):
+        run(with_id(uuid.uuid4))
+    assert run(with_id(lambda: [1])) == "Row(euros=5, id=[1])"
