@@ -300,7 +300,7 @@ class Form:
         if tag in (_AGAIN, _KNOWN):
             return (self._scope.made if tag == _AGAIN else self._known)[first]
         if tag == _MEMBER:
-            return self._value(first).__members__[rest[0]]
+            return self._member(self._value(first), rest[0])
         if tag == _CLASS:
             return self._named(first, rest[0])
         if tag == _SCALAR:
@@ -308,6 +308,14 @@ class Form:
         if tag == _FLAGS:
             return Flag.__new__(self._value(first), self._value(rest[0]))
         return int(first, 16) if tag == _INTEGER else first.decode("utf-8", "surrogatepass")
+
+    def _member(self, kind: type[Enum], name: str) -> Enum:
+        if name not in kind.__members__:
+            raise MissingClass(
+                f"attribute {self._name} needs {kind.__name__}.{name}, which is missing. Use code that has "
+                "it, at least as an alias of its new name"
+            )
+        return kind.__members__[name]
 
     def _named(self, module: str, name: str) -> type:
         """A program may run as `__main__` at one start, and be imported at the next."""

@@ -1,5 +1,6 @@
 """New code whose classes do not fit the stored state loses nothing: it works, or its start is refused."""
 
+import enum
 import sys
 import uuid
 from dataclasses import field, make_dataclass
@@ -71,3 +72,10 @@ def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run):
     with pytest.raises(respraft.StartRefused, match="new field id of Row .* in an upgrade"):
         run(with_id(uuid.uuid4))
     assert run(with_id(lambda: [1])) == "Row(euros=5, id=[1])"
+
+
+def test_a_renamed_member_of_an_enum_needs_its_old_name_as_an_alias(run):
+    run(enum.Enum("Row", {"CANCELED": 5}), count=1)
+    with pytest.raises(respraft.StartRefused, match="needs Row.CANCELED, .* alias"):
+        run(enum.Enum("Row", {"CANCELLED": 5}))
+    assert run(enum.Enum("Row", {"CANCELLED": 5, "CANCELED": 5})) == "<Row.CANCELLED: 5>"
