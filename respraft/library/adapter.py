@@ -40,6 +40,7 @@ from respraft.library.attributes import (
     NEWER_FORMS,
     ClassWatch,
     may_delete,
+    relinked,
     take_defaults,
     without_unchanged_defaults,
 )
@@ -392,8 +393,11 @@ class UserMachine(ServedMachine):
             self._restore_stored()
             if added := self._added_names():
                 machine.restore(iter(self.fresh.pieces))
-                values = {name: value for name, value in vars(machine).items() if name in added}
+                fresh = dict(vars(machine))
+                values = {name: value for name, value in fresh.items() if name in added}
                 self._restore_stored()
+                if self.has_default_snapshot:
+                    values = relinked(machine, values, fresh)
                 vars(machine).update(values)
         take_defaults(machine)  # The user's `restore` may have removed them.
 

@@ -20,6 +20,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterator, Sized
 from contextvars import ContextVar
+from enum import Enum
 from typing import Any, Final
 from weakref import WeakKeyDictionary, finalize
 
@@ -170,6 +171,21 @@ def restore_state(machine: object, encoded: bytes) -> None:
         elif hasattr(machine, name):
             slots[name].__delete__(machine)
     take_defaults(machine)
+
+
+def relinked(machine: object, values: dict[str, Any], fresh: dict[str, Any]) -> dict[str, Any]:
+    """Return copies of values. In place of an attribute in `fresh`, they have that of the state machine."""
+    kind, writer, reader = type(machine), Scope(), Scope()
+    for name, present in vars(machine).items():
+        before = fresh.get(name, ())
+        if not isinstance(before, tuple | frozenset | Enum | type) and id(before) not in writer.numbers:
+            writer.numbers[id(before)] = len(reader.made)
+            reader.made.append(present)
+    forms = {name: Form(kind, name) for name in values}
+    return {
+        name: form.finish(reader, msgspec.msgpack.decode(form.encode_in(writer, values[name])))
+        for name, form in forms.items()
+    }
 
 
 def may_delete(kind: type, name: str) -> bool:

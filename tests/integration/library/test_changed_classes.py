@@ -79,3 +79,19 @@ def test_a_renamed_member_of_an_enum_needs_its_old_name_as_an_alias(run):
     with pytest.raises(respraft.StartRefused, match="needs Row.CANCELED, .* alias"):
         run(enum.Enum("Row", {"CANCELLED": 5}))
     assert run(enum.Enum("Row", {"CANCELLED": 5, "CANCELED": 5})) == "<Row.CANCELLED: 5>"
+
+
+def test_a_new_attribute_shares_an_old_one_as_its_init_says(run, tmp_path):
+    class Named(Rows):
+        def __init__(self):
+            super().__init__()
+            self.named = {"all": self.rows, "none": []}
+
+        @respraft.read
+        def counts(self, context) -> list[int]:
+            return [len(each) for each in self.named.values()]
+
+    run(struct("euros"), count=1)
+    with alone(Named(), tmp_path) as node:
+        node.call(Rows.add, 1)
+        assert node.call(Named.counts) == [2, 0]
