@@ -13,7 +13,7 @@ The reply is `+` and the result, or `-` and the refusal (`refusals.py`).
 import inspect
 import typing
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from hashlib import blake2b
 from types import SimpleNamespace
@@ -94,8 +94,9 @@ class Method:
         self._required = {each.name for each in parameters if each.default is each.empty}
         result = self._resolved("the result", self.function.__annotations__.get("return", Any))
         self._decode_result = msgspec.msgpack.Decoder(result).decode
-        self.result_hash: Final = _hash_of(result)
-        self._has_open_result = _is_open(result)
+        has_collection = _has_collection(result, set())
+        self.result_hash: Final = _hash_of(result) + "c" * has_collection
+        self._has_open_result = has_collection or _is_open(result)
         self.hashes: Final = {name: _hash([is_write, sorted(self._required)])} | {
             f"{name}.{each}": _hash_of(kind) for each, kind in self._types.items()
         }
@@ -144,7 +145,7 @@ class Method:
 
     def digest(self, result: object, reply: bytes) -> bytes:
         """Return what is equal on all nodes that have this `result_hash`, and have computed the same."""
-        if self._has_open_result:  # A record in it may have gained a field.
+        if self._has_open_result:  # A record in it may have gained a field, and a list may be a set.
             return digest_of(result, self._machine)
         try:  # As the caller sees it. The defaults of its fields may differ between the nodes.
             return digest_of(self._decode_result(reply[1:]), self._machine, has_defaults=True)
@@ -238,6 +239,16 @@ def has_same_core(first: str, second: str) -> bool:
 def _is_open(kind: Any) -> bool:
     description = repr(_described(msgspec.inspect.type_info(kind), (), True))
     return "AnyType" in description or "CustomType" in description
+
+
+def _has_collection(kind: Any, seen: set[type]) -> bool:
+    """Tell whether a type has a `Collection`, which takes a set, but is decoded as a list."""
+    origin, parts = typing.get_origin(kind) or kind, list(typing.get_args(kind))
+    if isinstance(origin, type) and origin not in seen:
+        seen.add(origin)
+        with suppress(Exception):  # An annotation is any expression.
+            parts += typing.get_type_hints(origin).values()
+    return origin is Collection or any(_has_collection(each, seen) for each in parts)
 
 
 def _optional_fields(part: Any, path: str, outer: tuple[object, ...]) -> Iterator[tuple[str, str]]:

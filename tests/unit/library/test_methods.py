@@ -1,5 +1,6 @@
 """Declaring typed methods, and encoding their calls and refusals."""
 
+from collections.abc import Collection
 from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from typing import Annotated
@@ -178,3 +179,19 @@ def test_an_object_of_a_subclass_is_refused_if_it_would_lose_a_field():
         with pytest.raises(TypeError, match="a Gift would arrive as Item, without its field card"):
             ORDER.pack((item,), {})
     assert ORDER.pack((Favourite("a", []),), {}) == ORDER.pack((ITEM,), {})
+
+
+@dataclass
+class Team:
+    names: Collection[str]
+
+
+def test_the_order_of_a_set_that_is_returned_as_a_collection_is_no_difference():
+    class Teams(respraft.Machine):
+        @respraft.write
+        def join(self, context) -> list[Team]: ...
+
+    join, results = Methods(Teams).by_name["join"], [[Team({"a", "b"})], [Team({"a", "b"})], [Team({"a"})]]
+    replies = [b"+" + msgspec.msgpack.encode([Team(list(each))]) for each in ("ab", "ba", "a")]
+    first, second, third = map(join.digest, results, replies)
+    assert first == second != third
