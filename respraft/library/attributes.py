@@ -128,7 +128,10 @@ def _in_newer_forms(
     scope, encoded = Scope(), dict(state)
 
     def as_tree(name: str) -> None:
-        encoded[name] = msgspec.Raw((forms.get(name) or Form(kind, name)).encode_in(scope, state[name]))
+        try:
+            encoded[name] = msgspec.Raw((forms.get(name) or Form(kind, name)).encode_in(scope, state[name]))
+        except RecursionError:
+            raise TypeError(f"attribute {name} is nested too deeply. Link its objects by keys") from None
 
     plain = {name: found for name, found in parts.items() if found is not None and not found.repeats}
     for name in [name for name in parts if name not in plain]:

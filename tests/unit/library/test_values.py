@@ -292,3 +292,12 @@ def test_a_digest_shows_a_difference_in_a_value_with_a_cycle_and_still_ignores_o
     other = tree("a", "b")
     other.first["b"].first += 1
     assert len({digest_of(each, Holder) for each in (tree("a", "b"), tree("a", "c"), other)}) == 3
+
+
+def test_a_value_that_is_too_deep_is_named():
+    machine = Holder()
+    machine.chain = None
+    for _ in range(sys.getrecursionlimit()):
+        machine.chain = Job(machine.chain)
+    with pytest.raises(SnapshotFailed, match="attribute chain is nested too deeply"):
+        list(pieces_of(machine))
