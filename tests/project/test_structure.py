@@ -1,6 +1,7 @@
 """Rules for the source code: layers, code without I/O, and names."""
 
 import ast
+import asyncio
 import re
 from functools import cache
 from graphlib import TopologicalSorter
@@ -244,3 +245,14 @@ def test_the_logger_names_of_earlier_releases_stay() -> None:
     source = "".join(path.read_text(encoding="utf-8") for path in MODULES)
     assert set(released.split()) <= set(re.findall(r'getLogger\("respraft\.(\w+)"\)', source))
     assert "getLogger(__name__)" not in source, "a move of that file would rename its logger"
+
+
+def test_a_proxied_connection_replaces_only_the_stated_interface() -> None:
+    def methods(module: str, name: str) -> set[str]:
+        tree = ast.parse((SOURCE / "server" / "connections" / f"{module}.py").read_text())
+        [found] = [each for each in tree.body if isinstance(each, ast.ClassDef) and each.name == name]
+        return {each.name for each in found.body if isinstance(each, ast.FunctionDef)}
+
+    inherited = methods("socket", "ClientSocket") | methods("connection", "ClientConnection")
+    replaced = methods("proxied", "ProxiedConnection") & inherited
+    assert replaced - set(dir(asyncio.Protocol)) == methods("carrier", "Carrier")

@@ -17,7 +17,8 @@ exactly one reply for each command closes the connection. `pending.py` lists wha
 at once. Otherwise it waits for its turn (`runtime/scheduler.py`). The number of bytes and commands in
 one turn is limited.
 
-`socket.py` decides when the socket is read, and limits the memory that a client uses.
+`socket.py` decides when the socket is read, and limits the memory that a client uses. `carrier.py` lists the
+methods that a link from a proxy replaces.
 """
 
 import asyncio
@@ -80,7 +81,15 @@ _ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers 
 class ClientConnection(ClientSocket):
     """One client. Local commands see it as a `ClientView` (`server/commands/views.py`)."""
 
-    def __init__(self, server: Owner, registry: Registry, client_id: int, limits: RequestLimits) -> None:
+    def __init__(
+        self,
+        server: Owner,
+        registry: Registry,
+        client_id: int,
+        limits: RequestLimits,
+        *,
+        is_proxied: bool = False,
+    ) -> None:
         """Wait for the transport.
 
         Args:
@@ -88,6 +97,7 @@ class ClientConnection(ClientSocket):
             registry: All connections.
             client_id: A number that no other client of this process has had.
             limits: Limits for requests.
+            is_proxied: Commands run one step at a time. The proxy, not this node, fences them after a hang.
         """
         parser, upstream = RequestParser(limits), server.upstream
         most = server.config.client.group_commands_max
@@ -99,6 +109,7 @@ class ClientConnection(ClientSocket):
             server.machine.may_only_read,
             lambda: upstream.slots,
         )
+        queue.is_proxied = is_proxied
         super().__init__(server, registry, parser, queue)
         self.id = client_id
         self.name = b""
@@ -135,8 +146,8 @@ class ClientConnection(ClientSocket):
         self._slow_log = server.stats.slow_log
         self._query_bytes_max = server.config.client.query_buffer_bytes_max
         self._waits = False  # True: the client waits for its turn.
-        self._head: bytes | None = b""  # The first bytes, while they may be the greeting of a proxy.
-        self._is_stepwise = False  # True: `_proceed` returns after each local command.
+        self._head = None if is_proxied else b""  # The first bytes, while they may be a proxy's greeting.
+        self._is_feeding = False  # True: some received bytes are neither in the queue nor in the parser.
         self._switchover = server.switchover
         self._hangs = server.hangs
         self._hangs_seen = server.hangs.count_before_accept()
@@ -248,7 +259,9 @@ class ClientConnection(ClientSocket):
         if self._switchover.watches_input and not self._queue.is_proxied:
             self._switchover.before_input(self)
         if self._never_logged_in:
+            self._is_feeding = True
             data = self._read_unauthenticated(data)
+            self._is_feeding = False
             if not data:
                 return
         queue = self._queue
@@ -319,7 +332,7 @@ class ClientConnection(ClientSocket):
             if command is None:
                 break
             self._queue.add([command], 0)
-            self._proceed()
+            self.run_commands()
             if self.authenticated:
                 return data
             if self._closing:
@@ -382,13 +395,13 @@ class ClientConnection(ClientSocket):
         if self._queue.input_bytes:
             self._scheduler.spend(self._queue.fill())
         if self._queue.commands:
-            self._proceed()
+            self.run_commands()
 
     # -- After a hang of the node (`runtime/hangs.py`) -----------------------------------------
 
     def _notice_hang(self) -> bool:
         """Hold the waiting commands if the client has closed during a new hang. Tell whether it has."""
-        count = self._hangs.count()
+        count = 0 if self._queue.is_proxied else self._hangs.count()
         if count <= self._hangs_seen:
             return False
         self._hangs_seen = count
@@ -484,6 +497,9 @@ class ClientConnection(ClientSocket):
 
     # -- Bundles --------------------------------------------------------------------------------------
 
+    def run_commands(self) -> None:
+        self._proceed()
+
     def _proceed(self) -> None:
         """Execute local commands, or submit the next bundle. There must be no bundle in flight."""
         queue = self._queue
@@ -494,7 +510,7 @@ class ClientConnection(ClientSocket):
         local_commands = 0
         local_begin_s = 0.0
         clock_s = self._scheduler.clock_s
-        while taken < total and not self._closing and not (taken and self._is_stepwise):
+        while taken < total and not self._closing and not (taken and queue.is_proxied):
             if queue.transaction is not None:
                 queued = queue.collect(taken)
                 if queued:
@@ -518,13 +534,15 @@ class ClientConnection(ClientSocket):
                 if refusal is None:
                     break
                 if self._server.waiting.closes_for(refusal):
-                    self._hang_up()
+                    self.hang_up()
                 else:
                     out.append(self._encode([refusal] * following.count, ran=0))
             else:
                 if not local_commands:
                     local_begin_s = clock_s()
                 local_commands += 1
+                if isinstance(following, Definition) and not self.admits(following, commands[taken - 1]):
+                    break
                 data = self._run_local(following, commands[taken - 1])
                 if data is None:
                     break
@@ -535,7 +553,7 @@ class ClientConnection(ClientSocket):
             self._scheduler.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
             self._server.subscriptions.remote.tell_changes()  # Before SUBSCRIBE has its reply.
         if out and self._transport is not None:
-            self._send(self._transport, b"".join(out))
+            self.send(self._transport, b"".join(out))
         self.commands_total += taken
         if taken:
             self.last_command = commands[taken - 1][0][:NAME_BYTES_MAX]
@@ -551,7 +569,7 @@ class ClientConnection(ClientSocket):
     ) -> ReplyError | None:
         """Submit a bundle that was made of `count` commands of the client. Return None, or a refusal."""
         pending = Submitted(bundle, count, self.user, sent, ask)
-        refusal = self._propose(bundle)
+        refusal = self.propose(bundle)
         if refusal is not None:
             if self.tracking is not None:
                 self.tracking.caching = False
@@ -560,11 +578,25 @@ class ClientConnection(ClientSocket):
         if self.tracking is not None and (ask is None or self.last_local != b"WATCH"):
             chosen = [each.position for each in self._queue.announced if each.is_chosen]
             self._server.tracking.submitted(self, bundle, chosen)
-        self._scheduler.submitted(count)
+        if not self.is_under_way(bundle):
+            pending.commands = 0
+        self._scheduler.submitted(pending.commands)
         return None
 
-    def _propose(self, bundle: Bundle) -> Refusal | None:
+    def propose(self, bundle: Bundle) -> Refusal | None:
         return self._upstream.submit(bundle)
+
+    def is_under_way(self, bundle: Bundle) -> bool:
+        return True
+
+    def admits(self, definition: Definition, args: Command) -> bool:
+        return True
+
+    def before_hold(self) -> None:
+        pass
+
+    def screen(self, pending: Submitted | Awaited, answer: Answer) -> Answer | None:
+        return answer
 
     def _encode(self, replies: Sequence[Reply], ran: int | None = None) -> bytes:
         """Return the bytes for replies, as CLIENT REPLY and MULTI have it.
@@ -607,7 +639,7 @@ class ClientConnection(ClientSocket):
             self.last_local = definition.name
             self._may_wait = may_wait(definition)
             if self._may_wait and not self._server.waiting.takes(definition):
-                return self._hang_up()
+                return self.hang_up()
             if definition.name in CHANGES and not self.at_sentinel and self._waits_for_place(args):
                 return None
             reply = execute(self._server, self, args, definition)
@@ -630,9 +662,10 @@ class ClientConnection(ClientSocket):
     def _wait_for_move(self) -> Deferred | None:
         """Return what a held command waits for. None: it must fail."""
         server = self._server
+        self.before_hold()
         return self._hold.wait(server.held, server.now_ms, 0 if self._ended else server.config.client.park_ms)
 
-    def _hang_up(self) -> bytes:
+    def hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""
         self._closing = True
         return b""
@@ -654,9 +687,9 @@ class ClientConnection(ClientSocket):
             self._await(reply, Awaited(None))
             return None
         if self._may_wait and is_refusal(reply):
-            return self._hang_up()
+            return self.hang_up()
         if self._server.waiting.closes_for(reply) and not self.last_local.startswith(b"RAFT"):
-            return self._hang_up()  # An operator's tool shows the error instead.
+            return self.hang_up()  # An operator's tool shows the error instead.
         if self.tracking is not None and self.last_local == b"EXEC":  # It may have ended without a bundle.
             self.tracking.caching = False
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
@@ -687,9 +720,11 @@ class ClientConnection(ClientSocket):
         if self._transport is None:
             self._server.accounts.audit.note_outcomes(self, answer.replies)
         elif isinstance(pending, Submitted):
-            self._bundle_answered(pending, answer)
+            if (screened := self.screen(pending, answer)) is not None:
+                self._bundle_answered(pending, screened)
         elif isinstance(pending, Awaited):
-            self._wait_ended(pending.ask, answer)
+            if (screened := self.screen(pending, answer)) is not None:
+                self._wait_ended(pending.ask, screened)
         else:
             assert isinstance(pending, HeldBack), "invalidations bring no answer"
             self._run_again(pending.commands)
@@ -716,7 +751,7 @@ class ClientConnection(ClientSocket):
             if answer.unrun:  # These reads did not fit into the turn. Submit them again.
                 self._requeue(self._queue.as_sent(answer.unrun, len(replies)))
             if error is not None and not replies and server.waiting.closes_for(error):
-                data = self._hang_up()
+                data = self.hang_up()
             elif error is not None:  # After a close, a driver would repeat the part that has run.
                 data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
             elif self.user is not pending.user:
@@ -734,7 +769,7 @@ class ClientConnection(ClientSocket):
         if ask is not None:
             data = self._ask_answered(ask, answer, replies, None)
         elif replies[0] is _ABANDONED or (self._may_wait and is_refusal(replies[0])):
-            data = self._hang_up()
+            data = self.hang_up()
         else:
             data = self._encode(replies)
         self._write(data, 1, is_last=is_last)
@@ -808,7 +843,7 @@ class ClientConnection(ClientSocket):
             self._begins_to_leave()
         self.output_bytes_total += len(data)
         if data:
-            self._send(self._transport, data)
+            self.send(self._transport, data)
         if not self._queue.empty and not self._closing:
             self.advance()
         else:

@@ -190,7 +190,7 @@ class ClientSocket(asyncio.Protocol):
             return
         if self._messages is None:
             self.output_bytes_total += len(data)
-            self._send(self._transport, data)
+            self.send(self._transport, data)
         else:
             self._messages.extend(data)
             self._weigh()
@@ -220,7 +220,7 @@ class ClientSocket(asyncio.Protocol):
             and not self._throttle()
         ):
             self._reading = True
-            self._set_reading(self._transport, True)
+            self.set_reading(self._transport, True)
 
     def watch_output(self) -> None:
         """Look whether a client that has to read does so. Call this once a second."""
@@ -296,15 +296,18 @@ class ClientSocket(asyncio.Protocol):
     def _pause_reading(self) -> None:
         if self._reading and not self._closing and self._transport is not None:
             self._reading = False
-            self._set_reading(self._transport, False)
+            self.set_reading(self._transport, False)
 
-    def _set_reading(self, transport: asyncio.Transport, reads: bool) -> None:
+    def set_reading(self, transport: asyncio.Transport, reads: bool) -> None:
         if reads:
             transport.resume_reading()
         else:
             transport.pause_reading()
 
-    def _send(self, transport: asyncio.Transport, data: bytes) -> None:
+    def send(self, transport: asyncio.Transport, data: bytes) -> None:
+        self._write_socket(transport, data)
+
+    def _write_socket(self, transport: asyncio.Transport, data: bytes) -> None:
         transport.write(data)
         if self._behind:
             self._unread.add(len(data))
@@ -352,9 +355,9 @@ class ClientSocket(asyncio.Protocol):
         if self._parser.error is not None and not self._queue.commands and not self._closing:
             self._close_after_violation()
         elif self._closing or (self._ended and self._queue.empty):
-            self._close(self._transport)
+            self.close_socket(self._transport)
 
-    def _close(self, transport: asyncio.Transport) -> None:
+    def close_socket(self, transport: asyncio.Transport) -> None:
         if self.lingers and transport.can_write_eof() and not transport.is_closing():
             self._closing = True
             transport.write_eof()
@@ -376,5 +379,5 @@ class ClientSocket(asyncio.Protocol):
             )
         self._warn(f"closed: {violation.text!r}{hint}")
         if violation.reply is not None and self.reply_mode == "on":
-            self._send(self._transport, encode(violation.reply, self.protocol))
-        self._close(self._transport)
+            self.send(self._transport, encode(violation.reply, self.protocol))
+        self.close_socket(self._transport)
