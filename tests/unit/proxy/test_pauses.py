@@ -112,6 +112,15 @@ def test_what_a_firewall_forgets_is_replaced_within_0_6_s(dropped):
     assert cluster.kinds()[wire.DATA] == 2
 
 
+def test_a_dead_link_is_replaced_by_one_to_another_node_although_it_has_worked():
+    cluster = Cluster()
+    client = cluster.client()
+    client.on_frames([((wire.FRAME, 0, 0, 0, 0, 0, wire.WINDOW_BYTES, 0), b"")])
+    cluster.ends[-1].is_dropped = True
+    client.data_received(b"INCR n\r\n")
+    assert (cluster.used_after(0.6), client.node.address) == (1, "2")
+
+
 @pytest.mark.parametrize("round_trip_s", [0.0001, 0.15, 0.4])
 def test_a_slow_command_keeps_its_link_at_any_distance(round_trip_s):
     cluster = Cluster(round_trip_s)
