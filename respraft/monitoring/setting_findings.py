@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from respraft.logs import plural
 from respraft.monitoring.link_findings import named
 from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import OVERRIDES, NodeView
@@ -13,7 +14,7 @@ ROTATION_MS: Final = 3_600_000
 
 
 def setting_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_overrides, _backups, _shared_ca, _raft_users, _plain_peers, _old_password):
+    for check in (_overrides, _backups, _shared_ca, _raft_users, _plain_peers, _old_password, _old_logins):
         yield from check(nodes)
 
 
@@ -77,4 +78,14 @@ def _old_password(nodes: Sequence[NodeView]) -> Iterator[Finding]:
             Kind.PASSWORD_OUTDATED if max(ages_ms.values()) > ROTATION_MS else Kind.PASSWORD_CHANGED,
             f"The password in client.requirepass_file has changed on {named(ages_ms)}, but the old one stays "
             "in use until a SIGHUP or a restart. Send SIGHUP when the clients have the new one.",
+        )
+
+
+def _old_logins(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if counts := {node.id: node.outdated_logins for node in nodes if node.outdated_logins}:
+        yield Finding(
+            Kind.LOGINS_OUTDATED,
+            f"The password of {plural(sum(counts.values()), 'connection')} through a proxy to "
+            f"{named(counts)} is outdated. The next failover closes such connections. Let their "
+            "applications connect again, or send AUTH with the new password.",
         )

@@ -260,7 +260,10 @@ class Server(Service):
 
     def in_view(self, view: NodeView) -> NodeView:
         return replace(
-            view, pause_ms=round(self.pause.remaining_s() * 1000), clients_full=not self.clients.room()
+            view,
+            pause_ms=round(self.pause.remaining_s() * 1000),
+            clients_full=not self.clients.room(),
+            outdated_logins=len(self.accounts.outdated),
         )
 
     # -- ServerView ----------------------------------------------------------------------------------

@@ -415,6 +415,12 @@ class Kind(Enum):
         "The password file of a node has changed, and is not loaded yet.",
         "Send the node SIGHUP.",
     )
+    LOGINS_OUTDATED = (
+        Weight.NOTE,
+        Onset.LASTING,
+        "Connections through a proxy have an old password, so their next failover closes them.",
+        "Let their applications connect again, or send AUTH with the new password.",
+    )
     CLIENTS_AS_PEERS = (
         Weight.NOTE,
         Onset.LASTING,

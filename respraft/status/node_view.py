@@ -209,6 +209,8 @@ class NodeView:
     """See `risks.py`."""
     old_password_ms: int = 0
     """How long it has accepted a password that `client.requirepass_file` no longer has."""
+    outdated_logins: int = 0
+    """Connections through a proxy whose password is no longer valid."""
     failed_jobs: tuple[str, ...] = ()
     """The services whose background work has recently raised an exception (`runtime/jobs.py`)."""
     findings: tuple[tuple[str, str], ...] = ()

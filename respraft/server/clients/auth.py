@@ -160,6 +160,10 @@ class Accounts(EffectReceiver):
         self._now_ms = now_ms
         self._wall_ms = wall_ms
         self._log_max = log_max
+        self.passwords: dict[Any, bytes] = {}
+        """Of the last login of each proxied connection, for its next node. These add themselves."""
+        self.outdated: Final[set[Caller]] = set()
+        """Those of them whose next node would refuse that login."""
         self.use_password(requirepass, raw_password)
         self._provisional: dict[bytes, User | None] = {}
         self._numbers = itertools.count()
@@ -167,8 +171,6 @@ class Accounts(EffectReceiver):
         self._reported: list[bytes] = []  # Unreadable users.
         self._catching_up = users() is not None  # True: logins are checked again after each change.
         self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Their password hashes.
-        self.passwords: dict[Caller, bytes] = {}
-        """Of the last login of each proxied connection, for its next node. These add themselves."""
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
         self.denied: Counter[str] = Counter()
@@ -181,6 +183,19 @@ class Accounts(EffectReceiver):
         password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
         self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
         self._merged: tuple[User, User] | None = None  # A stored user, and the same with this password.
+        for client in self.passwords:
+            self._review(client, self.present(client.user.name))
+
+    def _review(self, client: Account, user: User | None) -> None:
+        if client.authenticated and not (user is not None and user.has_password(self.passwords[client])):
+            self.outdated.add(client)
+        else:
+            self.outdated.discard(client)
+
+    def forget(self, client: Caller) -> None:
+        """Note that a proxied connection has ended."""
+        self.passwords.pop(client, None)
+        self.outdated.discard(client)
 
     def use_provisional(self, users: dict[bytes, User | None]) -> None:
         """Let these users count in place of the stored ones, on this node (`daemon/user_reset.py`).
@@ -286,6 +301,7 @@ class Accounts(EffectReceiver):
             self._early[client] = hash_of(password)
         if client in self.passwords:
             self.passwords[client] = password
+            self.outdated.discard(client)
         return user
 
     def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:
@@ -378,6 +394,8 @@ class Accounts(EffectReceiver):
                 continue
             client.user = user or User(client.user.name, compat=self.compat)  # It has no permissions.
             client.renew_check()
+            if client in self.passwords:
+                self._review(client, user)
             if self._catching_up and client.authenticated and not self._could_log_in(client):
                 self._expel(client)
             elif user is None or not self._keeps_channels(client):

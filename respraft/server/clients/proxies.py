@@ -31,6 +31,9 @@ _SHARDED: Final = "the cluster is sharded. Connect to its nodes with a driver in
 class OfProxy(Protocol):
     """A link or a probe."""
 
+    @property
+    def authenticated(self) -> bool: ...
+
     def tick(self) -> None: ...
 
     def tell_status(self) -> None: ...
@@ -202,6 +205,10 @@ class Proxies:
             del self._newest[hello.connection]
         self.links.pop(client, None)
         self.probes.pop(client, None)
+
+    def has_login(self, proxy: bytes) -> bool:
+        """Tell whether a link of a proxy is logged in now."""
+        return any(each == proxy and link.authenticated for link, each in self.links.items())
 
     def trusts(self, proxy: bytes) -> bool:
         return proxy in self._trusted

@@ -25,7 +25,7 @@ from respraft.engine.catalog.definition import (
     command,
 )
 from respraft.engine.multi import WITH_TIME, encode_transaction
-from respraft.resp.errors import ReplyError, wrong_arity
+from respraft.resp.errors import ReplyError, not_authenticated, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
@@ -194,11 +194,20 @@ def with_local_replies(
     [result] = replies
     if not isinstance(result, list) or not transaction.local:
         return result  # All replies, or a refusal, or NULL_ARRAY.
+    return _LocalCommands(server, client, transaction, _merged(transaction, result, None), changes).run()
+
+
+def without_local_replies(transaction: Transaction, result: Reply) -> Reply:
+    """Do the same for a client that has lost its login. Its local commands get an error."""
+    return _merged(transaction, result, not_authenticated()) if isinstance(result, list) else result
+
+
+def _merged(transaction: Transaction, result: list[Reply], local_reply: Reply) -> list[Reply]:
     others = iter(result)
     local = dict(transaction.local)
-    merged = [None if position in local else next(others) for position in range(transaction.count)]
+    merged = [local_reply if position in local else next(others) for position in range(transaction.count)]
     transaction.time = next(others, None)
-    return _LocalCommands(server, client, transaction, merged, changes).run()
+    return merged
 
 
 class _LocalCommands:

@@ -185,9 +185,13 @@ class ClientConnection(ClientSocket):
         self._authenticated = value
         self.renew_check()
         if value and self._never_logged_in:
-            self._never_logged_in = False
-            self._parser.limits = self._limits
+            self.lift_limits()
             self._registry.authenticated(self)
+
+    def lift_limits(self) -> None:
+        """End the low limits for the requests of a client without a login."""
+        self._never_logged_in = False
+        self._parser.limits = self._limits
 
     def renew_check(self) -> None:
         """Decide again which commands the client may send."""

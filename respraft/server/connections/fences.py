@@ -8,10 +8,18 @@ from collections.abc import Callable
 from respraft.keyspace.connection_records import epoch_of
 from respraft.proxy.wire import NUMBER_MAX
 from respraft.replica.answer import Answer
-from respraft.replica.bundle import Bundle
+from respraft.replica.bundle import Bundle, Client
 from respraft.replica.stamp import RESUME, Stamp
 from respraft.resp.replies import RESP2
 from respraft.server.connections.interface import Owner
+
+
+def submit_stamps(server: Owner, client: Client, stamps: list[Stamp]) -> None:
+    """Propose an entry that changes only records. `client` gets `answer`, or `abort` after a refusal."""
+    bundle = Bundle(client, 0, [[b"PING"]], [], sum([len(each.connection) for each in stamps]))
+    bundle.stamps = stamps
+    if server.upstream.submit(bundle) is not None:
+        client.abort()
 
 
 class Fences:
@@ -24,10 +32,8 @@ class Fences:
         self._done = done
 
     def submit(self) -> None:
-        bundle = Bundle(self, 0, [[b"PING"]], [], sum(map(len, self._keys)))
-        bundle.stamps = [Stamp(key, NUMBER_MAX, 0, NUMBER_MAX, RESP2, RESUME) for key in self._keys]
-        if self._server.upstream.submit(bundle) is not None:
-            self.abort()
+        stamps = [Stamp(key, NUMBER_MAX, 0, NUMBER_MAX, RESP2, RESUME) for key in self._keys]
+        submit_stamps(self._server, self, stamps)
 
     def answer(self, _answer: Answer) -> None:
         records = map(self._server.proxies.record_of, self._keys)

@@ -13,6 +13,7 @@ from typing import Final
 
 from respraft.proxy import wire
 from respraft.replica.stamp import RESUME, WRITES, Stamp
+from respraft.resp.replies import RESP2
 
 
 class Phase(Enum):
@@ -94,6 +95,11 @@ class Link:
         hello = self.hello
         self.in_doubt |= kind != RESUME
         return Stamp(hello.connection + user, hello.epoch, self.answered, self.proxy_has_seen, protocol, kind)
+
+    def renewal(self, user: bytes) -> Stamp:
+        """Return a stamp that keeps the record as it is."""
+        hello = self.hello
+        return Stamp(hello.connection + user, hello.epoch, 0, self.proxy_has_seen, RESP2, RESUME)
 
     def add(self, data: bytes) -> None:
         """Add whole replies or messages."""

@@ -17,6 +17,7 @@ class Switchboard:
     def __init__(self, ports):
         self.cuts = NEVER
         self.lost = set()
+        self.hellos = []
         self.swallowed = threading.Event()
         self._word = None
         self._is_late = asyncio.Event()
@@ -62,7 +63,7 @@ class Switchboard:
         self._word, self._holds = word, holds
 
     def deliver(self):
-        """Give the swallowed bytes to their node, and return when it has answered them or closed the link."""
+        """Give the swallowed bytes to their node, and return when it has done what it can with them."""
 
         async def deliver():
             self._is_late.set()
@@ -97,6 +98,7 @@ class Switchboard:
             if hello:
                 await self._is_open.wait()
                 self._links.add(writer)
+                self.hellos.append(hello)
             port = self._ports[hello.epoch % len(self._ports) if hello else 0]
             from_node, to_node = await asyncio.open_connection(LOOPBACK, port)
             to_node.write(greeting + wire.TO_NODE.pack(*fields) + body)
@@ -112,18 +114,21 @@ class Switchboard:
                 await copying
 
     async def _link(self, reader, writer, hello):
+        answered = hello.answered
         while True:
+            before = answered
             (flags, size, news_size, answered, *rest), body = await _frame(reader, wire.TO_PROXY)
             if flags & wire.PONG:
                 writer.write(wire.TO_PROXY.pack(flags, size, news_size, answered, *rest))
+                answered = before
                 continue
             output = body[: size - news_size]
             news = wire.decode_news(body[size - news_size :]) if news_size else wire.News()
             if asyncio.current_task() in self._muted:
-                if output or news.cause:
+                if output or news.cause or flags & wire.WANTS_ACK:
                     return
                 continue
-            is_new = answered > hello.answered
+            is_new = answered > before
             if self.cuts == BEFORE and is_new and (hello.connection, answered) not in self.lost:
                 self.lost.add((hello.connection, answered))
                 return
