@@ -55,7 +55,7 @@ class Answer:
         """If refused: to the commands that had run before, which are the first ones."""
         self.refusal = refusal
         self.unrun = unrun
-        """Reads that did not fit into the turn. The client submits them again."""
+        """Commands that did not fit into the turn, or lost their place. The client submits them again."""
         self.index = index
         """The log entry with the bundle's writes; 0 if it has none."""
         self.position = position
@@ -84,6 +84,12 @@ def answer_of(bundle: Bundle, replies: Sequence[Reply], index: Index = 0, positi
     if bundle.replies:
         replies = [*bundle.replies, *replies]
     return Answer(bundle.client, len(replies), replies, None, unrun, index, position)
+
+
+def cut_short(bundle: Bundle) -> Answer:
+    """Return the answer to a bundle whose remaining writes do not run. No read precedes them."""
+    unrun = [*bundle.writes, *[command for _, command in bundle.reads]]
+    return Answer(bundle.client, len(bundle.replies), bundle.replies, None, unrun)
 
 
 def refuse(bundles: Iterable[Bundle], reason: Refusal) -> list[Answer]:

@@ -362,7 +362,7 @@ class Applier:
             if is_too_long and (begun or rest):
                 begun = begun or [rest.pop(0)]
                 begun[0].is_long = True
-            self._proposer.submit_rest(rest, begun, now_ms)
+            return self._proposer.submit_rest(rest, begun, now_ms) + batch.answers(replies, entry.index)
         return batch.answers(replies, entry.index)
 
     def _run(
@@ -483,7 +483,7 @@ class Applier:
         if batch.bundles:  # Otherwise its client has been refused.
             batch.bundles[0].is_long = False
             if batch.bundles[0].count > 1:
-                self._proposer.submit_rest(*batch.take_rest(replies), now_ms)
+                return self._proposer.submit_rest(*batch.take_rest(replies), now_ms)
         return batch.answers(replies, entry.index)
 
 

@@ -374,6 +374,10 @@ class Replica:
         """Remove a client's bundle if that is still possible; see `Proposer.withdraw`."""
         return self._proposer.withdraw(client)
 
+    def keep_place(self, bundle: Bundle, for_ms: float) -> None:
+        """See `Proposer.keep_place`."""
+        self._proposer.keep_place(bundle, self._now_ms + for_ms)
+
     def client_gone(self, client: Client) -> None:
         """Drop the reads of a client that has disconnected. Its writes are still executed."""
         self._reads.forget(client)

@@ -132,6 +132,12 @@ class Gateway(Upstream):
         self._replica.client_gone(client)
         return self._parked.withdraw(client) or self._replica.withdraw(client)
 
+    def keep_place(self, bundle: Bundle, for_ms: float) -> bool:
+        if bundle.client in self._parked:
+            return False
+        self._replica.keep_place(bundle, for_ms)
+        return True
+
     def holds_writes(self) -> bool:
         return self._replica.gate.is_closed
 

@@ -24,6 +24,9 @@ class ParkedCommands:
         self._parked: dict[Client, tuple[float, Bundle]] = {}  # With their deadlines, oldest first.
         self._timer: asyncio.TimerHandle | None = None
 
+    def __contains__(self, client: object) -> bool:
+        return client in self._parked
+
     def add(self, commands: Bundle, seconds: float) -> None:
         """Let the commands of a client wait for at most so long."""
         self._parked[commands.client] = self._loop.time() + seconds, commands

@@ -43,6 +43,10 @@ class Upstream:
         """Drop a client's commands, unless they may have been executed. Tell whether writes were dropped."""
 
     @abstractmethod
+    def keep_place(self, bundle: Bundle, for_ms: float) -> bool:
+        """See `Proposer.keep_place`. Return False if the bundle has not reached the replica yet."""
+
+    @abstractmethod
     def holds_writes(self) -> bool:
         """Tell whether new writes wait for a long write."""
 

@@ -56,3 +56,30 @@ def test_the_rest_is_executed_once_although_the_leader_dies() -> None:
     cluster.crash(cluster.leader_id())
     cluster.until(lambda: follower.replies("client") != [])
     assert follower.replies("client")[1::2] == list(range(1, COPIES + 1))
+
+
+def keep_place(node: Node, client: str, for_ms: float) -> None:
+    [bundle] = [each for each in node.replica._proposer._open.bundles if each.client == client]
+    node.replica.keep_place(bundle, for_ms)
+
+
+@pytest.mark.slow
+def test_no_later_write_passes_a_bundle_that_keeps_its_place() -> None:
+    cluster, follower = filled()
+    cluster.submit(follower.id, "greedy", copies("a"))
+    cluster.submit(follower.id, "placed", [*copies("b"), "SET k old"])
+    keep_place(follower, "placed", 60_000)
+    assert cluster.ask(follower.id, "SET k new GET") == [b"old"]
+    assert follower.replica.status().in_flight_bytes == 0
+
+
+@pytest.mark.slow
+def test_a_bundle_loses_its_rest_when_it_has_kept_its_place_for_too_long() -> None:
+    cluster, follower = filled()
+    cluster.submit(follower.id, "placed", [*copies("a"), *copies("b"), "SET k old"])
+    keep_place(follower, "placed", -1)
+    assert cluster.ask(follower.id, "SET k new GET") == [None]
+    cluster.advance(1000)
+    assert 0 < len(follower.replies("placed")) < 2 * COPIES
+    assert cluster.ask(follower.id, "GET k") == [b"new"]
+    assert follower.replica.status().in_flight_bytes == 0
