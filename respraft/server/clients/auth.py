@@ -78,6 +78,8 @@ class Account(Caller, Protocol):
 
     def renew_check(self) -> None: ...
 
+    def hand_over(self) -> None: ...
+
 
 class _Event(NamedTuple):
     """A denial. Equal ones share an entry of ACL LOG."""
@@ -397,6 +399,8 @@ class Accounts(EffectReceiver):
             if client in self.passwords:
                 self._review(client, user)
             if self._catching_up and client.authenticated and not self._could_log_in(client):
+                if client in self.passwords:  # Its next link gets the replies to its writes in doubt.
+                    client.hand_over()
                 self._expel(client)
             elif user is None or not self._keeps_channels(client):
                 self._dismiss(client)
