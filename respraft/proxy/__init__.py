@@ -17,8 +17,7 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
 5. Records expire. A stamp has a revision that the *proxy* has seen, and that precedes each write whose reply
    it lacks. Without a record, the stamp is refused if a record after that revision may have expired.
 6. What cannot be continued exactly is closed.
-7. When a client leaves without its replies, later writes of all clients wait until its own have run or are
-   fenced (`order.py`).
+7. The writes of a client that has left run before later ones, or never (`order.py`).
 8. When the proxy leaves a node, the clients that track keys there drop their caches at once, or are closed.
 
 `wire.py` has the frames, `connection.py` one client, `failover.py` its attempts, `histories.py` the choice of

@@ -1,6 +1,5 @@
-"""Keeps one client's writes behind those of clients that have disconnected earlier (`order.py`)."""
+"""One connection's part in the rule for departures. The numbers are those of `order.py`."""
 
-import enum
 import math
 from collections.abc import Callable
 from typing import Final
@@ -8,75 +7,81 @@ from typing import Final
 from respraft.proxy import wire
 from respraft.proxy.checkpoint import Checkpoint
 from respraft.proxy.kept import KeptBytes
-from respraft.proxy.link import PING_S, Link
+from respraft.proxy.link import Link
 from respraft.proxy.older_nodes import HARMLESS_BYTES_MAX, is_harmless
-from respraft.proxy.order import Departure, Order
-from respraft.proxy.probe import Health, Node
+from respraft.proxy.order import GIVEN_UP_S, GRACE_S, QUEUE_S, Departure, Order
+from respraft.proxy.probe import Node
+from respraft.proxy.wire import Placed
 
-ON_PURPOSE_S: Final = 0.01
-GIVEN_UP_S: Final = 0.4
-"""The bounds between the kinds of `Leave`."""
-
-BACKLOG_S: Final = 0.5
-"""Departed clients take one commit after the other, so they can arrive faster than they are served. One that
-has waited so long on `Order.backlog_s` is dropped if it has given up. Otherwise it passes those that have
-not."""
-
-UNHEARD_S: Final = 2.0
-"""A departed client holds others no longer if a healthy cluster has sent nothing for it in this time."""
-
-
-class Leave(enum.Enum):
-    """Why a client has left before its replies, judged by how long it had waited."""
-
-    ON_PURPOSE = 0  # As with `echo command | nc`. It holds others only if its commands get stuck.
-    UNCLEAR = 1  # Its commands are delivered.
-    GIVEN_UP = 2  # They are never sent again, because the driver does that.
+RESET_S: Final = 0.01
+"""A closed socket on this host answers a reply with a reset well within this time."""
 
 
 class ClientOrdering:
     def __init__(
-        self, order: Order, kept: KeptBytes, checkpoint: Checkpoint, send: Callable[[], None]
+        self,
+        connection: bytes,
+        order: Order,
+        kept: KeptBytes,
+        checkpoint: Checkpoint,
+        send: Callable[[], None],
     ) -> None:
         """`send` asks `may_send` again."""
         self.mark = 0
-        """`Order.mark` of the client's last bytes, while that may hold them."""
+        """`Order.mark` of the client's last bytes, until those departures are settled."""
         self.held_mark = 0
         """The node holds the writes of the link for this mark."""
         self.exposed = 0
         """Some node may have had the bytes up to this offset without a hold."""
-        self.leave: Leave | None = None
         self.departure: Departure | None = None
         """It holds others."""
+        self.has_left = self.has_given_up = False
+        self.replied_s = math.inf
+        """When the first reply was written after it had left."""
+        self._id = connection
         self._order = order
         self._kept = kept
         self._checkpoint = checkpoint
         self._send: Callable[[], None] | None = send
         self._link: Link | None = None
         self._fences: dict[Departure, bytes] = {}  # Those that the link carries.
-        self._backlog_s = math.inf  # `Order.backlog_s` when the client left.
-        self._heard_s = 0.0  # When it left, was last held, or one of its links was last heard.
+        self._is_paused = self._is_gone = self._reads = False
+        self._left_s = 0.0
+        self._queued_s = self._turn_s = 0.0  # Since when it has a working node, and is not held either.
 
     def use(self, link: Link | None) -> None:
+        old = self._link
+        if old is not None and (old.has_more or old.placed >= Placed.PAUSED):
+            self.exposed = 0
         self._link, self.held_mark, self._fences = link, 0, {}
+        if self.departure is not None:
+            self._order.place(self.departure, b"")
 
     def stuck_s(self, now_s: float) -> float:
         """Return for how long the next command has been waiting. There is one."""
         return now_s - max(self._kept.arrivals_s()[0], self._checkpoint.answered_s)
 
-    # -- Waiting for others --------------------------------------------------------------------------
+    # -- 1: Later writes are held --------------------------------------------------------------------
+
+    def arrived(self) -> None:
+        """Note new bytes of the client."""
+        self.mark = self._order.mark if self.departure is None else self.departure.number - 1
 
     def may_send(self) -> bool:
         """Let the node hold the writes of marked bytes, or release them. Tell whether bytes may leave."""
-        kept, link = self._kept, self._link
-        if link is not None and self.held_mark and not self._is_held(self.held_mark):
-            self.held_mark, self.exposed = 0, max(self.exposed, kept.sent)
+        order, kept, link = self._order, self._kept, self._link
+        process = b"" if link is None else link.process
+        if link is not None and self.held_mark and order.lets_pass(self.held_mark, process):
+            self.held_mark, self.exposed, link.waits = 0, max(self.exposed, kept.sent), False
             link.send(wire.RELEASE)
-        if not self._is_held(self.mark):
-            self.mark = 0
-            self._order.held.pop(self, None)
+            if self.departure is not None and process and (ids := order.followers(self.departure, process)):
+                link.send(wire.FOLLOW, wire.encode(ids))
+        if not self.held_mark and order.lets_pass(self.mark, process):
+            if order.is_settled(self.mark):  # Otherwise it counts on the next node.
+                self.mark = 0
+            order.held.pop(self, None)
             return True
-        self._order.held[self] = None
+        order.held[self] = None
         if link is None or kept.sent >= min(kept.end, link.granted):
             return True
         if not link.node.version and not self.held_mark:
@@ -89,16 +94,155 @@ class ClientOrdering:
         self.held_mark = self.mark
         return True
 
-    def _is_held(self, mark: int) -> bool:
-        return self._order.holds(mark, only_firm=self.leave is not Leave.GIVEN_UP and self._is_in_backlog)
-
     @property
-    def _is_in_backlog(self) -> bool:
-        return self._order.backlog_s - self._backlog_s >= BACKLOG_S
+    def waits(self) -> bool:
+        link = self._link
+        return link is not None and (link.waits if link.process else self._kept.start < self._kept.end)
 
     def release(self) -> None:
         if self._send is not None:
             self._send()
+
+    def follow(self, process: bytes) -> bytes:
+        link = self._link
+        if link is None or link.process != process or not (link.has_sent_end and self.held_mark):
+            return b""
+        self.exposed = self._kept.sent
+        return self._id
+
+    # -- 1: A client departs -------------------------------------------------------------------------
+
+    def depart(self) -> None:
+        if self.departure is None:
+            self.departure = self._order.depart(self)
+            self._queued_s = self._turn_s = self.departure.left_s
+
+    def left(self, now_s: float, *, is_gone: bool) -> None:
+        """Note that the client has closed its side. `is_gone`: its socket takes no replies either."""
+        departs = not self.has_left or (is_gone and self._reads)
+        self._is_gone |= is_gone
+        self._reads &= not is_gone
+        if departs:
+            self.has_left, self._left_s = True, now_s
+            self.depart()
+            self._note_place()
+
+    def sent_all(self, read_since_s: float, lag_s: float) -> None:
+        """Note that all bytes of a client that has left are read, and some are unanswered.
+
+        The wait that counts begins at `read_since_s` or later. `lag_s` of it may be this process's own.
+        """
+        last_s = max(self._kept.arrivals_s()[1], read_since_s, self._checkpoint.answered_s)
+        self.has_given_up = self._left_s - last_s >= GIVEN_UP_S + lag_s
+
+    def settle(self) -> None:
+        departure, self.departure = self.departure, None
+        if departure is not None:
+            self._order.settle([departure])
+
+    # -- 2: Its node places it -----------------------------------------------------------------------
+
+    def take(self, link: Link, news: wire.News) -> None:
+        link.process = news.process or link.process
+        link.waits |= news.waits and self.held_mark > 0
+        link.has_more |= news.has_more
+        if news.placed:
+            link.placed = news.placed
+            self._note_place()
+        if link.has_more and not (self._is_passed or link.has_yielded):
+            self._go_on(link)
+        if news.has_fenced is not None:
+            fences, self._fences = self._fences, {}
+            if news.has_fenced:
+                self._order.fenced(fences)
+
+    def _note_place(self) -> None:
+        link = self._link
+        if link is None or self.departure is None or not link.placed:
+            return
+        if link.placed is Placed.AHEAD:
+            self._order.place(self.departure, link.process)
+        else:
+            self._is_paused = link.placed is Placed.PAUSED
+            self.settle()
+
+    def _go_on(self, link: Link) -> None:
+        link.placed, link.has_more, link.has_yielded = Placed.NO, False, False
+        link.send(wire.GO_ON)
+        if self.departure is not None:
+            self._order.place(self.departure, b"")
+
+    # -- 3 to 5: It yields, and ends unless it reads --------------------------------------------------
+
+    @property
+    def _is_passed(self) -> bool:
+        return self._is_paused or (self.departure is not None and self.departure.number <= self._order.passed)
+
+    @property
+    def may_resend(self) -> bool:
+        return self._reads or not (self.has_given_up or self._is_passed)
+
+    def leaves_link(self) -> bool:
+        """Tell whether the client's bytes go to another node."""
+        if self._reads and self._is_passed:
+            self._stay()
+        return self.may_resend
+
+    def _stay(self) -> None:
+        self._is_paused = False
+        self.settle()
+
+    @property
+    def is_watched(self) -> bool:
+        """Whether `goes_on` has something to decide."""
+        return (
+            self.departure is not None or self._is_paused or (self._link is not None and self._link.has_more)
+        )
+
+    def goes_on(self, now_s: float, *, has_unread: bool) -> bool:
+        """Tell whether the commands of a client that has left go on. All resets so far are known."""
+        link = self._link
+        self._reads = not self._is_gone and (self._reads or has_unread or now_s - self.replied_s >= RESET_S)
+        has_node = link is not None and (not link.is_read or (link.frames > 0 and _has_leader(link.node)))
+        if not has_node:
+            self._queued_s = now_s
+        if not has_node or self in self._order.held:
+            self._turn_s = now_s
+        if self._reads and (self._is_passed or self._is_overdue(now_s)):
+            self._stay()
+        if self._reads:
+            if link is not None and link.has_more:
+                self._go_on(link)
+            return True
+        if link is None or not has_node:
+            return not (self.has_given_up and self.stuck_s(now_s) >= GIVEN_UP_S)
+        if link.has_more:
+            return self._may_read
+        return not self._is_overdue(now_s) or self._yield(link, now_s)
+
+    @property
+    def _may_read(self) -> bool:
+        """Whether the next look tells if it reads."""
+        return not self._is_gone and self.replied_s < math.inf
+
+    def _is_overdue(self, now_s: float) -> bool:
+        order, number = self._order, math.inf if self.departure is None else self.departure.number
+        return (number <= order.awaited and now_s - self._turn_s >= GRACE_S) or (
+            number <= order.awaited_by_staying and now_s - self._queued_s >= QUEUE_S
+        )
+
+    def _yield(self, link: Link, now_s: float) -> bool:
+        """Let the present step be the last one. Return False if only a close can ensure that."""
+        if link.process:
+            if not link.has_yielded:
+                link.has_yielded = True
+                link.send(wire.YIELD)
+            return True
+        dwells = link.dwells if link.node.is_upgraded else self.stuck_s(now_s) >= QUEUE_S
+        has_stepped = self._checkpoint.answered_s >= self._turn_s + GRACE_S
+        return self._may_read or not (dwells or has_stepped or self in self._order.held)
+
+    # -- Fences --------------------------------------------------------------------------------------
 
     def carry(self) -> None:
         link = self._link
@@ -109,80 +253,14 @@ class ClientOrdering:
             if self._fences:
                 link.send(wire.FENCE, wire.encode(list(self._fences.values())))
 
-    def carried(self, *, has_fenced: bool) -> None:
-        fences, self._fences = self._fences, {}
-        if has_fenced:
-            self._order.fenced(fences)
-
-    # -- Holding others ------------------------------------------------------------------------------
-
-    def left(self, now_s: float, read_since_s: float, lag_s: float) -> None:
-        """Note that the client has left with unanswered bytes.
-
-        The wait that counts begins at `read_since_s` or later. `lag_s` of it may be this process's own.
-        """
-        if self.leave is None:
-            last_s = max(self._kept.arrivals_s()[1], read_since_s)
-            if self._order.waking is not None:
-                self.leave = Leave.UNCLEAR
-            elif now_s - max(last_s, self._checkpoint.answered_s) >= GIVEN_UP_S + lag_s:
-                self.leave = Leave.GIVEN_UP
-            else:
-                self.leave = Leave.ON_PURPOSE if now_s - last_s < ON_PURPOSE_S else Leave.UNCLEAR
-            self._backlog_s, self._heard_s = self._order.backlog_s, now_s
-
-    def goes_on(self, now_s: float, current: Node | None) -> bool:
-        """Decide whether the commands of a client that has left hold others. Tell whether they go on."""
-        link, is_stuck = self._link, self.stuck_s(now_s) >= GIVEN_UP_S
-        has_node = link is not None and link.granted >= 0 and _has_leader(link.node)
-        has_given_up, dwells = self.leave is Leave.GIVEN_UP, self._dwells(now_s, current)
-        if link is not None and not link.is_read:
-            if is_stuck:  # It has only closed its side, or its replies would have met a reset.
-                self.leave = Leave.UNCLEAR if has_given_up else self.leave
-                self._settle()
-        elif self.leave is Leave.ON_PURPOSE and (dwells or not (is_stuck or self.departure)):
-            self._settle()
-        elif has_given_up and is_stuck and (not has_node or (self.mark and self._is_in_backlog)):
-            return False
-        elif self.departure is None:
-            self.departure = self._order.depart()
-            self.departure.is_firm = has_given_up or self._order.waking is not None
-            before = self.departure.number - 1  # While the proxy wakes, it would wait for itself.
-            self.mark, self.held_mark = min(self.mark, before), min(self.held_mark, before)
-        else:
-            return not (is_stuck and dwells and self._order.held)
-        return True
-
-    def _dwells(self, now_s: float, current: Node | None) -> bool:
-        """Tell whether the commands wait for something that later writes need not wait for."""
-        link = self._link
-        if self.mark:
-            self._heard_s = now_s
-            return False
-        patience_s = UNHEARD_S
-        if link is not None:
-            self._heard_s = max(self._heard_s, link.heard_s)
-            if link.node.is_upgraded:
-                return link.dwells
-            if self.leave is Leave.GIVEN_UP:  # Without PONG, a dead link looks like a slow command.
-                patience_s = PING_S
-        if current is None or current.health != Health.GOOD:
-            return False
-        return now_s - max(self._heard_s, current.health_since_s) >= patience_s
-
-    def _settle(self) -> None:
-        departure, self.departure = self.departure, None
-        if departure is not None:
-            self._order.settle([departure])
-
     def end(self, next_hello: Callable[[], wire.Hello]) -> None:
         """Note that the connection is closed. It is fenced if a write may still run."""
         order, self._send = self._order, None
         order.held.pop(self, None)
         if self.exposed > self._kept.start:
-            order.fence(self.departure or order.depart(), next_hello(), self._checkpoint.seen)
+            order.fence(self.departure or order.depart(self), next_hello(), self._checkpoint.seen)
         else:
-            self._settle()
+            self.settle()
 
 
 def _has_leader(node: Node) -> bool:

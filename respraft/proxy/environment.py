@@ -15,6 +15,29 @@ class Limits:
     """For unanswered commands and unread replies of all clients. Above it, the largest user is closed."""
 
 
+class Closable(Protocol):
+    def peer_closed(self, *, is_gone: bool) -> None:
+        """The client has closed its side. `is_gone`: its socket takes no replies either."""
+        ...
+
+
+class ClientSockets:
+    """What the kernel knows about clients before the event loop reads it. This class knows nothing."""
+
+    def add(self, client: asyncio.Transport, connection: Closable) -> None:
+        pass
+
+    def remove(self, connection: Closable) -> None:
+        pass
+
+    def look(self) -> None:
+        """Call `peer_closed` for each new close or reset, in their order."""
+
+    def state(self, client: asyncio.Transport) -> tuple[object, bool]:
+        """Return something that changes when a client reads, and whether it has unread input."""
+        return None, False
+
+
 class ProxyEnvironment(Protocol):
     def now_s(self) -> float:
         """Return the monotonic time."""

@@ -1,17 +1,15 @@
 """All connections of a proxy, with their limits and their counters."""
 
-import asyncio
 import logging
 import math
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from respraft.proxy.client_ordering import GIVEN_UP_S
 from respraft.proxy.connection import Connection
-from respraft.proxy.environment import Limits, ProxyEnvironment
+from respraft.proxy.environment import ClientSockets, Limits, ProxyEnvironment
 from respraft.proxy.link import PING_S_MAX
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.order import Order
@@ -54,6 +52,15 @@ _EXPLANATIONS: Final = {
     "or raise the limit",
 }
 
+_GIVEN_UP: Final = (
+    "a client has given up, so its unanswered commands are not delivered. They may have run. A longer "
+    "timeout in its driver would outlast the pause"
+)
+_PASSED: Final = (
+    "a client has left without its replies, and later writes have gone ahead, so its remaining commands are "
+    "dropped. Let it read its replies before it closes"
+)
+
 
 @dataclass(slots=True)
 class Counters:
@@ -69,15 +76,10 @@ class Proxy:
         addresses: Sequence[str],
         environment: ProxyEnvironment,
         limits: Limits,
-        has_closed: Callable[[asyncio.Transport], bool] = lambda _client: False,
-        socket_state: Callable[[asyncio.Transport], tuple[object, bool]] = lambda _client: (None, False),
+        sockets: ClientSockets | None = None,
     ) -> None:
-        """`addresses` are those of some members' client ports. `has_closed` sees a close that is unread.
-
-        `socket_state` returns something that changes when a client reads, and whether it has unread input.
-        """
-        self.has_closed = has_closed
-        self.socket_state = socket_state
+        """`addresses` are those of some members' client ports."""
+        self.sockets = sockets or ClientSockets()
         self.id = environment.random_id()
         self.environment = environment
         self.limits = limits
@@ -149,8 +151,6 @@ class Proxy:
             return
         now_s, nodes = self.environment.now_s(), self.nodes
         self._lag_s = lag_s = max(0.0, now_s - self._due_s)
-        if lag_s >= GIVEN_UP_S:
-            self.order.wake()
         self._schedule()
         is_whole = now_s - self._ticked_s >= TICK_S - QUICK_TICK_S / 2
         if is_whole:
@@ -158,6 +158,8 @@ class Proxy:
             self.pings_left = (
                 math.inf if now_s - self._dead_link_s < AFTER_DEAD_LINK_S else PINGS_PER_S * TICK_S
             )
+        self.sockets.look()
+        self.order.look()
         waits_s = [connection.watch(now_s, now_s - lag_s) for connection in list(self.awaiting)]
         waited_s = min([each for each in waits_s if each >= OVERDUE_S], default=math.inf)
         if is_whole or waited_s < math.inf:
@@ -206,11 +208,8 @@ class Proxy:
         """Return about how long ago what is read now may have arrived."""
         return self._lag_s + max(0.0, self.environment.now_s() - self._due_s)
 
-    def dropped(self) -> None:
-        text = "a client has given up, so its unanswered commands are not delivered. They may have run"
-        self.environment.log(
-            logging.WARNING, f"{text}. A longer timeout in its driver would outlast the pause"
-        )
+    def dropped(self, *, has_given_up: bool) -> None:
+        self.environment.log(logging.WARNING, _GIVEN_UP if has_given_up else _PASSED)
 
     def may_move_idle(self) -> bool:
         self._idle_moves_left -= 1
@@ -254,3 +253,4 @@ class Proxy:
 
     def forget(self, connection: Connection) -> None:
         self.connections.pop(connection, None)
+        self.sockets.remove(connection)

@@ -19,6 +19,7 @@ from typing import Final
 
 import uvloop
 
+from respraft.cli.proxy.client_sockets import KernelSockets
 from respraft.cli.proxy.dialer import Dialer, Tls, tls_of
 from respraft.cli.proxy.options import LOOPBACK
 from respraft.config import ConfigError, HttpConfig
@@ -30,7 +31,6 @@ from respraft.logs import log_to_stderr, plural
 from respraft.net.client import Server, server_at
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener, bound_sockets
-from respraft.net.socket_state import has_input, has_peer_closed, sending_state
 from respraft.net.url import DEFAULT_PORT, parse_urls
 from respraft.node.preflight import naming_address
 from respraft.proxy.arrivals import Arrivals
@@ -77,15 +77,6 @@ class _AsyncioEnvironment:
 
     def log(self, level: int, text: str) -> None:
         self._limited_log.log(level, text)
-
-
-def _has_closed(client: asyncio.Transport) -> bool:
-    return client.is_closing() or has_peer_closed(client.get_extra_info("socket"))
-
-
-def _socket_state(client: asyncio.Transport) -> tuple[object, bool]:
-    connection = client.get_extra_info("socket")
-    return (None, True) if connection is None else (sending_state(connection), has_input(connection))
 
 
 def serve(arguments: argparse.Namespace) -> int:
@@ -157,8 +148,7 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
         addresses,
         _AsyncioEnvironment(Dialer(tls, _own_addresses(arguments))),
         limits,
-        _has_closed,
-        _socket_state,
+        KernelSockets(),
     )
     async with contextlib.AsyncExitStack() as undo:
         undo.callback(proxy.abort)

@@ -40,6 +40,8 @@ class OfProxy(Protocol):
 
     def forsake(self) -> None: ...
 
+    def follow(self) -> bool: ...
+
 
 class Proxies:
     def __init__(
@@ -89,6 +91,10 @@ class Proxies:
     @property
     def history(self) -> int:
         return self._replica.membership.origin
+
+    @property
+    def process(self) -> bytes:
+        return b"%d %d" % (self.node_id(), self._replica.identity.nonce)
 
     @property
     def is_sharded(self) -> bool:
@@ -199,6 +205,12 @@ class Proxies:
             self._newest[hello.connection] = hello.epoch, link
             if earlier is not None:
                 earlier.forsake()
+
+    def release_in_turn(self, connections: list[bytes]) -> None:
+        """End the holds of these links, up to the first one that is not placed then (`wire.FOLLOW`)."""
+        for each in connections:
+            if each not in self._newest or not self._newest[each][1].follow():
+                break
 
     def remove(self, client: OfProxy, hello: Hello) -> None:
         if self._newest.get(hello.connection) == (hello.epoch, client):

@@ -4,14 +4,17 @@ import signal
 import socket
 import struct
 import time
+from contextlib import suppress
 
 import pytest
 
-from respraft.proxy.client_ordering import GIVEN_UP_S
 from respraft.proxy.connection import UNREAD_BYTES_MAX, UNSENT_BYTES_MAX
+from respraft.proxy.order import GIVEN_UP_S
 from tests.integration.eventually import eventually
 from tests.integration.proxy.stage import ask
 from tests.integration.wire import Connection
+
+BUSY_INCR = b'for i = 1, 300000 do end redis.call("incr", "n")'
 
 
 def reset(stream):
@@ -127,3 +130,89 @@ def test_clients_that_quit_need_no_fence(at):
         at.connect("QUIT")
     at.connect("INCR n")
     assert at.total("proxy_records") - before < 3 * 5  # Each node counts each record.
+
+
+@pytest.fixture(params=["the same node", "another node"])
+def bystander(request, at):
+    """Later clients link to the node of its first link."""
+    client = at.connect("PING")
+    if request.param == "another node":
+        at.move()
+        ask(client, "PING")
+    return client
+
+
+def send_and_close(at, data, leave=socket.socket.close):
+    """The connection is accepted before."""
+    ask(Connection(stream := at.socket()), "PING")
+    stream.sendall(data)
+    leave(stream)
+
+
+def wait_until_alone(at):
+    eventually(lambda: at.proxy.metrics()["clients"] == 1)
+
+
+def test_closers_all_run_in_order_with_each_other_and_with_a_later_client(at, bystander):
+    for number in range(300):
+        if number % 50 == 49:
+            assert ask(bystander, f"RPUSH all {number}") == [number + 1]
+        else:
+            send_and_close(at, b"SELECT 0\r\nRPUSH all %d\r\nGET k\r\nQUIT\r\n" % number)
+    assert at.direct.lrange("all", 0, -1) == [b"%d" % number for number in range(300)]
+
+
+@pytest.mark.parametrize("leave", [socket.socket.close, reset])
+@pytest.mark.parametrize(
+    "step", [b"INCR n\r\nSELECT 0\r\n", b"EVAL '%s' 0\r\n" % BUSY_INCR], ids=["steps", "work"]
+)
+def test_the_rest_of_a_dead_pipeline_neither_holds_nor_follows_a_later_write(at, bystander, step, leave):
+    count = 45_000 // len(step)  # The close must fit into the receive buffer behind it.
+    send_and_close(at, step * count, leave)
+    [ran] = ask(bystander, "INCRBY n 0")
+    wait_until_alone(at)
+    assert int(at.direct.get("n")) == ran < count
+
+
+def test_a_client_that_dies_while_the_proxy_does_not_read_it_comes_first_too(at, bystander):
+    stream = at.socket()
+    stream.settimeout(0.5)
+    with suppress(TimeoutError):
+        stream.sendall(b"INCR n\r\nSELECT 0\r\n" * UNSENT_BYTES_MAX)
+    reset(stream)
+    [ran] = ask(bystander, "INCRBY n 0")
+    wait_until_alone(at)
+    assert int(at.direct.get("n")) == ran
+
+
+def test_a_departed_reader_holds_nobody_and_is_not_cut(at, bystander):
+    client = Connection(stream := at.socket())
+    client.send("EVAL_RO 'while true do end' 0 | PING")
+    stream.shutdown(socket.SHUT_WR)
+    assert ask(bystander, "INCR n") == [1]
+    eventually(lambda: ask(at.connect(), "SCRIPT KILL") == [b"OK"])
+    assert ["killed" in str(client.read()), client.read()] == [True, b"PONG"]
+
+
+def test_a_closer_keeps_its_place_although_its_script_needs_a_long_entry(at, bystander):
+    script = b'for i = 1, 3000000 do end redis.call("rpush", "all", "script")'
+    send_and_close(at, b"RPUSH all first\r\nEVAL '%s' 0\r\nRPUSH all last\r\n" % script)
+    assert ask(bystander, "RPUSH all later") == [4]
+    assert at.direct.lrange("all", 0, -1) == [b"first", b"script", b"last", b"later"]
+
+
+@pytest.mark.parametrize(("step", "count"), [("SELECT 0", 1000), ("GET large", 20), ("LRANGE list 0 -1", 5)])
+def test_a_half_closed_client_gets_its_whole_pipeline_beside_a_writer(at, bystander, step, count):
+    at.direct.set("large", bytes(300_000))
+    at.direct.rpush("list", *range(50_000))
+    client = Connection(stream := at.socket())
+    client.send(" | ".join([f"{step} | INCR n"] * count))
+    stream.shutdown(socket.SHUT_WR)
+    for number in range(1, count + 1):
+        assert ask(bystander, "INCR other") == [number]
+        assert [client.read(), client.read()][1] == number
+
+
+def test_a_long_pipeline_of_a_closer_runs_whole_beside_a_reader(at, bystander):
+    send_and_close(at, b"INCR n\r\nSELECT 0\r\n" * 1000)
+    eventually(lambda: ask(bystander, "GET n") == [b"1000"])

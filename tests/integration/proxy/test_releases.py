@@ -58,6 +58,36 @@ def node_of(connection, cluster):
     return next(each for each, node in cluster.nodes.items() if b"tcp_port:%d\r" % node.client_port in info)
 
 
+@pytest.mark.parametrize("release", ["0.6.0", "0.7.0"])
+@pytest.mark.parametrize("is_proxy_old", [True, False])
+def test_departures_and_a_failover_between_releases(make_cluster, tmp_path, release, is_proxy_old):
+    old = code_of(COMMITS[release], tmp_path)
+    cluster = make_cluster(automatic_timers=True)
+    for node in () if is_proxy_old else cluster.nodes.values():
+        node.code = old
+    addresses = addresses_of(cluster.start())
+    with ProxyProcess(addresses, code=old if is_proxy_old else REPOSITORY) as proxy, proxy.client() as client:
+
+        def send_and_close(data):
+            with socket.create_connection((LOOPBACK, proxy.port)) as stream:
+                assert ask(Connection(stream), "PING") == b"PONG"
+                stream.sendall(data)
+
+        proxy.wait_usable(3)
+        for number in range(20):
+            send_and_close(b"RPUSH all %d\r\n" % number)
+        eventually(lambda: client.llen("all") == 20)
+        if not is_proxy_old:
+            assert client.lrange("all", 0, -1) == [b"%d" % number for number in range(20)]
+            send_and_close(b"INCR n\r\nSELECT 0\r\n" * 2500)
+            ran = client.incrby("n", 0)
+            eventually(lambda: proxy.metrics()["clients"] == 1)
+            assert int(client.get("n")) == ran < 2500
+        with writing(proxy, "kill"):
+            cluster.kill(proxy.node_in_use(cluster))
+    assert not [each for each in cluster.nodes if "Traceback" in cluster.log_text(each)]
+
+
 @pytest.mark.parametrize(
     ("is_proxy_old", "old_nodes"),
     [(True, ()), (False, (1, 2, 3)), (False, (1,))],

@@ -92,6 +92,9 @@ class Connection(asyncio.Protocol):
             self.unsent.append(Step((b"CLIENT", b"ID"), self._redirect))
         self._bound_to: End | None = None  # The link that has confirmed REDIRECT.
         self.waiting: deque[Step] = deque()
+        self.sent = 0
+        self.sent_us: dict[int, int] = {}
+        """By the `id` of each waiting step."""
         self.served_us = world.schedule.now_us
         """When it has got its last reply, or was opened."""
         self._has_reply = False
@@ -100,8 +103,9 @@ class Connection(asyncio.Protocol):
 
     @property
     def in_proxy(self) -> Any:
-        """The proxy's object for this connection."""
-        return self.transport.peer.get_protocol().connection
+        """The proxy's object for this connection, once it is accepted."""
+        protocol = self.transport.peer.get_protocol()
+        return protocol and protocol.connection
 
     @property
     def has_old_password(self) -> bool:
@@ -116,6 +120,8 @@ class Connection(asyncio.Protocol):
             self.tap.expect(len(data), step.ordered())
             self._world.say(f"c{self.number} sends {b' '.join(step.command)!r:.80}")
         self.waiting += steps
+        self.sent += len(steps)
+        self.sent_us.update(dict.fromkeys(map(id, steps), self._world.schedule.now_us))
         if steps and not self.is_direct:
             self._world.host.sends(self.tap.link)
         self.transport.write(b"".join(packed))

@@ -296,8 +296,10 @@ class Commands:
         return [*steps, self._select(self._rng.choice(DATABASES))]
 
     def _login(self) -> list[Step]:
-        user = self._rng.choice((None, USER, None if self._history.has_changed_password else ROTATED))
-        self.is_rotated = user == ROTATED
+        user = self._rng.choice((None, USER, ROTATED, ROTATED))
+        if self._history.has_changed_password and (self.is_rotated or user == ROTATED):
+            return []
+        self._user, self.is_rotated = user or self._user, self.is_rotated or user == ROTATED
         return [_fixed(b"OK", b"AUTH", user, PASSWORD)] if user else []
 
     def _select(self, database: int) -> Step:
@@ -338,6 +340,13 @@ class Commands:
 
     def _append(self) -> list[Step]:
         return [self._ordered()]
+
+    def _step(self) -> list[Step]:
+        """A write that takes a commit of its own."""
+        return [self._ordered(), self._select(SHARED)]
+
+    def _read_step(self) -> list[Step]:
+        return [self._own(b"STRLEN", self._journal), self._select(self._database)]
 
     def _appends(self) -> list[Step]:
         """A pipeline, a transaction, or two bundles."""

@@ -12,8 +12,9 @@ from respraft.proxy.proxy import Proxy
 from respraft.raft.message import NodeId
 from tests.simulation.chaos import LASTS_US, SECOND_US
 from tests.simulation.proxied.history import tokens_in
+from tests.simulation.proxied.kernel import Kernel
 from tests.simulation.proxied.server import ServingNode
-from tests.simulation.proxied.streams import End, Route, Watcher, at_once, pair
+from tests.simulation.proxied.streams import End, Route, Watcher, pair
 
 if TYPE_CHECKING:
     from tests.simulation.proxied.run import ProxiedSimulation
@@ -67,13 +68,16 @@ class SimulatedHost:
         # A node that asks for a password names the members only after a login.
         count = len(world.nodes) if world.needs_password else rng.randint(1, len(world.nodes))
         addresses = [f"127.0.0.1:{CLIENT_PORTS + each}" for each in rng.sample(list(world.nodes), count)]
-        self.proxy = Proxy(addresses, self, limits)
+        self.kernel = Kernel(world.schedule)
+        self.proxy = Proxy(addresses, self, limits, self.kernel)
 
     def now_s(self) -> float:
         return self._world.schedule.now_us / SECOND_US
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
-        self._world.schedule.after(delay_s * SECOND_US + self._rng.random() * 1000, callback)
+        self._world.schedule.after(
+            delay_s * SECOND_US + self._rng.random() * 1000, partial(self.kernel.run, callback)
+        )
 
     def random_id(self) -> bytes:
         return self._rng.randbytes(16)
@@ -105,16 +109,18 @@ class SimulatedHost:
         def arrive() -> None:
             silent_until_us = max(route.stalled_until_us, self._unreachable_until_us.get(node.id, 0))
             if silent_until_us > schedule.now_us or not (node.up or node.killed):
-                schedule.after(CONNECT_TIMEOUT_US, partial(protocol.connection_lost, TimeoutError()))
+                self.call_later(
+                    CONNECT_TIMEOUT_US / SECOND_US, partial(protocol.connection_lost, TimeoutError())
+                )
             elif not node.up:
-                protocol.connection_lost(ConnectionRefusedError())
+                self.kernel.run(partial(protocol.connection_lost, ConnectionRefusedError()))
             else:
-                near, far = pair(route, at_once, node.process(), CLIENT_PORTS + node.id)
+                near, far = pair(route, self.kernel.run, node.process(), CLIENT_PORTS + node.id)
                 self._ends = [*self.open_ends(), near]
                 near.watcher, self._addresses[near] = _LinkWatcher(self, near), address
                 far.reset_lag_us = self._rng.choice((0, 100_000))
                 node.accept(far)
-                near.open(protocol)
+                self.kernel.run(partial(near.open, protocol))
 
         schedule.after(2 * route.some_delay_us(), arrive)
 
@@ -144,10 +150,17 @@ class SimulatedHost:
     def start_faults(self, *, of_nodes: bool) -> None:
         self._strikes = True
         self._again(self._rng.choice((0, 5, 20)), self._break_link)
+        self._again(self._rng.choice((0, 0, 1.5)), self._pause)
         if of_nodes:
             self._again(self._rng.choice((0, 0.5, 1.5)), self.fail_node)
             self._again(self._rng.choice((0, 0, 1)), self._kill_all)
             self._again(self._rng.choice((0, 0, 0, 1)), lambda: self._silence(self.open_ends()))
+
+    def _pause(self) -> None:
+        lasts_us = self._rng.choice((20_000, 200_000, 600_000))
+        self._world.say(f"the proxy pauses for {lasts_us} us")
+        self._world.counts["pauses of the proxy"] += 1
+        self.kernel.pause(lasts_us)
 
     def stop_faults(self) -> None:
         self._strikes = False

@@ -52,8 +52,8 @@ class Watcher:
     def has_read(self) -> None:
         """Its protocol has handled them."""
 
-    def resumes_reading(self) -> None:
-        """It could see no close until now."""
+    def expects(self, item: bytes | Signal, due_us: int) -> None:
+        """This reaches its host at that time, or behind what is on the way."""
 
     def writes(self, data: bytes) -> None:
         """It sends these bytes."""
@@ -78,6 +78,8 @@ class End(asyncio.Transport):
         self.is_broken = False
         """Bytes for this end may have been lost."""
         self.watcher = Watcher()
+        self.signals: list[tuple[int, Signal]] = []
+        """With the times from which the kernel knows them."""
         self._is_silent = self._has_sent_end = False
         self._process = process
         self._port = port
@@ -139,6 +141,10 @@ class End(asyncio.Transport):
             self._is_writing = False
             self._protocol.pause_writing()
 
+    def can_write_eof(self) -> bool:
+        """So that a node does not linger, which needs a real event loop."""
+        return False
+
     def write_eof(self) -> None:
         if not (self._is_closed or self._has_sent_end):
             self._has_sent_end = True
@@ -162,7 +168,6 @@ class End(asyncio.Transport):
 
     def resume_reading(self) -> None:
         self._is_reading = True
-        self.watcher.resumes_reading()
         self._wake()
 
     def get_write_buffer_size(self) -> int:
@@ -193,6 +198,9 @@ class End(asyncio.Transport):
         if isinstance(item, bytes):
             self.unread_bytes += len(item)
         self._coming.append((self.route.schedule.now_us + lag_us + self.route.some_delay_us(), item))
+        self.watcher.expects(item, self._coming[-1][0])
+        if isinstance(item, Signal):
+            self.signals.append((max(due_us for due_us, _ in self._coming), item))
         self._wake()
 
     def _wait_us(self) -> int:
@@ -220,7 +228,11 @@ class End(asyncio.Transport):
             self._wake()
 
     def _read(self) -> None:
-        if self._is_closed or not self._is_reading or self._protocol is None:
+        if self._is_closed or self._protocol is None:
+            return
+        if not self._is_reading:
+            if self.get_write_buffer_size() and any(item is Signal.RESET for _, item in self._coming):
+                self._end(BrokenPipeError())
             return
         coming, pieces = self._coming, []
         while coming and self._wait_us() <= 0 and isinstance(coming[0][1], bytes):

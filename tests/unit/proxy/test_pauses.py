@@ -218,10 +218,11 @@ def test_clients_that_give_up_behind_a_fence_need_none():
 @pytest.mark.parametrize("is_seen", [True, False])
 def test_the_lag_of_the_proxy_is_not_the_wait_of_a_client(is_seen):
     cluster = Cluster()
-    cluster.proxy.has_closed = lambda _client: is_seen
     client = cluster.proxy.accept()
     client.connection_made(Mock())
     client.data_received(b"INCR n\r\n")
+    if is_seen:
+        client.peer_closed(is_gone=False)
     cluster._now_s += 0.5
     client.eof_received()
     cluster.used_after(0.1)

@@ -1,0 +1,43 @@
+"""Asks Linux about the sockets of a proxy's clients.
+
+The event loop reports a close only behind the client's bytes, and not at all while it does not read them. By
+then a later write may have passed. So a second epoll object watches for nothing but closes and resets.
+"""
+
+import asyncio
+import select
+
+from respraft.net.socket_state import has_input, sending_state
+from respraft.proxy.environment import ClientSockets, Closable
+
+_EVENTS_MAX = 64
+"""Of one system call."""
+
+
+class KernelSockets(ClientSockets):
+    def __init__(self) -> None:
+        self._epoll = select.epoll() if hasattr(select, "epoll") else None
+        self._connections: dict[int, Closable] = {}
+        self._descriptors: dict[Closable, int] = {}
+
+    def add(self, client: asyncio.Transport, connection: Closable) -> None:
+        own = client.get_extra_info("socket")
+        if self._epoll is not None and own is not None and (descriptor := own.fileno()) >= 0:
+            self._epoll.register(descriptor, select.EPOLLRDHUP | select.EPOLLET)
+            self._connections[descriptor], self._descriptors[connection] = connection, descriptor
+
+    def remove(self, connection: Closable) -> None:
+        """The kernel forgets a socket when it is closed."""
+        descriptor = self._descriptors.pop(connection, -1)
+        if self._connections.get(descriptor) is connection:
+            del self._connections[descriptor]
+
+    def look(self) -> None:
+        while self._epoll is not None and (events := self._epoll.poll(0, _EVENTS_MAX)):
+            for descriptor, flags in events:
+                if (connection := self._connections.get(descriptor)) is not None:
+                    connection.peer_closed(is_gone=bool(flags & (select.EPOLLHUP | select.EPOLLERR)))
+
+    def state(self, client: asyncio.Transport) -> tuple[object, bool]:
+        own = client.get_extra_info("socket")
+        return (None, True) if own is None else (sending_state(own), has_input(own))
