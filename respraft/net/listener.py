@@ -24,6 +24,9 @@ HANDLES: Final = 16
 BACKLOG: Final = 1024
 """Maximum number of connections that wait to be accepted."""
 
+SHARED_BACKLOG: Final = 2**31 - 1
+"""For clients that wait for the next process. The kernel lowers it to `net.core.somaxconn`."""
+
 IDLE_S: Final = 300
 PROBES: Final = 3
 """TCP keepalive: seconds without data before the kernel probes the connection, and probes without an answer
@@ -105,6 +108,22 @@ class Listener:
         return cls([server for each in sockets for server in await _serve(accept, each, handles)], port)
 
     @classmethod
+    async def on_shared(
+        cls, accept: Callable[[], asyncio.BaseProtocol], listening: socket.socket, handles: int
+    ) -> Self:
+        """Accept on a socket that another process holds too. After `close`, clients wait in its backlog.
+
+        It needs uvloop, which accepts one connection for each handle whatever the backlog is.
+        """
+        if listening.family != socket.AF_UNIX:
+            set_tcp_options(listening)
+        loop = asyncio.get_running_loop()
+        copies = [listening, *(listening.dup() for _ in range(handles - 1))]
+        return cls(
+            [await loop.create_server(accept, sock=each, backlog=SHARED_BACKLOG) for each in copies], 0
+        )
+
+    @classmethod
     async def open_unix(cls, accept: Callable[[], asyncio.BaseProtocol], path: str, mode: int) -> Self:
         """Listen on a Unix socket with the permissions `mode`. Raises OSError."""
         outside = OutsidePath(f"client.unixsocket ({path})", deadline_s=BIND_S)
@@ -145,14 +164,14 @@ async def _serve(
     return servers
 
 
-def bound_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:
-    """Bind to those of some numeric addresses that this host has, at least on one. Raises OSError."""
+def bound_sockets(addresses: Sequence[str], port: int, *, needs_one: bool = True) -> list[socket.socket]:
+    """Bind to those of some numeric addresses that this host has. Raises OSError."""
     sockets: list[socket.socket] = []
     for address in addresses:
         try:
             sockets.append(_bound_socket(address, port))
         except OSError as error:
-            if error.errno not in _NOT_HERE or (address == addresses[-1] and not sockets):
+            if error.errno not in _NOT_HERE or (needs_one and address == addresses[-1] and not sockets):
                 _close(sockets)
                 raise
     return sockets

@@ -15,6 +15,11 @@ from respraft.proxy.environment import Limits
 LOOPBACK: Final = (DEFAULT_HOST, "::1")
 """Drivers differ in which of them they take for localhost."""
 
+ONLY_LOOPBACK: Final = (
+    "A node without a password trusts its own host, and a proxy there would pass that trust on to the "
+    "network. Run one proxy on each host or in each pod of the application"
+)
+
 DRAIN_S: Final = 8.0
 """Enough for a failover, and less than the 10 s after which Docker kills a container."""
 
@@ -41,11 +46,14 @@ def add_parser(commands: Any) -> None:
         help="client address of a node: HOST:PORT, or rediss://HOST:PORT for TLS. The proxy learns the other "
         "members. Name several, so that it can start while one is down",
     )
-    add = parser.add_argument_group("listening").add_argument
+    add = parser.add_argument_group(
+        "listening", "The proxy serves the sockets that systemd passes to it. These options add to them."
+    ).add_argument
     add(
         "--port",
         type=_port,
-        help=f"port for clients, or 0 for none (default: {DEFAULT_PORT}; none with only --unixsocket)",
+        help=f"port for clients, or 0 for none (default: {DEFAULT_PORT}; none with only --unixsocket, "
+        "or with sockets from systemd)",
     )
     add("--bind", type=_loopback, metavar="HOST", help="a loopback address (default: 127.0.0.1 and ::1)")
     add("--unixsocket", type=file_name, metavar="PATH", help="Unix socket for clients")
@@ -109,9 +117,8 @@ def _loopback(text: str) -> tuple[str, ...]:
     host = text.removeprefix("[").removesuffix("]")
     if not is_loopback(host):
         raise argparse.ArgumentTypeError(
-            "it must be a loopback address without a port, such as 127.0.0.1. A node without a password "
-            "trusts its own host, and a proxy there would pass that trust on to the network. Run one proxy "
-            "on each host or in each pod of the application. Containers can share a network or a --unixsocket"
+            f"it must be a loopback address without a port, such as 127.0.0.1. {ONLY_LOOPBACK}. Containers "
+            "can share a network or a --unixsocket"
         )
     return LOOPBACK if host == "localhost" else (host,)
 

@@ -10,17 +10,20 @@ import argparse
 import asyncio
 import contextlib
 import logging
+import math
 import os
 import signal
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import uvloop
 
 from respraft.cli.proxy.client_sockets import KernelSockets
 from respraft.cli.proxy.dialer import Dialer, Tls, tls_of
+from respraft.cli.proxy.inherited import Inherited
 from respraft.cli.proxy.options import LOOPBACK
 from respraft.config import ConfigError, HttpConfig
 from respraft.config.open_files import REMEDY, raise_limit, shares
@@ -47,6 +50,9 @@ FILES_PER_CLIENT: Final = 3
 
 OTHER_FILES: Final = 128
 """The event loop, listening handles, probes, lookups, and clients that are being refused."""
+
+INHERITED_HANDLES: Final = 2 * HANDLES
+"""The sockets of systemd share so many, to stay within `OTHER_FILES`."""
 
 _ID_BYTES: Final = 16
 _WATCH_S: Final = 0.5
@@ -81,6 +87,7 @@ class _AsyncioEnvironment:
 
 def serve(arguments: argparse.Namespace) -> int:
     """Run a proxy, and return the exit code of the process. Raises ConfigError."""
+    arguments.inherited = Inherited()
     own = _own_addresses(arguments)
     nodes = _nodes(arguments.addresses, own)
     tls = tls_of(arguments, nodes)
@@ -98,11 +105,18 @@ def serve(arguments: argparse.Namespace) -> int:
 
 
 def _own_addresses(arguments: argparse.Namespace) -> list[tuple[str, int]]:
-    port = arguments.port
+    return [*arguments.inherited.addresses, *_asked_addresses(arguments)]
+
+
+def _asked_addresses(arguments: argparse.Namespace) -> list[tuple[str, int]]:
+    """Return what --bind and --port name. --bind alone has the port of systemd's socket, if there is one."""
+    port, inherited = arguments.port, arguments.inherited
+    has_others = arguments.unixsocket or inherited.sockets
     if port is None:
-        port = 0 if arguments.unixsocket and not arguments.bind else DEFAULT_PORT
-    if not arguments.unixsocket and (arguments.unixsocketperm or not port):
-        option = "--unixsocketperm" if port else "--port 0"
+        usual = inherited.addresses[0][1] if inherited.addresses else DEFAULT_PORT
+        port = 0 if has_others and not arguments.bind else usual
+    if not (port or has_others) or (arguments.unixsocketperm and not arguments.unixsocket):
+        option = "--unixsocketperm" if port or has_others else "--port 0"
         raise ConfigError(f"{option} needs --unixsocket, the path of a socket for clients")
     return [(host, port) for host in arguments.bind or LOOPBACK] if port else []
 
@@ -122,7 +136,10 @@ def _nodes(words: Sequence[str], own: Sequence[tuple[str, int]]) -> list[Server]
         node = server_at(url)
         check_destination("an address", node.address)
         if any((host, node.port) in own for host in (LOOPBACK if node.host == "localhost" else [node.host])):
-            raise ConfigError(f"{node.address} is also the address of this proxy. Choose another --port")
+            raise ConfigError(
+                f"{node.address} is also the address of this proxy. Choose another --port, or another "
+                "ListenStream= in its socket unit"
+            )
         nodes.append(node)
     return nodes
 
@@ -176,16 +193,24 @@ async def _listen(proxy: Proxy, arguments: argparse.Namespace, undo: contextlib.
         return Arrivals(proxy.accept(), call_soon)
 
     places = []
-    if arguments.unixsocket:  # First, so that it exists when the port answers.
+    inherited: Inherited = arguments.inherited
+    # First, so that it exists when the port answers.
+    if arguments.unixsocket and not inherited.has_file(Path(arguments.unixsocket), arguments.unixsocketperm):
         places.append(path := str(arguments.unixsocket))
         with naming_address("--unixsocket", path):
             undo.callback((await Listener.open_unix(accept, path, arguments.unixsocketperm)).close)
-    if own := _own_addresses(arguments):
+    asked = _asked_addresses(arguments)
+    if own := [each for each in asked if not inherited.has_address(*each)]:
         first, port = own[0]
         with naming_address("--bind" if arguments.bind else "--port", Server(host=first, port=port).address):
-            sockets = bound_sockets([host for host, _ in own], port)
-            places += [Server(host=each.getsockname()[0], port=port).address for each in sockets]
-            undo.callback((await Listener.on_sockets(accept, sockets, handles=HANDLES)).close)
+            if sockets := bound_sockets([host for host, _ in own], port, needs_one=own == asked):
+                places += [Server(host=each.getsockname()[0], port=port).address for each in sockets]
+                undo.callback((await Listener.on_sockets(accept, sockets, handles=HANDLES)).close)
+    # Last, so that a start that fails leaves their clients to the next one.
+    for each, name in zip(inherited.sockets, inherited.names, strict=True):
+        handles = min(HANDLES, math.ceil(INHERITED_HANDLES / len(inherited.sockets)))
+        undo.callback((await Listener.on_shared(accept, each, handles)).close)
+        places.append(f"{name} (from systemd)")
     return ", ".join(places)
 
 
