@@ -1,7 +1,8 @@
 """The process of `respraft proxy`, until SIGTERM or SIGINT.
 
 Start: check the arguments, listen, and then look for the nodes. Clients wait until one is ready.
-Stop: accept no new clients, and close each connection when it has its replies. A second signal ends the wait.
+Stop: accept no new clients, and give the newest ones time to send their commands. Then close each connection
+when it has its replies. A second signal ends the wait.
 
 A proxy runs beside each application, so it must stay small: it imports neither storage nor the engine.
 """
@@ -44,6 +45,10 @@ from respraft.version import VERSION
 
 REFUSAL_S: Final = 3.0
 """A proxy that has never served ends when its cluster has been unfit for so long."""
+
+NEW_S: Final = 1.0
+"""A stopping proxy takes commands until each open connection is so old. A driver can replace an idle
+connection, but reports an error if a new one closes before its handshake and its first command."""
 
 FILES_PER_CLIENT: Final = 3
 """Its connection, its link, and a link to a failed node that is still being opened or closed."""
@@ -171,8 +176,9 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
         undo.callback(proxy.abort)
         if arguments.http_listen:
             await _serve_http(proxy, limits, arguments.http_listen, undo)
+        new: set[object] = set()
         with contextlib.ExitStack() as listeners:
-            places = await _listen(proxy, arguments, listeners)
+            places = await _listen(proxy, arguments, new, listeners)
             _log.info("respraft %s: the proxy for %s listens on %s", VERSION, ", ".join(addresses), places)
             proxy.start()
             quiet_garbage_collector()
@@ -180,17 +186,22 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
             if refusal := await _watch(proxy, tls, signals):
                 _log.critical("the proxy stops: %s", refusal)
                 return EXIT_WRONG
-        await _drain(proxy, arguments.drain_timeout, signals)
+        await _drain(proxy, new, arguments.drain_timeout, signals)
     _log.info("stopped")
     return EXIT_OK
 
 
-async def _listen(proxy: Proxy, arguments: argparse.Namespace, undo: contextlib.ExitStack) -> str:
-    """Listen for clients, and return where."""
-    call_soon = asyncio.get_running_loop().call_soon
+async def _listen(
+    proxy: Proxy, arguments: argparse.Namespace, new: set[object], undo: contextlib.ExitStack
+) -> str:
+    """Listen for clients, and return where. Each connection is in `new` for `NEW_S`."""
+    loop = asyncio.get_running_loop()
+    call_soon = loop.call_soon
 
     def accept() -> Arrivals:
-        return Arrivals(proxy.accept(), call_soon)
+        new.add(connection := proxy.accept())
+        loop.call_later(NEW_S, new.discard, connection)
+        return Arrivals(connection, call_soon)
 
     places = []
     inherited: Inherited = arguments.inherited
@@ -252,12 +263,16 @@ def _with_advice(problems: str, tls: Tls | None) -> str:
     return f"{problems}. Add --tls or --cacert" if "needs TLS" in problems else problems
 
 
-async def _drain(proxy: Proxy, seconds: float, signals: asyncio.Queue[int]) -> None:
-    proxy.drain()
+async def _drain(proxy: Proxy, new: set[object], seconds: float, signals: asyncio.Queue[int]) -> None:
     _log.info("stopping. Clients get their replies for up to %g s. A second SIGTERM ends that", seconds)
-    end_s = time.monotonic() + seconds
+    began_s = time.monotonic()
+    # It pauses at least once. So what was accepted or has arrived together with the signal is read.
+    while not (is_urged := await _is_signalled(signals, _DRAIN_POLL_S)):
+        if new.isdisjoint(proxy.connections) or time.monotonic() >= began_s + seconds / 2:
+            break
+    proxy.drain()
     while proxy.connections:
-        if time.monotonic() >= end_s or await _is_signalled(signals, _DRAIN_POLL_S):
+        if is_urged or time.monotonic() >= began_s + seconds or await _is_signalled(signals, _DRAIN_POLL_S):
             _log.warning(
                 "closing %s without all replies. The commands may have run. --drain-timeout sets the wait",
                 plural(len(proxy.connections), "connection"),

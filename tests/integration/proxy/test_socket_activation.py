@@ -1,10 +1,13 @@
 """`respraft proxy` on the sockets of systemd. The tests hold the sockets, and pass them as systemd does."""
 
 import os
+import signal
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -28,6 +31,7 @@ os.execve(sys.argv[2], sys.argv[2:], {"LISTEN_PID": str(os.getpid()), **os.envir
 """
 
 WAIT_S: Final = 60
+RESTARTS: Final = 4
 TCP_INFO_BACKLOG: Final = slice(28, 32)
 
 
@@ -138,6 +142,62 @@ def test_clients_wait_on_each_kind_of_socket_for_the_next_proxy(units: Units, tm
         assert {each.recv(100) for each in clients} == {b"+PONG\r\n"}
         assert units.places() - {f"[::1]:{port}"} == {f"{LOOPBACK}:{port}", path, f"@respraft-{port}"}
         units.stop(proxy)
+
+
+def test_restarts_lose_and_double_no_command_of_short_connections(
+    units: Units, node: Cluster, tmp_path: Path
+) -> None:
+    sockets, done, counts = [units.listen(), units.listen(str(tmp_path / "s"))], threading.Event(), []
+
+    def count(place: tuple[str, int] | str) -> None:
+        while not done.is_set():
+            with sent(place, b"SELECT 0\r\n") as client:  # A driver has a handshake.
+                assert client.recv(100) == b"+OK\r\n"
+                client.sendall(b"INCR restarts\r\n")
+                counts.append(int(client.recv(100)[1:]))
+
+    with ThreadPoolExecutor(4) as pool:
+        clients = [pool.submit(count, each.getsockname()) for each in sockets * 2]
+        try:
+            for restart in range(RESTARTS + 1):
+                proxy, goal = units.start(sockets), len(counts) + 50
+                eventually(lambda goal=goal: len(counts) >= goal or all(each.done() for each in clients))
+                if restart < RESTARTS:
+                    units.stop(proxy)
+        finally:
+            done.set()
+    for each in clients:
+        each.result()
+    with node.client(1) as direct:
+        assert sorted(counts) == list(range(1, int(direct.get("restarts")) + 1))
+
+
+def test_a_client_that_was_accepted_just_before_sigterm_may_still_send(units: Units) -> None:
+    listening = units.listen()
+    proxy, place = units.start([listening]), listening.getsockname()
+    assert answers(place)
+    with sent(place, b"") as silent:
+        assert answers(place), "so the earlier one is accepted"
+        proxy.terminate()
+        units.logged("stopping")
+        silent.sendall(b"PING\r\n")
+        assert silent.recv(100) == b"+PONG\r\n"
+        assert proxy.wait(STOP_TIMEOUT_S) == 0
+
+
+def test_clients_that_arrive_together_with_sigterm_get_their_replies(units: Units) -> None:
+    listening = units.listen()
+    proxy, place = units.start([listening]), listening.getsockname()
+    assert answers(place)
+    proxy.send_signal(signal.SIGSTOP)
+    eventually(lambda: forked.state_of(proxy.pid) == "T")
+    clients = [units.undo.enter_context(sent(place)) for _ in range(100)]
+    proxy.terminate()
+    proxy.send_signal(signal.SIGCONT)
+    assert proxy.wait(STOP_TIMEOUT_S) == 0
+    assert "without all replies" not in units.log.read_text()
+    units.start([listening])
+    assert {each.recv(100) for each in clients} == {b"+PONG\r\n"}
 
 
 def test_the_socket_keeps_its_backlog_and_gets_the_options_of_a_port(units: Units) -> None:
