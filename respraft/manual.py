@@ -23,6 +23,7 @@ FILES: Final = {
     "conf/respraft.service": "systemd unit of a node",
     "conf/respraft@.service": "systemd unit for a sharded cluster",
     "conf/respraft-proxy.service": "systemd unit of the proxy",
+    "conf/respraft-proxy.socket": "the proxy's sockets, for systemd",
     "conf/redis-drop-in.conf": "runs a node in the systemd unit of Redis",
     "conf/haproxy.cfg": "HAProxy for three nodes",
     "conf/alerts.yml": "alerting rules for Prometheus",

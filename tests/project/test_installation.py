@@ -14,7 +14,11 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from respraft.cli.main import make_parser
+from respraft.cli.proxy.options import LOOPBACK
 from respraft.config.loader import parse
+from respraft.config.values import parse_address
+from respraft.net.listener import IDLE_S, PROBES
+from respraft.net.url import DEFAULT_PORT
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
 CONF: Final = PROJECT / "conf"
@@ -75,6 +79,24 @@ def test_systemd_accepts_the_unit(tmp_path: Path, name: str) -> None:
     unit = tmp_path / name.replace("@", "@2")
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.requires_tool("systemd-analyze")
+def test_systemd_accepts_the_socket_of_the_proxy_with_its_service(tmp_path: Path) -> None:
+    units = [tmp_path / f"respraft-proxy.{kind}" for kind in ("socket", "service")]
+    for unit in units:
+        text = (CONF / unit.name).read_text().replace("/opt/respraft/bin/respraft", "/bin/true")
+        unit.write_text(re.sub(r"^#(?=\w+=)", "", text, flags=re.MULTILINE))
+    done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_the_socket_of_the_proxy_has_its_default_addresses_and_options() -> None:
+    settings = re.findall(r"^(\w+)=(.*)$", (CONF / "respraft-proxy.socket").read_text(), re.MULTILINE)
+    addresses = [parse_address(value) for name, value in settings if name == "ListenStream"]
+    assert addresses == [(host, DEFAULT_PORT) for host in LOOPBACK]
+    keepalive = [int(dict(settings)[f"KeepAlive{name}"]) for name in ("TimeSec", "IntervalSec", "Probes")]
+    assert keepalive == [IDLE_S, IDLE_S // PROBES, PROBES]
 
 
 def test_the_constraints_pin_an_allowed_version_of_each_package_of_a_node() -> None:

@@ -177,6 +177,37 @@ def the_template_takes_over_a_node_and_adds_a_group(guest: Guest) -> None:
     assert client.get("key") == b"value"
 
 
+def the_socket_of_the_proxy_outlasts_restarts_and_failures(guest: Guest) -> None:
+    head = (REPOSITORY / "conf/respraft-proxy.service").read_text().partition("[Unit]")[0]
+    steps = [each for each in re.findall(r"^#   (.+)", head, re.MULTILINE) if "respraft-proxy" in each]
+    useradd, _, service, socket, enable = steps[:5]
+    arguments = "echo 'ARGUMENTS=--port 6379 127.0.0.1:7001' > /etc/default/respraft-proxy"
+    ping = "bash -c 'exec 3<>/dev/tcp/127.0.0.1/6379 && echo PING >&3 && head -1 <&3' | grep -q NOAUTH"
+    guest.run("systemctl start respraft")
+    when_ready(guest)
+    guest.run(f"""
+        id respraft-proxy || {useradd}
+        {arguments}
+        {service}
+        systemctl daemon-reload
+        systemctl start respraft-proxy
+        {ping}
+        {socket}
+        systemctl daemon-reload
+        systemctl stop respraft-proxy.service
+        {enable}
+        (for n in 1 2 3; do systemctl restart respraft-proxy; {ping}; done) &
+        while kill -0 $!; do {ping}; done
+        wait $!
+        echo ARGUMENTS=--wrong > /etc/default/respraft-proxy
+        systemctl restart respraft-proxy || true
+        {ping} &
+        until [ $(systemctl show --value -p NRestarts respraft-proxy) -ge 3 ]; do sleep 1; done
+        {arguments}
+        wait $!
+    """)
+
+
 def value_of(key: str) -> bytes:
     return hashlib.shake_128(key.encode()).digest(VALUE_BYTES)
 
@@ -254,6 +285,7 @@ CHECKS = (
     a_node_fits_into_memory_high_and_works_in_its_sandbox,
     units_and_programs_of_two_releases_work_together,
     the_template_takes_over_a_node_and_adds_a_group,
+    the_socket_of_the_proxy_outlasts_restarts_and_failures,
     power_cuts_lose_no_acknowledged_write,
 )
 
