@@ -2,12 +2,16 @@
 
 import select
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
 from tests.integration import wire
-from tests.integration.ports import LOOPBACK
+from tests.integration.cluster import STEADY
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK, free_ports
+from tests.integration.proxy.harness import ProxyProcess, addresses_of
+from tests.integration.transfers import connect_to, transfer
 
 
 @pytest.mark.parametrize("command", ["RAFT.TRANSFER_LEADER", "SHUTDOWN"])
@@ -43,6 +47,45 @@ def test_the_writes_that_are_unanswered_at_the_announcement_never_run(steady_clu
             assert staying.read() == 1
     with cluster.client(follower) as client:
         assert int(client.get("count")) == acknowledged
+
+
+@pytest.mark.parametrize("at_sentinel", [False, True])
+@pytest.mark.parametrize(
+    "greeting",
+    ["PING", "HELLO 3 | CLIENT SETINFO lib-name Lettuce | CLIENT SETINFO lib-ver 6.5.5.RELEASE/cb02888"],
+)
+def test_the_pattern_of_lettuce_turns_on_the_hold(make_cluster, greeting, at_sentinel):
+    """This is all that it sends after a reconnect."""
+    cluster, [port] = make_cluster(settings=STEADY), free_ports(1)
+    cluster.configure(1, client={"sentinel_listen": f"{LOOPBACK}:{port}"})
+    cluster.start().wait_for_features()
+    with closing(connect_to(port if at_sentinel else cluster.nodes[1].client_port)) as events:
+        subscribe(events, f"{greeting} | PSUBSCRIBE *")
+        assert transfer(cluster).was_long
+        assert events.read()[:3] == [b"pmessage", b"*", b"+switch-master"]
+
+
+def test_the_patterns_of_applications_do_not_turn_on_the_hold(steady_cluster):
+    cluster = steady_cluster.wait_for_features()
+    with ExitStack() as stack:
+        proxy = stack.enter_context(ProxyProcess(addresses_of(cluster))).wait_usable(3)
+        for port, line in (
+            (cluster.nodes[1].client_port, "psubscribe *"),
+            (proxy.port, "PSUBSCRIBE *"),
+            (proxy.port, "SUBSCRIBE +switch-master"),
+        ):
+            subscribe(stack.enter_context(closing(connect_to(port))), line)
+        client = stack.enter_context(cluster.client(2))
+        messages = stack.enter_context(client.pubsub())
+        messages.psubscribe("*")
+        assert messages.get_message(timeout=wire.TIMEOUT_S)["type"] == "psubscribe"
+        key = transfer(cluster).key
+        eventually(lambda: client.get(key) == b"1", 10, what="the write of the client that has closed")
+
+
+def subscribe(connection, pipeline):
+    connection.send(pipeline)
+    assert [connection.read() for _ in pipeline.split(" | ")][-1][0].endswith(b"subscribe")
 
 
 def test_a_stopping_node_does_not_reset_a_client_that_keeps_sending(make_cluster):

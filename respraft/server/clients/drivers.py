@@ -5,6 +5,7 @@ those in `NEEDS`, the node logs the setting that helps.
 """
 
 import logging
+import re
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
@@ -23,6 +24,12 @@ _SETTING_UP: Final = (b"AUTH", b"HELLO", b"SELECT", b"CLIENT|", b"CONFIG|GET")
 
 _REDISSON: Final = (b"PING", b"PING")
 """It gives no name, but opens each connection so."""
+
+_LETTUCE_SUBSCRIBES: Final = [b"PSUBSCRIBE", b"*"]
+_LETTUCE_OPENS: Final = frozenset((b"PING", b"PSUBSCRIBE"))
+_LETTUCE_VERSION: Final = re.compile(rb"(\d{1,3})\.(\d{1,3})\.\d+\.RELEASE")
+_LETTUCE_NAMES_CHANNELS: Final = (7, 8)
+"""This version and later ones subscribe to the channels of Sentinel by name."""
 
 
 class Need(NamedTuple):
@@ -88,8 +95,22 @@ class Client(Protocol):
     driver: Driver
     name: bytes
     lib_name: bytes
+    lib_version: bytes
     address: str
     created_ms: float
+
+
+def may_be_lettuce_at_sentinel(client: Client, args: list[bytes]) -> bool:
+    """Tell whether a connection's first subscription may be that of Lettuce's MasterReplica to a sentinel.
+
+    That connection never asks for the master, and before Lettuce 6.3 it names no library. So each connection
+    that sends the same commands counts.
+    """
+    if args != _LETTUCE_SUBSCRIBES or not _LETTUCE_OPENS.issuperset(client.driver.opening):
+        return False
+    if version := _LETTUCE_VERSION.match(client.lib_version):
+        return (int(version[1]), int(version[2])) < _LETTUCE_NAMES_CHANNELS
+    return not client.lib_name or b"lettuce" in client.lib_name.lower()
 
 
 class Drivers:

@@ -20,6 +20,7 @@ from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import Encoded, Push, Reply, Several, encode_all
 from respraft.runtime.deferred import Deferred
+from respraft.server.clients.drivers import may_be_lettuce_at_sentinel
 from respraft.server.clients.pause import Check
 from respraft.server.commands.portions import array_in_portions, array_of
 from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
@@ -170,6 +171,9 @@ def _subscribe_now(server: ServerView, client: ClientView, args: Args, names: Na
     kind = args[0].lower()
     subscriptions = server.subscriptions
     add = subscriptions.subscribe_at_sentinel if client.at_sentinel else subscriptions.subscribe
+    # An application's pattern must not turn on the hold of `server/clients/switchover.py`.
+    may_be_driver = not (client.at_sentinel or client in server.proxies or server.is_standalone(client))
+    may_be_lettuce = not subscriptions.has(client) and may_be_lettuce_at_sentinel(client, args)
 
     def begin(wanted: Args) -> list[Reply]:
         replies: list[Reply] = []
@@ -178,6 +182,8 @@ def _subscribe_now(server: ServerView, client: ClientView, args: Args, names: Na
                 add(client, names, name)
             except ReplyError as error:
                 return [*replies, error.caught()]
+            if may_be_driver and (may_be_lettuce or b"switch" in name):
+                subscriptions.note_driver(client, names, name)
             replies.append(Push([kind, name, server.subscriptions.count(client, names)]))
         return replies
 

@@ -168,6 +168,7 @@ class Subscriptions(EffectReceiver):
         )
         self._compared: Final = Patterns()  # The names in `patterns`.
         self._at_sentinel: dict[tuple[Subscriber, Names, bytes], None] = {}  # Those that get `announce`.
+        self._of_drivers: set[tuple[Subscriber, Names, bytes]] = set()  # See `note_driver`.
         self._count_until: int | None = None  # Steps, until the next pass. None: this pass has taken none.
         self._deliveries = 0  # Work for sending messages for patterns so far. See `_steps`.
         self._late: deque[tuple[bytes, bytes, Place]] = deque()
@@ -230,19 +231,29 @@ class Subscriptions(EffectReceiver):
 
     def subscribe_at_sentinel(self, client: Subscriber, names: Names, name: bytes) -> None:
         """Do the same for a client of the Sentinel port."""
-        patterns = Patterns()
-        if names is self.patterns:
-            patterns.add(name)
+        is_announced = self._gets_announcement(names, name)
         names.add(client, name, is_listed=False)
-        if name == SWITCH_MASTER or patterns.matching(SWITCH_MASTER):
+        if is_announced:
             self._at_sentinel[client, names, name] = None
         self._update(client, names, name)
 
+    def _gets_announcement(self, names: Names, name: bytes) -> bool:
+        if names is not self.patterns:
+            return names is self.channels and name == SWITCH_MASTER
+        patterns = Patterns()
+        patterns.add(name)
+        return bool(patterns.matching(SWITCH_MASTER))
+
+    def note_driver(self, client: Subscriber, names: Names, name: bytes) -> None:
+        """Take a subscription on the client port for that of a driver in Sentinel mode, if it gets
+        `announce`."""
+        if self._gets_announcement(names, name):
+            self._of_drivers.add((client, names, name))
+
     @property
     def awaits_announcement(self) -> bool:
-        """Whether a client of this node would get `announce`."""
-        is_named = SWITCH_MASTER in self.channels.by_name
-        return is_named or bool(self._at_sentinel or self._compared.matching(SWITCH_MASTER))
+        """Whether a driver in Sentinel mode would get `announce` from this node."""
+        return bool(self._at_sentinel or self._of_drivers)
 
     def announce(self, texts: list[bytes]) -> None:
         """Publish `SWITCH_MASTER` to the subscribers on both ports of this node."""
@@ -261,6 +272,7 @@ class Subscriptions(EffectReceiver):
                 self.subscribe(held, names, name)
         names.remove(client, name)
         self._at_sentinel.pop((client, names, name), None)
+        self._of_drivers.discard((client, names, name))
         if names is self.patterns and name not in names.by_name:
             self._compared.remove(name)
         self._update(client, names, name)

@@ -17,21 +17,32 @@ NEEDS_JAVA: Final = pytest.mark.requires_tool("mvn", "javac")
 _LIGHT: Final = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m")
 """Several JVMs share the host with three nodes."""
 
+_WITH_CLASSPATH: Final = ("compile", "dependency:build-classpath", "-Dmdep.outputFile=target/classpath")
+
 _RETRY_PAUSES_S: Final = (2, 5, 10)
 
 
 def program(main_class: str, directory: Path) -> list[str]:
     """Return the command for a class of `java/`. Its temporary files go into `directory`."""
-    goals = ("compile", "dependency:build-classpath", "-Dmdep.outputFile=target/classpath")
-    target = _target("java", Path(__file__).with_suffix(""), *goals)
-    classpath = f"{target / 'classes'}:{(target / 'classpath').read_text()}"
-    return [*_jvm(directory), "-cp", classpath, f"drivers.{main_class}"]
+    target = _target("java", Path(__file__).with_suffix(""), *_WITH_CLASSPATH)
+    return [*_jvm(directory), "-cp", _classpath(target), f"drivers.{main_class}"]
 
 
 def sample(directory: Path) -> list[str]:
     """Return the command for `examples/clients/java`. Its temporary files go into `directory`."""
     target = _target("java-sample", REPOSITORY / "examples/clients/java", "package")
     return [*_jvm(directory), "-jar", str(target / "shop-1.jar")]
+
+
+def lettuce(version: str, directory: Path) -> list[str]:
+    """Return the command for `lettuce/` with a version of Lettuce. Temporary files go into `directory`."""
+    goals = (*_WITH_CLASSPATH, f"-Dlettuce.version={version}.RELEASE")
+    target = _target(f"lettuce-{version}", Path(__file__).with_name("lettuce"), *goals)
+    return [*_jvm(directory), "-cp", _classpath(target), "Idle"]
+
+
+def _classpath(target: Path) -> str:
+    return f"{target / 'classes'}:{(target / 'classpath').read_text()}"
 
 
 def _jvm(directory: Path) -> list[str]:

@@ -181,7 +181,7 @@ def running(
     """Start the cluster and the programs, and wait until they work. Judge their notes at the end."""
     assert programs, "a scenario without programs proves nothing"
     needs_ports = route == "sentinel" and any(each.needs_sentinel_ports for each in programs)
-    sentinels = _add_sentinel_ports(cluster) if needs_ports else []
+    sentinels = add_sentinel_ports(cluster) if needs_ports else []
     cluster.start().wait_for_features()
     with ExitStack() as stack:
         proxy, mode, addresses = None, route, addresses_of(cluster)
@@ -204,7 +204,8 @@ def running(
         run.finish()
 
 
-def _add_sentinel_ports(cluster: Cluster) -> list[str]:
+def add_sentinel_ports(cluster: Cluster) -> list[str]:
+    """Give each node a Sentinel port for its next start, and return the addresses."""
     addresses = [f"{LOOPBACK}:{port}" for port in free_ports(len(cluster.nodes))]
     for node_id, address in zip(cluster.nodes, addresses, strict=True):
         cluster.configure(node_id, client={"sentinel_listen": address})
