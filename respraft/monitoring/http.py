@@ -235,7 +235,10 @@ class _Connection(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it.
         self.host = (transport.get_extra_info("peername") or ("",))[0]
         self._arm_deadline()
-        self._server.take(self)
+        if self.host:
+            self._server.take(self)
+        else:  # It was reset before it was accepted, so nobody reads a response.
+            self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._deadline.cancel()

@@ -142,6 +142,8 @@ class TlsPort:
         """The first bytes of a connection are there."""
         try:
             first = connection.recv(1, socket.MSG_PEEK)
+            if first == _HANDSHAKE_RECORD:
+                connection.getpeername()  # It fails after a reset, and so would the handshake.
         except OSError:
             first = b""
         with_tls = first == _HANDSHAKE_RECORD

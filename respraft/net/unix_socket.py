@@ -14,6 +14,10 @@ from typing import Final
 PATH_BYTES_MAX: Final = 107
 """The limit of Linux."""
 
+UNKNOWN_ADDRESS: Final = "?:0"
+"""Of a TCP client that has reset its connection before it was accepted, as in Redis. It looks like the
+address of a Unix socket, but may be on any host."""
+
 _NO_PORT: Final = ":0"
 
 
@@ -76,7 +80,8 @@ def client_address(path: str) -> str:
 
 def path_in(address: str) -> str:
     """Return the path in the address of a client; "" if it uses TCP, which has no port 0."""
-    return address.removesuffix(_NO_PORT) if address.endswith(_NO_PORT) else ""
+    has_path = address.endswith(_NO_PORT) and address != UNKNOWN_ADDRESS
+    return address.removesuffix(_NO_PORT) if has_path else ""
 
 
 def _error(code: int, path: str) -> OSError:

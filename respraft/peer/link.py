@@ -41,6 +41,9 @@ from respraft.raft.message import NodeId
 UNACKNOWLEDGED_MS_MAX: Final = 3000
 """Several election timeouts: Raft treats the peer as dead by then. Only a new connection can help."""
 
+UNKNOWN_HOST: Final = "an unknown host"
+"""The other end of a connection that was reset before it was accepted."""
+
 _LOG: Final = logging.getLogger("respraft.peer")
 _KEEPALIVE_S: Final = 5
 """Time without data after which the kernel checks that the connection still exists on the peer's side."""
@@ -162,7 +165,7 @@ class Link(asyncio.Protocol):
         if self.ended:  # `end` was called before the connection was made.
             self._transport.abort()
             return
-        self.remote = str((transport.get_extra_info("peername") or ("an unknown host",))[0])
+        self.remote = str((transport.get_extra_info("peername") or (UNKNOWN_HOST,))[0])
         self.encrypted = transport.get_extra_info("ssl_object") is not None
         _set_socket_options(transport.get_extra_info("socket"), self._config)
         loop = asyncio.get_running_loop()

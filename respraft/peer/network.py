@@ -53,7 +53,7 @@ from respraft.peer.handshake import (
 )
 from respraft.peer.identify import identify
 from respraft.peer.interface import Caller, Gatekeeper, Identity, Introduction, M, PeerStatus, Receiver
-from respraft.peer.link import ReceivingLink, SendingLink, Traffic
+from respraft.peer.link import UNKNOWN_HOST, ReceivingLink, SendingLink, Traffic
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, SnapshotOwner
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import NOBODY, NodeId
@@ -477,7 +477,7 @@ class PeerNetwork(Generic[M]):
     def _log_unknown_peer(self, link: ReceivingLink[M]) -> None:
         if link.refusal is not None:
             self._limited_log.warn(f"refused a node at {link.remote}: {link.reason}")
-        else:
+        elif link.remote != UNKNOWN_HOST:  # That may be a member, which gave up while this node hung.
             self._limited_log.warn(
                 f"closed a connection from {link.remote} to the peer port: {link.reason}", "stranger"
             )

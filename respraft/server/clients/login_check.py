@@ -83,7 +83,7 @@ class LoginCheck:
 
 
 def host_of(address: str) -> str:
-    """Return the host of a client's address, without brackets; "" if the address is not known."""
+    """Return the host of a client's address, without brackets."""
     return address.rpartition(":")[0].strip("[]")
 
 

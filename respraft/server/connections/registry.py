@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from respraft.config.open_files import REFUSED_MAX, shares
-from respraft.net.unix_socket import path_in
+from respraft.net.unix_socket import UNKNOWN_ADDRESS, path_in
 from respraft.node.replies import give
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer
@@ -124,10 +124,15 @@ class ConnectionRegistry:
 
         If possible, the oldest client that has never logged in is closed instead. So nobody can keep out
         others by opening many connections without the password.
+
+        If only its address could admit a client, and a reset has made that unknown, it is refused in silence.
+        It may have been local.
         """
         server = self._server
         self._received += 1
         if self.is_shut:
+            return False
+        if client.address == UNKNOWN_ADDRESS and server.accounts.is_open and not self.is_open_to(client):
             return False
         if not self.room():
             self._rejected += 1

@@ -24,7 +24,7 @@ from collections import deque
 from typing import Final, cast
 
 from respraft.net.socket_state import has_input, sending_state
-from respraft.net.unix_socket import client_address
+from respraft.net.unix_socket import UNKNOWN_ADDRESS, client_address
 from respraft.resp.replies import RESP2, encode
 from respraft.resp.requests import RequestParser
 from respraft.server.clients.login_check import address_text, host_of
@@ -152,10 +152,11 @@ class ClientSocket(asyncio.Protocol):
         if isinstance(own, str):
             self.address = self.local_address = client_address(own)
         else:
-            self.address = address_text(transport.get_extra_info("peername"))
+            self.address = address_text(transport.get_extra_info("peername")) or UNKNOWN_ADDRESS
             self.local_address = address_text(own)
         if not self._registry.connected(self):
-            self._transport.write(_SAVING if self._registry.is_shut else _TOO_MANY)
+            if self.address != UNKNOWN_ADDRESS:
+                self._transport.write(_SAVING if self._registry.is_shut else _TOO_MANY)
             self._transport.close()
             self._closing = True
 
