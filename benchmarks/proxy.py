@@ -1,12 +1,14 @@
 """`respraft proxy` beside direct connections and HAProxy: `python -m benchmarks.proxy`.
 
 All three ways lead to the leader of the same three nodes, and take turns. results.md describes the
-parts. It needs haproxy and redis-benchmark.
+parts. It needs haproxy and redis-benchmark, except for `cancelling` and `versions`. These compare the proxy
+with itself: beside patient clients, and in another version.
 """
 
 import argparse
 import asyncio
 import operator
+import random
 import re
 import shutil
 import socket
@@ -16,10 +18,11 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+from multiprocessing import get_context
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -28,7 +31,8 @@ import uvloop
 
 from benchmarks import failover, redis_benchmark, results
 from benchmarks.load import write_keys
-from benchmarks.machine import cpu_seconds, end_servers_on_sigterm
+from benchmarks.machine import cpu_seconds, end_servers_on_sigterm, family_cpu_seconds
+from benchmarks.peers import installation
 from benchmarks.pipeline import PipelineConnection
 from benchmarks.relay import Relays
 from benchmarks.table import markdown, with_range
@@ -45,6 +49,13 @@ HAPROXY: Final = "HAProxy"
 PROXY: Final = "proxy"
 WAYS: Final = (DIRECT, HAPROXY, PROXY)
 
+PATIENT: Final = "beside patient clients"
+CANCELLING: Final = "beside cancelling clients"
+OTHER: Final = "other version"
+THIS: Final = "this version"
+COMPARISONS: Final = (WAYS, (PATIENT, CANCELLING), (OTHER, THIS))
+"""The columns of each table. Its ratio is that of the last two."""
+
 LOADS: Final = [(command, pipeline) for pipeline in (1, 16) for command in ("SET", "GET", "GET or SET")]
 CLIENTS: Final = 50
 TURN_S: Final = 0.2
@@ -56,12 +67,23 @@ SHORT_CONNECTIONS: Final = 100_000
 EXPIRY_S_MAX: Final = 600
 DRIVER_TIMEOUT_S: Final = 5.0
 """HAProxy leaves a connection with a node that hangs, so its client needs a timeout."""
+NEIGHBOUR_RATE: Final = 500
+"""Requests a second of all clients beside the bystander."""
+CANCELLED: Final = 10
+"""One of so many requests is cancelled."""
+CANCELLING_ROUND_TRIPS_MS: Final = (0, 30)
+"""Between the nodes. A request is cancelled after half of it, so before its commit."""
+BYSTANDER_S: Final = 10.0
+BYSTANDER_PAUSE_S: Final = 0.002
 
 _SET: Final = b"SET key value\r\n"
 _OK: Final = b"+OK\r\n"
 
 Figures = dict[str, dict[str, list[float]]]
 """By row and way, a figure for each round."""
+
+Meters = Mapping[str, Mapping[str, Callable[[], float]]]
+"""By way and title, what reads the processor time of some processes."""
 
 
 class Way(NamedTuple):
@@ -71,22 +93,40 @@ class Way(NamedTuple):
     pids: tuple[int, ...] = ()
 
 
+def _environment_for(code: Path) -> dict[str, str]:
+    """The path of this process may lead to the compiled modules of this version."""
+    return {} if code == REPOSITORY else {"PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
+
+
+@contextmanager
+def _proxy_at_leader(cluster: Cluster, code: Path = REPOSITORY) -> Iterator[Way]:
+    leader = cluster.leader()
+    with ExitStack() as stack:
+
+        def start() -> ProxyProcess | None:
+            stack.close()  # On a busy host, another node has seemed nearer.
+            started = ProxyProcess(addresses_of(cluster), environment=_environment_for(code), code=code)
+            stack.enter_context(started).wait_usable(3)
+            return started if started.node_in_use(cluster) == leader else None
+
+        proxy = eventually(start)
+        yield Way(proxy.port, (proxy.process.pid,))
+
+
+def _assert_at_leader(cluster: Cluster, way: Way) -> None:
+    with redis.Redis(LOOPBACK, way.port) as proxied:
+        assert proxied.info("server")["process_id"] == cluster.pid(cluster.leader()), "it has moved"
+
+
 @contextmanager
 def ways_to_leader(cluster: Cluster) -> Iterator[dict[str, Way]]:
     """Start a proxy and HAProxy, which use the leader until it fails."""
     leader = cluster.leader()
-    with ExitStack() as stack:
-
-        def proxy_at_leader() -> ProxyProcess | None:
-            stack.close()  # On a busy host, another node has seemed nearer.
-            started = stack.enter_context(ProxyProcess(addresses_of(cluster))).wait_usable(3)
-            return started if started.node_in_use(cluster) == leader else None
-
-        proxy = eventually(proxy_at_leader)
+    with _proxy_at_leader(cluster) as proxy, ExitStack() as stack:
         yield {
             DIRECT: Way(cluster.nodes[leader].client_port),
             HAPROXY: _haproxy(cluster, leader, stack),
-            PROXY: Way(proxy.port, (proxy.process.pid,)),
+            PROXY: proxy,
         }
 
 
@@ -110,9 +150,9 @@ def _haproxy(cluster: Cluster, leader: int, stack: ExitStack) -> Way:
     return Way(port, (process.pid,))
 
 
-def _turns(rounds: int) -> list[str]:
+def _turns(rounds: int, ways: Sequence[str] = WAYS) -> list[str]:
     """Return the order of the runs. Each round begins with another way."""
-    return [WAYS[(first + step) % len(WAYS)] for first in range(rounds) for step in range(len(WAYS))]
+    return [ways[(first + step) % len(ways)] for first in range(rounds) for step in range(len(ways))]
 
 
 class _Clients:
@@ -153,33 +193,132 @@ def _clients_of(ways: dict[str, Way], count: int, **load: object) -> Iterator[di
 def cost(home: Path, options: argparse.Namespace, figures: Figures) -> None:
     """Measure processor time and throughput with 50 clients."""
     with Cluster(home, settings=STEADY) as cluster, ways_to_leader(cluster.start()) as ways:
-        leader = cluster.leader()
+        leader = cluster.pid(cluster.leader())
         write_keys(ways[DIRECT].port, KEYS, VALUE_BYTES)
-        for command, pipeline in LOADS:
-            with _clients_of(ways, CLIENTS, command=command, pipeline=pipeline, keys=KEYS) as clients:
-                for _ in range(options.rounds):
-                    for (title, name), figure in _round(cluster.pid(leader), ways, clients).items():
-                        figures[f"{title}: {command} P={pipeline}"][name].append(figure)
-            with redis.Redis(LOOPBACK, ways[PROXY].port) as proxied:
-                assert proxied.info("server")["process_id"] == cluster.pid(cluster.leader()), "it has moved"
+        meters = {name: {"the leader": partial(cpu_seconds, [leader])} for name in ways}
+        for name in (HAPROXY, PROXY):
+            meters[name]["the proxy itself"] = partial(cpu_seconds, ways[name].pids)
+        _measure_loads(ways, meters, options.rounds, figures)
+        _assert_at_leader(cluster, ways[PROXY])
 
 
-def _round(leader: int, ways: dict[str, Way], clients: dict[str, _Clients]) -> dict[tuple[str, str], float]:
-    def clocks(name: str) -> tuple[float, ...]:
-        return cpu_seconds([leader]), cpu_seconds(ways[name].pids), time.perf_counter()
+def versions(home: Path, options: argparse.Namespace, figures: Figures) -> None:
+    """Measure the same through the proxy of two versions, each with three nodes of its own."""
+    with ExitStack() as stack:
+        clusters, ways, meters = {}, {}, {}
+        for name, code in ((OTHER, options.against), (THIS, REPOSITORY)):
+            cluster = clusters[name] = stack.enter_context(Cluster(home / name.split()[0], settings=STEADY))
+            for node in cluster.nodes.values():
+                node.code, node.environment = code, _environment_for(code)
+            write_keys(cluster.start().nodes[cluster.leader()].client_port, KEYS, VALUE_BYTES)
+            ways[name] = stack.enter_context(_proxy_at_leader(cluster, code))
+            nodes = [cluster.pid(each) for each in cluster.nodes]
+            meters[name] = {
+                "the proxy": partial(cpu_seconds, ways[name].pids),
+                "the three nodes": partial(family_cpu_seconds, nodes),
+                "the proxy and the nodes": partial(family_cpu_seconds, [*nodes, *ways[name].pids]),
+            }
+        _measure_loads(ways, meters, options.rounds, figures, rate="commands a second")
+        for name, cluster in clusters.items():
+            _assert_at_leader(cluster, ways[name])
+
+
+def _measure_loads(
+    ways: dict[str, Way], meters: Meters, rounds: int, figures: Figures, rate: str = "rps"
+) -> None:
+    for command, pipeline in LOADS:
+        with _clients_of(ways, CLIENTS, command=command, pipeline=pipeline, keys=KEYS) as clients:
+            for _ in range(rounds):
+                for (title, name), figure in _round(meters, clients, rate).items():
+                    figures[f"{title}: {command} P={pipeline}"][name].append(figure)
+
+
+def _round(meters: Meters, clients: dict[str, _Clients], rate: str) -> dict[tuple[str, str], float]:
+    def clocks(name: str) -> list[float]:
+        return [read() for read in meters[name].values()]
 
     turns: dict[str, list[tuple[float, ...]]] = defaultdict(list)
-    for name in _turns(TURNS):
-        before = clocks(name)
-        turns[name].append((clients[name].send(TURN_S).completed, *map(operator.sub, clocks(name), before)))
+    for name in _turns(TURNS, list(clients)):
+        before, began_s = clocks(name), time.perf_counter()
+        commands = clients[name].send(TURN_S).completed
+        turns[name].append(
+            (commands, time.perf_counter() - began_s, *map(operator.sub, clocks(name), before))
+        )
     found = {}
     for name, own in turns.items():
-        commands, leader_s, proxy_s, seconds = map(sum, zip(*own, strict=True))
-        found["CPU us of the leader", name] = 1e6 * leader_s / commands
-        if ways[name].pids:
-            found["CPU us of the proxy itself", name] = 1e6 * proxy_s / commands
-        found["rps", name] = commands / seconds
+        total, seconds, *cpu_s = map(sum, zip(*own, strict=True))
+        for title, used_s in zip(meters[name], cpu_s, strict=True):
+            found[f"CPU us of {title}", name] = 1e6 * used_s / total
+        found[rate, name] = total / seconds
     return found
+
+
+def cancelling(home: Path, options: argparse.Namespace, figures: Figures) -> None:
+    """Measure one client's writes beside clients that cancel requests, and beside patient ones."""
+    for round_trip_ms in CANCELLING_ROUND_TRIPS_MS:
+        with (
+            closing(Relays(round_trip_ms)) as relays,
+            Cluster(
+                home / str(round_trip_ms),
+                settings=STEADY,
+                between=(lambda node: relays.open(node.peer_port)) if round_trip_ms else None,
+            ) as cluster,
+            _proxy_at_leader(cluster.start()) as way,
+            ProcessPoolExecutor(1, get_context("spawn")) as process,  # Here, the others would delay it.
+        ):
+            title = f"round trip of {round_trip_ms} ms"
+            for number, name in enumerate([PATIENT, *_turns(options.rounds, (PATIENT, CANCELLING))]):
+                bystander = process.submit(_write_for_a_while, way)
+                patience_s = round_trip_ms / 2000 if name == CANCELLING else None
+                sent_per_s = uvloop.run(_neighbours(way, options.rate, patience_s))
+                took_ms = sorted(bystander.result())
+                if number:  # The first run warms up.
+                    figures[f"{title}: bystander's median ms"][name].append(statistics.median(took_ms))
+                    figures[f"{title}: bystander's p99 ms"][name].append(took_ms[len(took_ms) * 99 // 100])
+                    figures[f"{title}: rps of the others"][name].append(sent_per_s)
+            _assert_at_leader(cluster, way)
+
+
+def _write_for_a_while(way: Way) -> list[float]:
+    """Return the milliseconds that each write has taken."""
+    took_ms, end_s = [], time.perf_counter() + BYSTANDER_S
+    with socket.create_connection((LOOPBACK, way.port), 30) as connection:
+        while (began_s := time.perf_counter()) < end_s:
+            connection.sendall(_SET)
+            assert connection.recv(100) == _OK
+            took_ms.append(1000 * (time.perf_counter() - began_s))
+            time.sleep(BYSTANDER_PAUSE_S)
+    return took_ms
+
+
+async def _neighbours(way: Way, rate: float, patience_s: float | None) -> float:
+    """Write on a schedule that is the same in each run. Return the rate, which is lower if replies are late.
+
+    Each client connects again after every tenth request. It gives that one up after `patience_s`, without the
+    reply. None: it reads the reply first.
+    """
+    began_s = time.perf_counter()
+
+    async def client(number: int) -> int:
+        draw, sent = random.Random(number).expovariate, 0
+        due_s = began_s + draw(rate / CLIENTS)
+        reader, writer = await asyncio.open_connection(LOOPBACK, way.port)
+        while max(due_s, time.perf_counter()) < began_s + BYSTANDER_S:
+            await asyncio.sleep(due_s - time.perf_counter())
+            writer.write(b"SET key:%d value\r\n" % number)
+            sent, due_s = sent + 1, due_s + draw(rate / CLIENTS)
+            is_last = (sent + number) % CANCELLED == 0
+            if is_last and patience_s is not None:
+                await asyncio.sleep(patience_s)
+            else:
+                assert await reader.readline() == _OK
+            if is_last:
+                writer.close()
+                reader, writer = await asyncio.open_connection(LOOPBACK, way.port)
+        writer.close()
+        return sent
+
+    return sum(await asyncio.gather(*map(client, range(CLIENTS)))) / BYSTANDER_S
 
 
 def distance(home: Path, options: argparse.Namespace, figures: Figures) -> None:
@@ -306,22 +445,32 @@ def records(home: Path, options: argparse.Namespace, figures: Figures) -> None:
 
 
 PARTS: Final[dict[str, Callable[[Path, argparse.Namespace, Figures], None]]] = {
-    part.__name__: part for part in (cost, distance, pauses, memory, records)
+    part.__name__: part for part in (cost, distance, pauses, memory, records, cancelling, versions)
 }
 
 
 def table(figures: Figures) -> str:
     """Return the medians as Markdown. A ratio is that of two runs in the same round."""
+    tables = [
+        _table({title: row for title, row in figures.items() if ways[-1] in row}, ways)
+        for ways in COMPARISONS
+        if any(ways[-1] in row for row in figures.values())
+    ]
+    return "\n\n".join(tables)
+
+
+def _table(figures: Figures, columns: Sequence[str]) -> str:
+    *_, base, measured = columns
     sections: dict[str, list[list[str]]] = {}
     for title, ways in figures.items():
         section, _, name = title.partition(": ")
-        medians = [_number(statistics.median(ways[way])) if way in ways else "-" for way in WAYS]
-        pairs = zip(ways[PROXY], ways.get(HAPROXY, ()), strict=False)
+        medians = [_number(statistics.median(ways[way])) if way in ways else "-" for way in columns]
+        pairs = zip(ways[measured], ways.get(base, ()), strict=False)
         ratios = [own / other for own, other in pairs if own and other]
         sections.setdefault(section, []).append(
             [name, *medians, with_range(ratios, ".2f") if ratios else "-"]
         )
-    header = ["", *WAYS, f"{PROXY} / {HAPROXY}"]
+    header = ["", *columns, f"{measured} / {base}" if columns == WAYS else "ratio"]
     empty = [""] * (len(header) - 1)
     return markdown(
         [header, *(row for name, rows in sections.items() for row in ([f"**{name}**", *empty], *rows))]
@@ -335,17 +484,25 @@ def _number(figure: float) -> str:
 def main() -> None:
     """Measure what the command line asks for, and print it."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.proxy", description=__doc__)
-    parser.add_argument("--only", choices=PARTS, nargs="+", default=list(PARTS))
+    parser.add_argument("--only", choices=PARTS, nargs="+")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--short-connections", type=int, default=SHORT_CONNECTIONS, help="for `records`")
+    parser.add_argument("--rate", type=float, default=NEIGHBOUR_RATE, help="for `cancelling`: of all clients")
+    parser.add_argument(
+        "--against", type=installation, help="for `versions`: a directory with another respraft"
+    )
     parser.add_argument("--json", type=Path, help="replace the measured rows in this file")
     options = parser.parse_args()
-    if missing := [name for name in ("haproxy", "redis-benchmark") if not shutil.which(name)]:
+    parts = options.only or [name for name in PARTS if name != "versions" or options.against]
+    if "versions" in parts and not options.against:
+        parser.error("`versions` needs --against")
+    needed = ("haproxy", "redis-benchmark") if set(parts) - {"cancelling", "versions"} else ()
+    if missing := [name for name in needed if not shutil.which(name)]:
         parser.error(f"install {' and '.join(missing)}. Debian's packages are haproxy and redis-tools")
     end_servers_on_sigterm()
     raise_limit()
     figures: Figures = defaultdict(lambda: defaultdict(list))
-    for name in options.only:
+    for name in parts:
         began_s = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="respraft-proxy-") as home:
             PARTS[name](Path(home), options, figures)
