@@ -6,8 +6,9 @@ from unittest.mock import Mock
 import pytest
 
 from respraft.proxy import wire
-from respraft.proxy.nodes import RETURN_S
+from respraft.proxy.nodes import IDLE_S, RETURN_S
 from respraft.proxy.older_nodes import is_harmless
+from respraft.proxy.probe import SILENCE_S
 from respraft.proxy.proxy import IDLE_MOVES_MAX
 from respraft.proxy.wire import Cause
 from tests.unit.proxy.test_choice import Network, Transport
@@ -227,6 +228,17 @@ def test_the_lag_of_the_proxy_is_not_the_wait_of_a_client(is_seen):
     client.eof_received()
     cluster.used_after(0.1)
     assert (client.cause, cluster.kinds()[wire.LAST_DATA]) == (None, 1)
+
+
+def test_a_subscriber_waits_until_the_probes_of_the_other_nodes_have_dialled_again():
+    cluster = Cluster(is_quick=False)
+    failover, lacking = cluster.client()._failover, cluster.proxy.nodes.current
+    for end in cluster.ends:
+        end.is_dropped = end._node != 1
+    cluster.used_after(IDLE_S + SILENCE_S)
+    while not all(node.is_usable for node in cluster.proxy.nodes):
+        assert not failover.lacks_messages(lacking, cluster.now_s())
+        cluster.used_after(0.1)
 
 
 def test_only_whole_harmless_commands_pass_a_hold_towards_0_6_0():
