@@ -6,23 +6,24 @@ then a later write may have passed. So a second epoll object watches for nothing
 
 import asyncio
 import select
+from typing import Final
 
 from respraft.net.socket_state import has_input, sending_state
 from respraft.proxy.environment import ClientSockets, Closable
 
-_EVENTS_MAX = 64
+_EVENTS_MAX: Final = 64
 """Of one system call."""
 
 
 class KernelSockets(ClientSockets):
     def __init__(self) -> None:
-        self._epoll = select.epoll() if hasattr(select, "epoll") else None
+        self._epoll = select.epoll()
         self._connections: dict[int, Closable] = {}
         self._descriptors: dict[Closable, int] = {}
 
     def add(self, client: asyncio.Transport, connection: Closable) -> None:
         own = client.get_extra_info("socket")
-        if self._epoll is not None and own is not None and (descriptor := own.fileno()) >= 0:
+        if own is not None and (descriptor := own.fileno()) >= 0:
             self._epoll.register(descriptor, select.EPOLLRDHUP | select.EPOLLET)
             self._connections[descriptor], self._descriptors[connection] = connection, descriptor
 
@@ -33,7 +34,7 @@ class KernelSockets(ClientSockets):
             del self._connections[descriptor]
 
     def look(self) -> None:
-        while self._epoll is not None and (events := self._epoll.poll(0, _EVENTS_MAX)):
+        while events := self._epoll.poll(0, _EVENTS_MAX):
             for descriptor, flags in events:
                 if (connection := self._connections.get(descriptor)) is not None:
                     connection.peer_closed(is_gone=bool(flags & (select.EPOLLHUP | select.EPOLLERR)))
