@@ -75,14 +75,15 @@ class Placement:
             return False
         if queue.input_bytes:
             self._server.scheduler.spend(queue.fill())
-        if queue.transaction is not None and queue.transaction.writes:
+        if (transaction := queue.transaction) is not None and (transaction.writes or transaction.local):
             return False
         is_enough = self._sees_all or len(queue.commands) >= READS_AHEAD
         return is_enough and all(map(_writes_nothing, self._definitions(queue.commands)))
 
     def _ends_by_itself(self, pending: Submitted) -> bool:
         if pending.ask is not None:
-            return self._client.last_local in (b"EXEC", b"WATCH")
+            name = self._client.last_local  # EXEC may read the watched keys before it writes.
+            return name == b"WATCH" or (name == b"EXEC" and pending.replies_due > len(pending.reads))
         bundle = pending.bundle
         # The log may refuse a long read in front of a write, and a script that is tried as a read may write.
         return all(

@@ -216,3 +216,11 @@ def test_a_half_closed_client_gets_its_whole_pipeline_beside_a_writer(at, bystan
 def test_a_long_pipeline_of_a_closer_runs_whole_beside_a_reader(at, bystander):
     send_and_close(at, b"INCR n\r\nSELECT 0\r\n" * 1000)
     eventually(lambda: ask(bystander, "GET n") == [b"1000"])
+
+
+def test_an_abandoned_transaction_that_watches_an_absent_key_comes_first(at, bystander):
+    for _ in range(5):
+        ask(Connection(stream := at.socket()), "WATCH absent")
+        stream.sendall(b"MULTI\r\nSET k old\r\nEXEC\r\n")
+        stream.close()
+        assert ask(bystander, "SET k new GET") == [b"old"]

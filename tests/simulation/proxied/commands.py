@@ -352,7 +352,12 @@ class Commands:
         """A pipeline, a transaction, or two bundles."""
         first, second = self._ordered(), self._ordered()
         return self._rng.choice(
-            ([first, second], self._multi([first, second]), [first, self._select(SHARED), second])
+            (
+                [first, second],
+                self._multi([first, second]),
+                [first, self._select(SHARED), second],
+                [_fixed(b"OK", b"WATCH", b"absent"), *self._multi([first, second], may_abort=True)],
+            )
         )
 
     def _push(self) -> list[Step]:
