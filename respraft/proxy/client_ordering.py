@@ -25,6 +25,7 @@ class ClientOrdering:
         kept: KeptBytes,
         checkpoint: Checkpoint,
         send: Callable[[], None],
+        provoke_reset: Callable[[], None],
     ) -> None:
         """`send` asks `may_send` again."""
         self.mark = 0
@@ -37,12 +38,13 @@ class ClientOrdering:
         """It holds others."""
         self.has_left = self.has_given_up = False
         self.replied_s = math.inf
-        """When the first reply was written after it had left."""
+        """When the first byte was written after it had left."""
         self._id = connection
         self._order = order
         self._kept = kept
         self._checkpoint = checkpoint
         self._send: Callable[[], None] | None = send
+        self._provoke_reset: Callable[[], None] | None = provoke_reset
         self._link: Link | None = None
         self._fences: dict[Departure, bytes] = {}  # Those that the link carries.
         self._is_paused = self._is_gone = self._reads = False
@@ -182,11 +184,11 @@ class ClientOrdering:
     def may_resend(self) -> bool:
         return self._reads or not (self.has_given_up or self._is_passed)
 
-    def leaves_link(self) -> bool:
-        """Tell whether the client's bytes go to another node."""
+    def outlives_link(self, now_s: float) -> bool:
+        """Tell whether the client's bytes go to another node, or may still do so."""
         if self._reads and self._is_passed:
             self._stay()
-        return self.may_resend
+        return self.may_resend or (not self.has_given_up and self._may_read(now_s))
 
     def _stay(self) -> None:
         self._is_paused = False
@@ -214,16 +216,18 @@ class ClientOrdering:
             if link is not None and link.has_more:
                 self._go_on(link)
             return True
+        if self._is_passed if link is None else link.has_more:
+            return self._may_read(now_s)
         if link is None or not has_node:
             return not (self.has_given_up and self.stuck_s(now_s) >= GIVEN_UP_S)
-        if link.has_more:
-            return self._may_read
         return not self._is_overdue(now_s) or self._yield(link, now_s)
 
-    @property
-    def _may_read(self) -> bool:
-        """Whether the next look tells if it reads."""
-        return not self._is_gone and self.replied_s < math.inf
+    def _may_read(self, now_s: float) -> bool:
+        """Tell whether it may still prove to read. Then one of the next looks decides."""
+        if not self._is_gone and self.replied_s == math.inf and self._provoke_reset is not None:
+            self.replied_s = now_s
+            self._provoke_reset()
+        return not self._is_gone
 
     def _is_overdue(self, now_s: float) -> bool:
         order, number = self._order, math.inf if self.departure is None else self.departure.number
@@ -240,7 +244,7 @@ class ClientOrdering:
             return True
         dwells = link.dwells if link.node.is_upgraded else self.stuck_s(now_s) >= QUEUE_S
         has_stepped = self._checkpoint.answered_s >= self._turn_s + GRACE_S
-        return self._may_read or not (dwells or has_stepped or self in self._order.held)
+        return not (dwells or has_stepped or self in self._order.held) or self._may_read(now_s)
 
     # -- Fences --------------------------------------------------------------------------------------
 
@@ -255,7 +259,7 @@ class ClientOrdering:
 
     def end(self, next_hello: Callable[[], wire.Hello]) -> None:
         """Note that the connection is closed. It is fenced if a write may still run."""
-        order, self._send = self._order, None
+        order, self._send, self._provoke_reset = self._order, None, None
         order.held.pop(self, None)
         if self.exposed > self._kept.start:
             order.fence(self.departure or order.depart(self), next_hello(), self._checkpoint.seen)

@@ -33,6 +33,9 @@ class ClientSockets:
     def look(self) -> None:
         """Call `peer_closed` for each new close or reset, in their order."""
 
+    def provoke_reset(self, client: asyncio.Transport) -> None:
+        """Let `look` find a reset if the client has closed fully. One that still reads notices nothing."""
+
     def state(self, client: asyncio.Transport) -> tuple[object, bool]:
         """Return something that changes when a client reads, and whether it has unread input."""
         return None, False

@@ -5,7 +5,9 @@ then a later write may have passed. So a second epoll object watches for nothing
 """
 
 import asyncio
+import contextlib
 import select
+import socket
 from typing import Final
 
 from respraft.net.socket_state import has_input, sending_state
@@ -38,6 +40,13 @@ class KernelSockets(ClientSockets):
             for descriptor, flags in events:
                 if (connection := self._connections.get(descriptor)) is not None:
                     connection.peer_closed(is_gone=bool(flags & (select.EPOLLHUP | select.EPOLLERR)))
+
+    def provoke_reset(self, client: asyncio.Transport) -> None:
+        """Send a byte of urgent data, which `recv` skips. A Unix socket reports a full close by itself."""
+        own = client.get_extra_info("socket")
+        if own is not None and own.family != socket.AF_UNIX:
+            with contextlib.suppress(OSError), own.dup() as copy:
+                copy.send(b"\n", socket.MSG_OOB | socket.MSG_DONTWAIT)
 
     def state(self, client: asyncio.Transport) -> tuple[object, bool]:
         own = client.get_extra_info("socket")

@@ -12,6 +12,7 @@ from respraft.proxy.connection import UNREAD_BYTES_MAX, UNSENT_BYTES_MAX
 from respraft.proxy.order import GIVEN_UP_S
 from tests.integration.eventually import eventually
 from tests.integration.proxy.stage import ask
+from tests.integration.proxy.switchboard import BEFORE
 from tests.integration.wire import Connection
 
 BUSY_INCR = b'for i = 1, 300000 do end redis.call("incr", "n")'
@@ -224,3 +225,21 @@ def test_an_abandoned_transaction_that_watches_an_absent_key_comes_first(at, bys
         stream.sendall(b"MULTI\r\nSET k old\r\nEXEC\r\n")
         stream.close()
         assert ask(bystander, "SET k new GET") == [b"old"]
+
+
+def test_a_half_closed_client_without_replies_is_not_taken_for_dead(at, bystander):
+    client = Connection(stream := at.socket())
+    client.send(" | ".join(["CLIENT REPLY OFF", *["INCR n | SELECT 0"] * 1000, "CLIENT REPLY ON", "GET n"]))
+    stream.shutdown(socket.SHUT_WR)
+    assert ask(bystander, "INCR other") == [1]
+    assert [client.read(), client.read()] == [b"OK", b"1000"]
+
+
+def test_a_half_closed_client_that_others_have_passed_survives_its_link(at):
+    bystander, client = at.connect("PING"), Connection(stream := at.socket())
+    ask(client, "PING")
+    at.board.cuts = BEFORE
+    client.send('EVAL \'for i = 1, 3000000 do end return redis.call("incr", "n")\' 0')
+    stream.shutdown(socket.SHUT_WR)
+    assert ask(bystander, "INCR other") == [1]
+    assert client.read() == 1

@@ -37,6 +37,10 @@ class Kernel(ClientSockets):
     def remove(self, connection: Closable) -> None:
         self._ends.pop(connection, None)
 
+    def provoke_reset(self, client: End) -> None:
+        if client.peer.is_closing():
+            client._expect(Signal.RESET)
+
     def look(self) -> None:
         due = []
         for connection, end in self._ends.items():
