@@ -9,12 +9,15 @@ from respraft.proxy.checkpoint import Checkpoint
 from respraft.proxy.kept import KeptBytes
 from respraft.proxy.link import Link
 from respraft.proxy.older_nodes import HARMLESS_BYTES_MAX, is_harmless
-from respraft.proxy.order import GIVEN_UP_S, GRACE_S, QUEUE_S, Departure, Order
+from respraft.proxy.order import GIVEN_UP_S, GRACE_S, NO_WAIT, QUEUE_S, Departure, Order
 from respraft.proxy.probe import Node
 from respraft.proxy.wire import Placed
 
 RESET_S: Final = 0.01
 """A closed socket on this host answers a reply with a reset well within this time."""
+
+UNHEARD_S: Final = 1.0
+"""A node of 0.6.0 does not tell whether a command dwells. So much silence counts as that."""
 
 
 class ClientOrdering:
@@ -147,6 +150,7 @@ class ClientOrdering:
     def take(self, link: Link, news: wire.News) -> None:
         link.process = news.process or link.process
         link.waits |= news.waits and self.held_mark > 0
+        link.has_steps |= news.has_steps
         link.has_more |= news.has_more
         if news.placed:
             link.placed = news.placed
@@ -210,6 +214,8 @@ class ClientOrdering:
             self._queued_s = now_s
         if not has_node or self in self._order.held:
             self._turn_s = now_s
+        if link is not None and self._is_in_long_queue(link, now_s):
+            self._leave_queue(now_s)
         if self._reads and (self._is_passed or self._is_overdue(now_s)):
             self._stay()
         if self._reads:
@@ -230,10 +236,21 @@ class ClientOrdering:
         return not self._is_gone
 
     def _is_overdue(self, now_s: float) -> bool:
-        order, number = self._order, math.inf if self.departure is None else self.departure.number
-        return (number <= order.awaited and now_s - self._turn_s >= GRACE_S) or (
-            number <= order.awaited_by_staying and now_s - self._queued_s >= QUEUE_S
-        )
+        is_awaited = self.departure is not None and self.departure.number <= self._order.awaited
+        return is_awaited and now_s - self._turn_s >= GRACE_S
+
+    def _is_in_long_queue(self, link: Link, now_s: float) -> bool:
+        order, departure = self._order, self.departure
+        is_awaited = departure is not None and departure.number <= order.awaited_by_staying
+        has_steps = link.has_steps or not link.process
+        return is_awaited and has_steps and self in order.held and now_s - self._queued_s >= QUEUE_S
+
+    def _leave_queue(self, now_s: float) -> None:
+        if self._reads:
+            self._stay()
+        elif not self._may_read(now_s):
+            self.mark, self.held_mark = NO_WAIT, min(self.held_mark, NO_WAIT)
+            self.release()
 
     def _yield(self, link: Link, now_s: float) -> bool:
         """Let the present step be the last one. Return False if only a close can ensure that."""
@@ -242,9 +259,11 @@ class ClientOrdering:
                 link.has_yielded = True
                 link.send(wire.YIELD)
             return True
-        dwells = link.dwells if link.node.is_upgraded else self.stuck_s(now_s) >= QUEUE_S
+        dwells = (
+            link.dwells if link.node.is_upgraded else now_s - max(self._turn_s, link.heard_s) >= UNHEARD_S
+        )
         has_stepped = self._checkpoint.answered_s >= self._turn_s + GRACE_S
-        return not (dwells or has_stepped or self in self._order.held) or self._may_read(now_s)
+        return not (dwells or has_stepped) or self._may_read(now_s)
 
     # -- Fences --------------------------------------------------------------------------------------
 

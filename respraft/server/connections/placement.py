@@ -30,7 +30,7 @@ class Placement:
         self._link = link
         self._queue = queue
         self._has_all = False  # No more bytes come.
-        self._yields = False
+        self._yields = self._has_looked = False
 
     def take(self, kind: int) -> None:
         """Note a frame."""
@@ -63,6 +63,13 @@ class Placement:
         else:
             placed = Placed.DONE if is_last and self._sees_all else Placed.PAUSED
         link.placed = link.news().placed = placed
+
+    def review_held(self, pending: Pending | None) -> None:
+        """Tell once whether the client would make those behind it wait for a commit. A write is held."""
+        if self._has_all and not self._has_looked:
+            self._has_looked = True
+            if not self._is_last_step(pending):
+                self._link.news().has_steps = True
 
     @property
     def _sees_all(self) -> bool:

@@ -243,3 +243,13 @@ def test_a_half_closed_client_that_others_have_passed_survives_its_link(at):
     stream.shutdown(socket.SHUT_WR)
     assert ask(bystander, "INCR other") == [1]
     assert client.read() == 1
+
+
+def test_a_long_queue_of_closers_with_several_steps_runs_whole_before_a_later_write(at, bystander):
+    clients = [at.socket() for _ in range(200)]
+    for stream in clients:
+        ask(Connection(stream), "PING")
+    for stream in clients:
+        stream.sendall(b"INCR n\r\nSELECT 0\r\n" * 3)
+        stream.close()
+    assert ask(bystander, "INCR n") == [601]

@@ -79,6 +79,9 @@ def test_departures_and_a_failover_between_releases(make_cluster, tmp_path, rele
         eventually(lambda: client.llen("all") == 20)
         if not is_proxy_old:
             assert client.lrange("all", 0, -1) == [b"%d" % number for number in range(20)]
+            with ThreadPoolExecutor(4) as threads, writing(proxy, "flood"):
+                list(threads.map(send_and_close, [b"INCR flood\r\n"] * 500))
+            assert client.incr("flood") == 501
             send_and_close(b"INCR n\r\nSELECT 0\r\n" * 2500)
             ran = client.incrby("n", 0)
             eventually(lambda: proxy.metrics()["clients"] == 1)

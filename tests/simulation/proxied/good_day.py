@@ -72,7 +72,7 @@ class GoodDay:
         lost = (
             {token for each in clients for token in each.tap.tokens} - {*history.order.ran} - history.dropped
         )
-        is_hasty = len(clients) * COMMITS * self._commit_s > order.QUEUE_S and small_s
+        is_hasty = small_s and len(clients) * self._commit_s > order.GRACE_S  # Steps that outlast the grace.
         assert is_hasty or not lost or not self._is_good, (
             f"the writes of {sorted(lost)} are lost, whose clients have closed at once"
         )
@@ -86,7 +86,7 @@ class GoodDay:
         is_small = wire.WINDOW_BYTES < 1 << 20 or pipeline.BUNDLE_COMMANDS_START < 32
         raft = self._world.faults.raft
         is_small |= raft.batch_commands_max < 100 or raft.batch_bytes_max < 10_000
-        return (order.QUEUE_S + 2 * QUICK_TICK_S) * is_small
+        return (order.QUEUE_S + order.GRACE_S + 4 * QUICK_TICK_S) * is_small
 
     def _sent(self, kind: str, count: int) -> Connection:
         client = Application(self._world, ()).connected()
