@@ -41,6 +41,7 @@ from respraft.server.clients.drivers import Drivers
 from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.pause import Pause
+from respraft.server.clients.peer_passwords import PeerPasswords
 from respraft.server.clients.proxies import Proxies
 from respraft.server.clients.switchover import Switchover
 from respraft.server.clients.tracking import TrackingTable
@@ -234,7 +235,8 @@ class Server(Service):
             hold_blocked=partial(setattr, self.blocked, "holds_direct"),
             announce=switch_master.look,
         )
-        bus.receive(self.switchover)
+        self._peer_passwords = PeerPasswords(self.accounts, bus.sender(PeerPasswords))
+        bus.receive(self.switchover, self._peer_passwords)
         replica.leading.transfer.on_begin = self._transfer_begins
 
     # -- Service -------------------------------------------------------------------------------------
@@ -253,6 +255,7 @@ class Server(Service):
         jobs.every(BEAT_S, self.hangs.beat, at_once=True)
 
     def _move_clients(self) -> None:
+        self._peer_passwords.tick()
         self.switchover.tick(has_subscribers=self.subscriptions.awaits_announcement)
         self.upstream.notice_removal()
         if self.waiting.must_leave:

@@ -163,9 +163,10 @@ class Accounts(EffectReceiver):
         self._wall_ms = wall_ms
         self._log_max = log_max
         self.passwords: dict[Any, bytes] = {}
-        """Of the last login of each proxied connection, for its next node. These add themselves."""
+        """Of the last login of each proxied connection, for its next node."""
         self.outdated: Final[set[Caller]] = set()
         """Those of them whose next node would refuse that login."""
+        self._of_peers: set[frozenset[str]] = set()
         self.use_password(requirepass, raw_password)
         self._provisional: dict[bytes, User | None] = {}
         self._numbers = itertools.count()
@@ -185,14 +186,40 @@ class Accounts(EffectReceiver):
         password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
         self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
         self._merged: tuple[User, User] | None = None  # A stored user, and the same with this password.
-        for client in self.passwords:
-            self._review(client, self.present(client.user.name))
+        self._review_all()
 
-    def _review(self, client: Account, user: User | None) -> None:
-        if client.authenticated and not (user is not None and user.has_password(self.passwords[client])):
-            self.outdated.add(client)
-        else:
+    @property
+    def configured_hashes(self) -> Iterable[str]:
+        return self._of_configuration.passwords
+
+    def use_hashes_of_peers(self, hashes: set[frozenset[str]]) -> None:
+        """Take the `configured_hashes` of the other nodes that have some."""
+        if hashes != self._of_peers:
+            self._of_peers = hashes
+            self._review_all()
+
+    def add_proxied(self, client: Account) -> None:
+        """Keep the password of a new link, for its next node."""
+        self.passwords[client] = b""
+        if self._of_peers and client.authenticated:
+            self._review(client, client.user)
+
+    def _review_all(self) -> None:
+        for client in self.passwords:
+            self._review(client, self.present(client.user.name) if client.authenticated else None)
+
+    def _review(self, client: Caller, user: User | None) -> None:
+        """Note whether another node would refuse a login. None: there is none."""
+        password = self.passwords[client]
+        if user is None or (user.has_password(password) and not self._differs_on_a_peer(user, password)):
             self.outdated.discard(client)
+        else:
+            self.outdated.add(client)
+
+    def _differs_on_a_peer(self, user: User, password: bytes) -> bool:
+        if user.name != DEFAULT or all(hash_of(password) in each for each in self._of_peers):
+            return False
+        return self._users()[DEFAULT] is None or self._users().has_configured_password()
 
     def forget(self, client: Caller) -> None:
         """Note that a proxied connection has ended."""
@@ -303,7 +330,7 @@ class Accounts(EffectReceiver):
             self._early[client] = hash_of(password)
         if client in self.passwords:
             self.passwords[client] = password
-            self.outdated.discard(client)
+            self._review(client, user)
         return user
 
     def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:
@@ -397,7 +424,7 @@ class Accounts(EffectReceiver):
             client.user = user or User(client.user.name, compat=self.compat)  # It has no permissions.
             client.renew_check()
             if client in self.passwords:
-                self._review(client, user)
+                self._review(client, user if client.authenticated else None)
             if self._catching_up and client.authenticated and not self._could_log_in(client):
                 if client in self.passwords:  # Its next link gets the replies to its writes in doubt.
                     client.hand_over()

@@ -1,14 +1,19 @@
 """A connection whose password has changed gets its stored replies at its next move, and nothing else."""
 
 import os
+import signal
+from contextlib import ExitStack, closing
 
 import pytest
 
 from respraft.proxy import wire
 from respraft.server.connections.carried_state import State
+from tests.integration.cluster import Cluster
+from tests.integration.eventually import eventually
 from tests.integration.monitoring.verdicts import wait_for_name
-from tests.integration.proxy.stage import CLOSED, ask
-from tests.integration.proxy.switchboard import BEFORE
+from tests.integration.proxy.harness import ProxyProcess
+from tests.integration.proxy.stage import CLOSED, Setup, ask
+from tests.integration.proxy.switchboard import BEFORE, Switchboard
 
 LOGIN = "AUTH app secret"
 
@@ -148,3 +153,24 @@ def test_status_notes_it_until_it_logs_in_again(at):
     wait_for_name(at.cluster, "logins_outdated", present=False)
     at.move()
     assert ask(client, "INCR app:n") == [1]
+
+
+def test_a_password_that_only_the_other_nodes_have_changed_counts_too(tmp_path):
+    file = tmp_path / "password"
+    file.write_text("old")
+    settings = {"client": {"requirepass_file": str(file)}}
+    with Cluster(tmp_path, nodes=3, settings=settings).start() as cluster, ExitStack() as stack:
+        board = stack.enter_context(
+            closing(Switchboard([each.client_port for each in cluster.nodes.values()]))
+        )
+        proxy = stack.enter_context(ProxyProcess([board.address]))
+        at = Setup(cluster, board, proxy, stack)
+        client = at.connect("AUTH old")  # Its first link leads to node 2.
+        file.write_text("new")
+        for node_id in (1, 3):
+            os.kill(cluster.pid(node_id), signal.SIGHUP)
+        eventually(lambda: all("[logins_outdated]" in cluster.log_text(each) for each in cluster.nodes))
+        board.swallow(b"INCR")
+        assert ask(client, "INCR n") == [CLOSED]
+        board.deliver()
+        assert ask(at.connect("AUTH new", port=cluster.nodes[1].client_port), "GET n") == [None]
