@@ -32,7 +32,7 @@ class OfProxy(Protocol):
     """A link or a probe."""
 
     @property
-    def authenticated(self) -> bool: ...
+    def has_login(self) -> bool: ...
 
     def tick(self) -> None: ...
 
@@ -220,7 +220,7 @@ class Proxies:
 
     def has_login(self, proxy: bytes) -> bool:
         """Tell whether a link of a proxy is logged in now."""
-        return any(each == proxy and link.authenticated for link, each in self.links.items())
+        return any(each == proxy and link.has_login for link, each in self.links.items())
 
     def trusts(self, proxy: bytes) -> bool:
         return proxy in self._trusted

@@ -1,6 +1,7 @@
 """A connection whose password has changed gets its stored replies at its next move, and nothing else."""
 
 import os
+import re
 import signal
 from contextlib import ExitStack, closing
 
@@ -174,3 +175,18 @@ def test_a_password_that_only_the_other_nodes_have_changed_counts_too(tmp_path):
         assert ask(client, "INCR n") == [CLOSED]
         board.deliver()
         assert ask(at.connect("AUTH new", port=cluster.nodes[1].client_port), "GET n") == [None]
+
+
+def test_a_default_user_without_rights_proves_no_login(at):
+    at.set_user("allkeys")
+    admin = at.connect(LOGIN, port=at.cluster.nodes[1].client_port)
+    ask(admin, "ACL SETUSER default -@all")
+    try:
+        before = ask(admin, "INFO raft")[0]
+        assert pose(at, os.urandom(16), "SET k forged", password=b"wrong") == (b"", "login")
+        indexes = {
+            re.search(rb"raft_commit_index:(\d+)", each)[1] for each in (before, *ask(admin, "INFO raft"))
+        }
+        assert len(indexes) == 1
+    finally:
+        ask(admin, "ACL SETUSER default +@all")
