@@ -205,7 +205,9 @@ def without_local_replies(transaction: Transaction, result: Reply) -> Reply:
 def _merged(transaction: Transaction, result: list[Reply], local_reply: Reply) -> list[Reply]:
     others = iter(result)
     local = dict(transaction.local)
-    merged = [local_reply if position in local else next(others) for position in range(transaction.count)]
+    merged = [
+        local_reply if position in local else next(others, None) for position in range(transaction.count)
+    ]
     transaction.time = next(others, None)
     return merged
 

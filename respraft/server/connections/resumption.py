@@ -14,13 +14,13 @@ another link of the same proxy that is logged in.
 
 from collections.abc import Callable
 from functools import partial
+from itertools import chain, cycle
 from typing import Final
 
 from msgspec.structs import replace
 
 from respraft.engine.catalog.definition import Args
 from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
-from respraft.engine.multi import WITH_TIME
 from respraft.keyspace.connection_records import Stored, epoch_of, position_of, replies_in
 from respraft.proxy.wire import NUMBER_MAX, Cause, Hello, Name
 from respraft.replica.answer import Answer
@@ -244,12 +244,15 @@ class Resumption:
         assert stored is not None, "such a connection is closed"
         if isinstance(stored, bytes):
             return self._filled(stored, commands[0] if commands else [])
-        if len(stored) > len(commands):
-            commands = [*commands, [WITH_TIME]]
-        return [self._filled(each, args) for each, args in zip(stored, commands, strict=True)]
+        # A further reply is that of TIME.
+        return [
+            self._filled(each, args) for each, args in zip(stored, chain(commands, cycle([[]])), strict=False)
+        ]
 
     def _filled(self, stored: bytes, args: Args) -> Reply:
         if stored:
             return Encoded(stored, stored)
+        if self.is_last or len(args) < 2:  # Only the link says which channel it was.
+            return 0
         kind = SHARD_MESSAGE if args[0].upper() == b"SPUBLISH" else MESSAGE
         return self._server.subscriptions.receivers(kind, args[1])

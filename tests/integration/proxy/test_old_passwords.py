@@ -190,3 +190,13 @@ def test_a_default_user_without_rights_proves_no_login(at):
         assert len(indexes) == 1
     finally:
         ask(admin, "ACL SETUSER default +@all")
+
+
+def test_a_refused_login_learns_nothing_from_other_commands_than_it_has_sent(locked):
+    locked.connect(LOGIN, "PUBLISH own message")
+    known = locked.board.hellos[-1].connection
+    locked.connect("AUTH admin", "SUBSCRIBE private", port=locked.cluster.nodes[1].client_port)
+    rotate(locked)
+    for epoch, lines in enumerate([["PUBLISH private x"], ["PING"], ["MULTI", "PING", "PING", "EXEC"]], 2):
+        output, cause = pose(locked, known, *lines, epoch=epoch)
+        assert (output[-4:], cause) == (b":0\r\n", "login")
