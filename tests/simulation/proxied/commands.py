@@ -351,12 +351,13 @@ class Commands:
     def _appends(self) -> list[Step]:
         """A pipeline, a transaction, or two bundles."""
         first, second = self._ordered(), self._ordered()
+        watch = [_fixed(b"OK", b"WATCH", b"absent")] * (not self._history.has_watch_limits)
         return self._rng.choice(
             (
                 [first, second],
                 self._multi([first, second]),
                 [first, self._select(SHARED), second],
-                [_fixed(b"OK", b"WATCH", b"absent"), *self._multi([first, second], may_abort=True)],
+                [*watch, *self._multi([first, second])],
             )
         )
 

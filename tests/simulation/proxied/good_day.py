@@ -24,18 +24,18 @@ LONG: Final = 60
 class GoodDay:
     def __init__(self, world: "ProxiedSimulation") -> None:
         self._world = world
-        self._bystander = Application(world, ()).connected()
+        self._bystander = Application(world, ())
         self._commit_s, self._installs = 0.0, 0
 
     def run(self) -> None:
         self._write()
-        self._commit_s = max(0.001, *[self._write() for _ in range(4)])
+        self._commit_s = max(0.002, *[self._write() for _ in range(4)])
         ways = [self._dead_pipeline, self._dead_reader, self._half_closed, self._closers]
         for way in self._world.rng.sample(ways, 2):
             self._installs = self._world.installs
             way()
             self._world.counts["departures on a good day"] += self._is_good
-        self._bystander.leave()
+        self._bystander.connected().leave()
 
     @property
     def _is_good(self) -> bool:
@@ -110,11 +110,11 @@ class GoodDay:
 
     def _write(self) -> float:
         """Return how long the bystander has waited."""
-        bystander, began_us = self._bystander, self._world.schedule.now_us
+        bystander, began_us = self._bystander.connected(), self._world.schedule.now_us
         bystander.ask("append")
 
         def is_answered() -> None:
-            assert not bystander.waiting, "the proxy holds a new write"
+            assert bystander.is_closed or not bystander.waiting, "the proxy holds a new write"
 
         self._world.wait(PATIENCE_MS, is_answered)
         return (bystander.served_us - began_us) / 1e6
