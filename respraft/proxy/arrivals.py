@@ -3,25 +3,33 @@
 An event loop passes on bytes at once, but a reset only through `call_soon`. A driver that resets one
 connection and then writes on another would seem to have written first, and `order.py` would not hold that
 write. So bytes and closes take the same detour.
+
+The first delivery after any read also looks for the closes that the loop has not read yet.
 """
 
 import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
+from respraft.proxy.environment import ClientSockets
+
 
 class Arrivals(asyncio.Protocol):
-    __slots__ = ("_call_soon", "_transport", "connection")
+    __slots__ = ("_call_soon", "_sockets", "_transport", "connection")
 
-    def __init__(self, connection: asyncio.Protocol, call_soon: Callable[..., object]) -> None:
+    def __init__(
+        self, connection: asyncio.Protocol, call_soon: Callable[..., object], sockets: ClientSockets
+    ) -> None:
         self.connection: Final = connection
         self._call_soon = call_soon
+        self._sockets = sockets
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self.connection.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
+        self._sockets.is_look_due = True
         self._call_soon(self._deliver, data)
 
     def eof_received(self) -> bool:
@@ -39,6 +47,9 @@ class Arrivals(asyncio.Protocol):
 
     def _deliver(self, data: bytes | None) -> None:
         try:
+            if self._sockets.is_look_due:
+                self._sockets.is_look_due = False
+                self._sockets.look()
             if data is not None:
                 self.connection.data_received(data)
             elif not self.connection.eof_received():

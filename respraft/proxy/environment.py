@@ -24,6 +24,9 @@ class Closable(Protocol):
 class ClientSockets:
     """What the kernel knows about clients before the event loop reads it. This class knows nothing."""
 
+    is_look_due = False
+    """Bytes were read, and no `look` has followed."""
+
     def add(self, client: asyncio.Transport, connection: Closable) -> None:
         pass
 

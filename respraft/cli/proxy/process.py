@@ -201,7 +201,7 @@ async def _listen(
     def accept() -> Arrivals:
         new.add(connection := proxy.accept())
         loop.call_later(NEW_S, new.discard, connection)
-        return Arrivals(connection, call_soon)
+        return Arrivals(connection, call_soon, proxy.sockets)
 
     places = []
     inherited: Inherited = arguments.inherited

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import uvloop
 
 from respraft.proxy.arrivals import Arrivals
+from respraft.proxy.environment import ClientSockets
 
 
 def test_bytes_and_closes_do_not_overtake_a_reset():
@@ -25,7 +26,9 @@ def test_bytes_and_closes_do_not_overtake_a_reset():
     async def connect(stack):
         loop = asyncio.get_running_loop()
         near, far = map(stack.enter_context, socket.socketpair())
-        transport, _ = await loop.connect_accepted_socket(lambda: Arrivals(Recorder(), loop.call_soon), far)
+        transport, _ = await loop.connect_accepted_socket(
+            lambda: Arrivals(Recorder(), loop.call_soon, ClientSockets()), far
+        )
         stack.callback(transport.abort)
         near.send(b"hello")
         assert await events.get() == b"hello"
