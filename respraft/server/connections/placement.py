@@ -1,6 +1,6 @@
 """Finds out when a proxied client that has left stops holding later writes (`proxy/order.py`)."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import Final
 
@@ -9,7 +9,6 @@ from respraft.engine.catalog.definition import FAST, Definition, Kind
 from respraft.proxy import order, wire
 from respraft.proxy.wire import Placed
 from respraft.replica.state_machine import Command
-from respraft.server.commands.client import unblock_client
 from respraft.server.commands.views import ClientView
 from respraft.server.connections.interface import Owner
 from respraft.server.connections.link import Link
@@ -24,11 +23,14 @@ _WRITE_NOTHING: Final = (b"EXEC", b"INFO", b"WAIT", b"CLIENT|", b"COMMAND")
 
 
 class Placement:
-    def __init__(self, server: Owner, client: ClientView, link: Link, queue: RequestQueue) -> None:
+    def __init__(
+        self, server: Owner, client: ClientView, link: Link, queue: RequestQueue, end_wait: Callable[[], None]
+    ) -> None:
         self._server = server
         self._client = client
         self._link = link
         self._queue = queue
+        self._end_wait = end_wait
         self._has_all = False  # No more bytes come.
         self._yields = self._has_looked = False
 
@@ -46,7 +48,7 @@ class Placement:
             return
         if server.blocked.has_command(self._client, forever=False):  # It may be taking an element.
             if self._yields:
-                unblock_client(server, self._client, None)
+                self._end_wait()
             return
         submitted = pending if isinstance(pending, Submitted) else None
         is_writing = submitted is not None and submitted.replies_due > len(submitted.reads)
