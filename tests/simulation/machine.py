@@ -219,8 +219,7 @@ class _WatchedRun:
     def keep(self) -> Kept:
         right = self._machine.watch_long(self._write, Verdict.KEEP)
         kept = self._run.keep()
-        kept = replace(kept, reply=replies_of([kept.reply])[0])
-        [own] = encoded([kept.reply])
+        [own] = encoded(replies_of([kept.reply]))
         assert own == right, f"the worker replies {own!r:.300} to {self._write.command}, not {right!r:.300}"
         return kept
 
