@@ -25,22 +25,26 @@ class GoodDay:
     def __init__(self, world: "ProxiedSimulation") -> None:
         self._world = world
         self._bystander = Application(world, ())
-        self._commit_s, self._installs = 0.0, 0
+        self._commit_s, self._mishaps = 0.0, 0
 
     def run(self) -> None:
         self._write()
         self._commit_s = max(0.002, *[self._write() for _ in range(4)])
         ways = [self._dead_pipeline, self._dead_reader, self._half_closed, self._closers]
         for way in self._world.rng.sample(ways, 2):
-            self._installs = self._world.installs
+            self._mishaps = self._count_mishaps()
             way()
             self._world.counts["departures on a good day"] += self._is_good
         self._bystander.connected().leave()
 
     @property
     def _is_good(self) -> bool:
-        """With tiny sizes, a node ends links because it installs a snapshot, or because records expire."""
-        return self._world.installs == self._installs and connection_records.GENERATION_MS > PATIENCE_MS
+        """With tiny limits, a node ends links: it installs a snapshot, times out, or lets records expire."""
+        return self._count_mishaps() == self._mishaps and connection_records.GENERATION_MS > PATIENCE_MS
+
+    def _count_mishaps(self) -> int:
+        proposers = [node.replica._proposer for node in self._world.nodes.values() if node.up]
+        return self._world.installs + sum(each.refused_total + each.lost_total for each in proposers)
 
     def _dead_pipeline(self) -> None:
         client = self._sent("step", LONG)
