@@ -94,6 +94,7 @@ def of_server(
         FingerprintCheck(node, send=send(FingerprintCheck), give_up=digests.replace_state),
         BadReads(node.replica.deaths, node.machine.read_quarantine, send(BadReads)),
         Founding(guard, lifecycle),
+        guard.succession,
         # These can make the node unready, and the first reason is shown.
         server.groups,
         *_arrival(server, lifecycle, settings, note),

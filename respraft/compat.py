@@ -272,6 +272,8 @@ class Compat:
         """The log of a library's node says what the code of all members can do (`library/code.py`)."""
         self.stores_more_values: Final = level >= 8
         """The default snapshot of the library has the newer forms of `library/values.py`."""
+        self.tells_runs: Final = level >= 8
+        """A server tells its peers for how long a quorum has run (`bootstrap/succession.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

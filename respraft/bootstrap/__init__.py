@@ -7,6 +7,7 @@
 `decide` is the only place with rules, and has no I/O. `facts.py` has its input. These carry it out:
 
     guard.py            a server founds a cluster, looks for others while it runs, and yields
+    succession.py       a server that starts asks whether one of its members was recovered
     arrival.py          a server joins by itself, as with `cluster.join`; `joining.py` has the steps
     running_cluster.py  `restore` and `recover` ask whether the old cluster runs
     members.py          RAFT.CLUSTER and RAFT.NODE

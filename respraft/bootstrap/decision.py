@@ -11,6 +11,8 @@
     has a lone founder without a write  a working cluster at `cluster.join`    join, as an empty node
     has a lone founder without a write  anything else there, but for itself    wait
     has the only member                 a voter of its cluster that it lacks   yield: it is an old copy
+    has other members                   no answer yet, and no running quorum   wait, for a moment
+    has other members                   that one was recovered before the run  refuse its clients
     has a member                        anything else                          run, and report rivals
     has yielded, and has no write                                              join, as a new member
     has yielded, and has writes                                                refuse
@@ -18,6 +20,10 @@
 
 **Only a lone founder yields to another cluster.** A node that has lost its disk cannot know that it was a
 member. Any other node has data that somebody has chosen: a majority of leftovers must not displace it.
+
+**The old site does not resume.** Whoever has recovered a member took its cluster for lost. If a quorum has
+kept running since, that was a mistake, which must not stop production. Otherwise the cluster has come back
+beside its successor. A copy that was recovered at other addresses is no successor.
 
 **Silence is no consent.** A new lone founder serves only when former peers would have dialled it. One that is
 told to join, and has no write, waits as an empty node does. But others may join it, so that nodes which name
@@ -34,7 +40,8 @@ from typing import Final
 
 import msgspec
 
-from respraft.bootstrap.facts import Answer, Disk, Heard, Lack, Program, Settings
+from respraft.bootstrap.facts import Answer, Disk, Heard, Lack, Program, Recovery, Run, Settings, Successor
+from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.storage.files import File
 from respraft.storage.rejoin import Yielded
@@ -44,6 +51,11 @@ PROOF_S: Final = 9.0
 For a trusted caller, it waits as long as that one dials."""
 
 YOUNG: Final = "has started on an empty disk, and waits in case former peers dial it (cluster.init_wait)"
+
+ASKING_S: Final = 2.0
+"""How long a node that starts waits for silent members. It waits twice as long for a node that refuses it."""
+
+ASKING: Final = "has just started, and asks its members whether one of them was recovered"
 
 _SAME_FLAGS: Final = "with the node's flags or --config FILE"
 
@@ -72,6 +84,8 @@ class Decision(msgspec.Struct, frozen=True):
     """With RUN: the address in `cluster.join` at which another cluster works."""
     is_young: bool = False
     """With WAIT: former peers may still dial. The node adds no member, because it could not yield then."""
+    is_asking: bool = False
+    """For RESUME: the node still waits for its members."""
     seeks: tuple[int, ...] | None = None
     """Not None: a lone founder wants to join. These are the origins of the clusters at `cluster.join`."""
 
@@ -81,6 +95,8 @@ def decide(program: Program, disk: Disk, settings: Settings, heard: Heard) -> De
     match program:
         case Program.SERVER:
             return _serve(disk, settings, heard)
+        case Program.RESUME:
+            return _resume(disk, heard.run)
         case Program.RESTORE:
             return _found_anew(disk, heard)
         case Program.RECOVER:
@@ -114,6 +130,40 @@ def _serve(disk: Disk, settings: Settings, heard: Heard) -> Decision:
     # A node that has crashed while it founded a cluster has the id that it has given itself.
     is_new = disk.is_untouched and not disk.is_repaired and disk.node_id in (NOBODY, settings.node_id or 1)
     return Decision(Act.FOUND if is_new and settings.init else Act.WAIT)
+
+
+def _resume(disk: Disk, run: Run) -> Decision:
+    """REFUSE is for clients only. The node keeps running."""
+    is_asking = (
+        bool(run.unheard) and not run.meets_quorum and run.waited_s < ASKING_S * (1 + bool(run.strangers))
+    )
+    successor = run.successor
+    if successor is None or run.age_s > successor.age_s:
+        return Decision(Act.WAIT if is_asking else Act.RUN, is_asking=is_asking)
+    if (is_asking or run.others_ask) and not run.is_refusing:
+        return Decision(Act.WAIT, is_asking=is_asking)
+    own = disk.configuration.member(disk.node_id) if disk.configuration is not None else None
+    reason = (
+        f"node {successor.member} was recovered into a new cluster at {successor.address}, and no quorum of "
+        "this one has kept running since. So this node keeps its data, and serves no clients. To rejoin, "
+        f"stop it, and run `respraft repair --rejoin` {_SAME_FLAGS}. To go on with this cluster instead, "
+        f"stop the new one, and run `respraft member remove {own.client if own else ''} {successor.member}`"
+    )
+    return Decision(Act.REFUSE, reason, is_asking=is_asking)
+
+
+def successor_in(disk: Disk, member: Member, recovery: Recovery | None) -> Successor | None:
+    """Return the successor that the node at the address of a member belongs to, if any."""
+    own = disk.configuration
+    if own is None or recovery is None or own.origin not in recovery.ancestors:
+        return None
+    if recovery.member != member.id and not recovery.is_at_home:
+        return None
+    # A successor that was recovered again names a member of its own.
+    is_known = recovery.member in own.ids() or recovery.member in own.removed_ids
+    return Successor(
+        recovery.member if is_known else member.id, member.client, max(0, recovery.age_ms) / 1000
+    )
 
 
 def _twin(disk: Disk, heard: Heard) -> str:

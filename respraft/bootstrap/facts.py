@@ -3,7 +3,7 @@
 import enum
 import math
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -16,6 +16,7 @@ from respraft.storage.rejoin import Yielded
 
 class Program(enum.Enum):
     SERVER = enum.auto()
+    RESUME = enum.auto()  # A server, while it has other members.
     RESTORE = enum.auto()
     RECOVER = enum.auto()
     REPAIR = enum.auto()
@@ -102,6 +103,18 @@ class Listed(NamedTuple):
     is_connected: bool = False
 
 
+class Recovery(NamedTuple):
+    """What a node tells of the `respraft recover` that has made its cluster."""
+
+    member: NodeId
+    age_ms: int
+    is_at_home: bool
+    ancestors: tuple[int, ...]
+
+    def as_reply(self) -> list[Any]:
+        return [self.member, self.age_ms, self.is_at_home, [b"%016x" % origin for origin in self.ancestors]]
+
+
 class Answer(msgspec.Struct, frozen=True, kw_only=True):
     """A reply to RAFT.STATUS. Releases before 0.7.0 tell nothing from `origin` on."""
 
@@ -120,6 +133,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     """False: another leader may replace the configuration that has `members`."""
     seeks: tuple[int, ...] | None = None
     """See `Decision.seeks`."""
+    recovery: Recovery | None = None
 
     @property
     def address(self) -> str:
@@ -146,6 +160,33 @@ class Silence(msgspec.Struct, frozen=True):
     """Other addresses of the same name answer, as with the pods of a headless service."""
 
 
+class Successor(msgspec.Struct, frozen=True):
+    """A cluster into which a member of this one was recovered."""
+
+    member: NodeId
+    address: str
+    """Where one of its nodes serves clients."""
+    age_s: float
+
+
+class Run(msgspec.Struct, frozen=True, kw_only=True):
+    """The time in which a quorum has been running without a break (`succession.py`)."""
+
+    age_s: float = math.inf
+    successor: Successor | None = None
+    is_refusing: bool = False
+    """This node refuses its clients for a successor, or did so when its last process ended."""
+    others_ask: bool = False
+    """A linked node has just started, so it may yet learn that the run is older."""
+    unheard: int = 0
+    """The members whose answers this node has been waiting for since its start."""
+    strangers: int = 0
+    """Those of them at whose addresses a node refuses this one."""
+    waited_s: float = 0.0
+    meets_quorum: bool = False
+    """A quorum runs without this node, and has asked already."""
+
+
 class Heard(msgspec.Struct, frozen=True):
     answers: Sequence[Answer] = ()
     silences: Sequence[Silence] = ()
@@ -157,6 +198,7 @@ class Heard(msgspec.Struct, frozen=True):
     """This process listens on no port yet."""
     listened_s: float = math.inf
     """For how long peers could dial this process."""
+    run: Run = Run()
 
 
 def began_empty(configuration: Configuration | None, index: Index, state_number: int = 0) -> bool:

@@ -21,14 +21,15 @@ from typing import Any, Final
 import msgspec
 
 from respraft.bootstrap.client_port import NoAnswer
-from respraft.bootstrap.decision import YOUNG, Act, Decision, decide
+from respraft.bootstrap.decision import ASKING, YOUNG, Act, Decision, decide
 from respraft.bootstrap.facts import Answer, Contact, Heard, Program, Silence
 from respraft.bootstrap.inquiry import Inquiry, usual_client
 from respraft.bootstrap.joining import client_addresses, found
 from respraft.bootstrap.own import disk_of, founded_alone, settings_of
+from respraft.bootstrap.succession import Succession
 from respraft.bootstrap.writes import has_writes, note_compaction
 from respraft.node.node import ConsensusNode
-from respraft.peer.failure import Cause
+from respraft.peer.failure import OF_STRANGERS
 from respraft.peer.interface import Caller
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
@@ -51,9 +52,6 @@ SEEK_S: Final = 0.3
 
 PAUSE_S: Final = 0.05
 
-_REFUSALS: Final = (Cause.CLUSTER_ID, Cause.NODE_ID, Cause.REFUSED)
-"""A node of another cluster may be at the address of a member."""
-
 _log: Final = logging.getLogger("respraft.server")
 
 
@@ -66,6 +64,8 @@ class ClusterGuard(Service):
         """Why clients must wait, although this node leads a cluster; "" if they need not."""
         self.seeks: tuple[int, ...] | None = None
         """See `Decision.seeks`."""
+        self.succession: Final = Succession(node, self._join_doubts)
+        self._own_doubt = ""
         self._node = node
         self._inquiry = Inquiry.of(node)
         self._answers: list[Answer] = []
@@ -84,7 +84,9 @@ class ClusterGuard(Service):
         """Raise StartRefused if another process runs as this node. Call it before the node listens."""
         node = self._node
         node.replica.snapshots.before_compaction = partial(note_compaction, node)
-        self._yielded = YIELDED_NOTE.read(node.config.node.data_dir)
+        note = YIELDED_NOTE.read(node.config.node.data_dir)
+        self.succession.before_start(note)
+        self._yielded = None if note is None or note.recovered else note
         if self._yielded is None and node.log_store.last_index():
             heard = await self._inquiry.hear(node.config.cluster.join, within_s=START_S)
             decision = self._decide(Heard(heard.answers, is_starting=True))
@@ -101,7 +103,8 @@ class ClusterGuard(Service):
         self._is_founding = is_due and node.config.cluster.init_wait and bool(node.config.peer.listen)
         if is_new:
             self._has_writes = not (is_due and node.config.cluster.join)
-            self.doubt = YOUNG if self._is_founding else ""
+            self._own_doubt = YOUNG if self._is_founding else ""
+            self._join_doubts()
         else:
             self._follow(self._decide(Heard(self._answers, listened_s=0.0)))
 
@@ -134,7 +137,7 @@ class ClusterGuard(Service):
 
     def doubt_ends_soon(self) -> bool:
         """Tell whether clients should wait beyond their usual limit."""
-        return self.doubt == YOUNG
+        return self.doubt in (YOUNG, ASKING)
 
     def is_in_doubt(self) -> bool:
         return bool(self.doubt) and not self._node.replica.membership.closed
@@ -173,7 +176,7 @@ class ClusterGuard(Service):
         await self._yield(self._yielded, start_again)
 
     def _pause_s(self) -> float:
-        if not self.doubt:
+        if not self._own_doubt:
             return LOOK_S
         left_s = self._listens_s + settings_of(self._node).dial_s - asyncio.get_running_loop().time()
         return min(SEEK_S, left_s) if left_s > -PAUSE_S else SEEK_S
@@ -216,18 +219,22 @@ class ClusterGuard(Service):
     def _follow(self, decision: Decision) -> None:
         """Let clients wait, or let them in."""
         self.seeks = decision.seeks
-        self.doubt = decision.reason if decision.is_young or decision.seeks is not None else ""
+        self._own_doubt = decision.reason if decision.is_young or decision.seeks is not None else ""
+        self._join_doubts()
         if not decision.is_young and (self._is_founding or self._listens_s == math.inf):
             self._is_founding = False
             with contextlib.suppress(OSError):  # At worst, the next start waits too.
                 (self._node.config.node.data_dir / File.FOUNDING).unlink()
+
+    def _join_doubts(self) -> None:
+        self.doubt = self._own_doubt or self.succession.doubt
 
     def _contacts(self) -> list[Contact]:
         disk = disk_of(self._node)
         configuration = disk.configuration
         links = self._node.network.status().values()
         self._refusing = {each.peer for each in links if each.refusal}
-        refusing = {each.peer for each in links if each.cause in _REFUSALS}
+        refusing = {each.peer for each in links if each.cause in OF_STRANGERS}
         contacts = [
             Contact(each.client, each.peer, member=each.id)
             for each in (configuration.members if configuration is not None else ())
@@ -310,6 +317,8 @@ class ClusterGuard(Service):
         if decision.reason and decision.reason != self._logged.reason:
             _log.warning("%s", decision.reason)
         now_s = asyncio.get_running_loop().time()
+        if self._node.replica.membership.is_superseded:
+            return
         if decision.rivals != self._logged.rivals:
             # An emptied node yields before that.
             self._alarm_s = now_s + LOOK_S / 2 if decision.rivals else math.inf

@@ -17,7 +17,7 @@ from msgspec import msgpack
 
 from respraft.bootstrap import client_port
 from respraft.bootstrap.client_port import CannotConnect, LoginRefused, NoAnswer
-from respraft.bootstrap.facts import Answer, Contact, Heard, Lack, Listed, Silence
+from respraft.bootstrap.facts import Answer, Contact, Heard, Lack, Listed, Recovery, Silence
 from respraft.bootstrap.peer_port import ELSEWHERE, Request, digests_of
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.defaults import PEER_OFFSET
@@ -119,6 +119,20 @@ class Inquiry:
             return Silence(contact, lack, str(error))
         except (TypeError, ValueError, KeyError, AttributeError):
             return Silence(contact, Lack.UNREACHABLE, f"{address}: this is not a respraft node")
+
+    async def recovery(self, contact: Contact, timeout_s: float) -> Recovery | None:
+        """Return the recovery that has made a node's cluster, if any. Raises NoAnswer.
+
+        It needs no login, because the password may have changed since. With a secret, it needs that.
+        """
+        config, certificates, secret = self._credentials()
+        if secret and not config.cluster.secret_optional:
+            answer = await self.status(contact._replace(client=""), timeout_s)
+            if isinstance(answer, Silence):
+                raise NoAnswer(answer.text)
+            return answer.recovery
+        told = await client_port.probe(contact.client, Outgoing(config.client.tls, certificates), timeout_s)
+        return Recovery(*told.recovery) if told is not None and told.recovery else None
 
     async def hear(
         self,
@@ -244,7 +258,12 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         is_lone_founder=bool(status.get("lone_founder")),
         is_committed=bool(status.get("members_committed", has_no_tail)),
         seeks=tuple(int(each, 16) for each in status["seeks"]) if "seeks" in status else None,
+        recovery=_recovery(*status["recovery"]) if "recovery" in status else None,
     )
+
+
+def _recovery(member: int, age_ms: int, is_at_home: int, ancestors: Iterable[bytes]) -> Recovery:
+    return Recovery(int(member), int(age_ms), bool(is_at_home), tuple([int(each, 16) for each in ancestors]))
 
 
 def usual_client(peer: str) -> str:

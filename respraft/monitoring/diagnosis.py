@@ -75,6 +75,8 @@ _RECOVER: Final = (
 )
 
 
+_REPLACED: Final = 'Another cluster has replaced this one. Keep only one: see "Return" in docs/standby.md.'
+
 _ORDER: Final = {kind: place for place, kind in enumerate(Kind)}
 
 _HEADLINES: Final = {
@@ -173,6 +175,13 @@ class Cluster:
 def judge(nodes: Sequence[NodeView]) -> Diagnosis:
     """Say whether the cluster works, what is wrong, and what to do."""
     cluster = Cluster(nodes)
+    if not cluster.has_quorum and (old := next((node for node in nodes if node.superseded), None)):
+        return Diagnosis(  # All other advice would be wrong.
+            [
+                Finding(Kind.NO_CLUSTER, f"Node {old.id} says: {old.superseded}."),
+                Finding(Kind.SPLIT_BRAIN, _REPLACED),
+            ]
+        )
     found = [finding for check in _CHECKS for finding in check(cluster)]
     found += _absences(cluster, refuses=not Diagnosis(found).works)
     return Diagnosis(

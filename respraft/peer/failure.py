@@ -32,6 +32,9 @@ class Cause(StrEnum):
     CERTIFICATE_REFUSED = "certificate_refused"  # That of this node. The peer does not say why.
 
 
+OF_STRANGERS: Final = (Cause.CLUSTER_ID, Cause.NODE_ID, Cause.REFUSED)
+"""A node of another cluster may be at the address of a member."""
+
 _CAUSE_OF_CODE: Final = {
     WRONG_SECRET: Cause.SECRET,
     WRONG_CLUSTER: Cause.CLUSTER_ID,

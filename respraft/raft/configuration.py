@@ -79,6 +79,9 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
     changes: tuple[Change, ...] = ()
     # The origin of the cluster that this one was restored or recovered from, and the ancestors of that.
     ancestors: tuple[int, ...] = ()
+    # If `respraft recover` has made this cluster: on which member, at which Unix time in ms, and whether
+    # its settings had the addresses of that member.
+    recovered: tuple[NodeId, int, bool] | None = None
 
     def __post_init__(self) -> None:
         ids = [member.id for member in self.members]
@@ -153,8 +156,9 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
         return tuple(sorted(ids - {node_id}))
 
     def encode(self) -> bytes:
-        """Return the payload of a configuration entry. Releases before 0.7.0 ignore the ancestors."""
-        return msgspec.msgpack.encode(self if self.ancestors else msgspec.structs.astuple(self)[:-1])
+        """Return the payload of a configuration entry. Older releases ignore the fields that they lack."""
+        unset = 0 if self.recovered else 1 if self.ancestors else 2
+        return msgspec.msgpack.encode(msgspec.structs.astuple(self)[: -unset or None])
 
     @staticmethod
     def decode(payload: bytes) -> "Configuration":

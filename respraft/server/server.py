@@ -205,6 +205,7 @@ class Server(Service):
             node_id=lambda: self.node.node_id,
             is_lone_founder=guard.is_lone_founder,
             is_in_doubt=guard.is_in_doubt,
+            own_recovery=guard.succession.own_recovery,
             peer_port=parse_address(peer)[1] if peer and self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
             has_automatic_timers=self.config.automatic_timers,
@@ -221,7 +222,10 @@ class Server(Service):
         self.waiting = WaitingClients(
             cut_off_ms=lambda: replica.readiness.cut_off_ms,
             is_stalled=lambda: (
-                replica.health.refuses_reads or self.has_lost_slots() or membership.has_yielded
+                replica.health.refuses_reads
+                or self.has_lost_slots()
+                or membership.has_yielded
+                or membership.is_superseded
             ),
             has_left=lambda: membership.removed or (membership.has_yielded and bool(guard.doubt)),
         )

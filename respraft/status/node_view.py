@@ -187,6 +187,8 @@ class NodeView:
     """Keys of `OVERRIDES`."""
     rivals: tuple[int, ...] = ()
     """Nodes that belong to another cluster (`bootstrap/decision.py`)."""
+    superseded: str = ""
+    """Why it serves no clients, if a member was recovered into another cluster."""
     unjoined: str = ""
     """The address in its `cluster.join` at which another cluster works."""
     certificate_refusal: str = ""

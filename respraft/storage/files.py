@@ -55,7 +55,7 @@ class File:
 
     # Membership.
     REJOIN = _row("rejoin.json", CLUSTER)  # How to come back after `respraft repair`.
-    YIELDED = _row("yielded.json", CLUSTER)  # The node serves nobody: another cluster lists its address.
+    YIELDED = _row("yielded.json", CLUSTER)  # The node serves nobody: another cluster has its place.
     REMOVED = _row("removed", CLUSTER)  # The next start sets the data aside, and joins as an empty node.
     BACKUP_OWNERSHIP = _row("witness.json", CLUSTER)  # What the node has written to `backup.directory`.
     ANNOUNCED = _row("announced.json", CLUSTER)  # The node's addresses at its last start.

@@ -55,6 +55,10 @@ class Yielded(msgspec.Struct, frozen=True):
     """The node has taken no write, so its next start repairs it."""
     announced: str = ""
     """The peer address in the node's settings at that time."""
+    recovered: int = 0
+    """Not 0: this member was recovered into that cluster, and the node takes part in its own as before."""
+    recovered_ms: int = 0
+    """The Unix time of that."""
 
     def place_of(self, announced: str) -> str:
         """Return the peer address with which the node joins. One that has moved since replaces nobody."""

@@ -136,6 +136,7 @@ def recover(config: Config) -> str:
             removed_ids=tuple(sorted(gone - {survivor.node_id})),
             origin=secrets.randbits(63) | 1,
             ancestors=before.lineage(),
+            recovered=(alone.id, int(time.time() * 1000), survivor.is_at_home(config)),
         )
         term = max(log.hard_state().term, survivor.term) + 1
         entry = Entry(survivor.index + 1, term, survivor.time_ms, KIND_CONFIGURATION, after.encode())

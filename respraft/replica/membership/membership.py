@@ -45,7 +45,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Client
 from respraft.replica.membership.addresses import PeerAddresses
 from respraft.replica.membership.bootstrap import WAS_REMOVED, Bootstrap, Objection, PeerIdentity, check_peer
-from respraft.replica.membership.conf_change import Action, wanted_members
+from respraft.replica.membership.conf_change import Action, RemoveMember, wanted_members
 from respraft.replica.membership.reconfiguration import Asker, Reconfigurator
 from respraft.replica.membership.relisted import Relisted
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
@@ -91,6 +91,8 @@ class Membership:
         """See `bootstrap.check_peer`."""
         self.has_yielded = False
         """Another cluster has this node's place, or a later state of its own. It takes part in nothing."""
+        self.is_superseded = False
+        """A member was recovered into another cluster. `refused` has the text, until that one is removed."""
         self._has_joined = self._has_left = False  # See `lets_apply`.
         self._node_id = identity.node_id
         self._incarnation = core.incarnation = identity.incarnation
@@ -411,7 +413,9 @@ class Membership:
         Returns:
             None, or a refusal: nothing was or will be changed.
         """
-        return Refusal.NO_CLUSTER if self.closed else self._asker.ask(client, action, now_ms, timeout_ms)
+        if self.closed and not (self.is_superseded and isinstance(action, RemoveMember)):
+            return Refusal.NO_CLUSTER
+        return self._asker.ask(client, action, now_ms, timeout_ms)
 
     def would_accept(self, action: Action) -> bool:
         """Tell whether this node leads, and would begin this change now."""

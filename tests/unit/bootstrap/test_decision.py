@@ -14,6 +14,7 @@ from respraft.bootstrap.facts import (
     Heard,
     Listed,
     Program,
+    Run,
     Settings,
     is_at_home,
     is_lone_founder,
@@ -114,3 +115,18 @@ def test_recover_does_not_advise_giving_the_only_data_up_for_a_new_cluster():
 def test_a_founder_reports_a_caller_that_it_may_not_ask():
     heard = Heard(callers=[dataclasses.replace(CALLER, is_trusted=False)])
     assert decide(Program.SERVER, FOUNDER, Settings(), heard).rivals == (2,)
+
+
+@pytest.mark.parametrize(
+    ("run", "act"),
+    [
+        (Run(unheard=1, waited_s=1.9), Act.WAIT),
+        (Run(unheard=1, waited_s=2.0), Act.RUN),
+        (Run(unheard=1, strangers=1, waited_s=3.9), Act.WAIT),
+        (Run(unheard=1, strangers=1, waited_s=4.0), Act.RUN),
+        (Run(unheard=1, strangers=1, meets_quorum=True), Act.RUN),
+        (Run(), Act.RUN),
+    ],
+)
+def test_the_wait_at_a_start_is_bounded_and_a_running_quorum_ends_it(run, act):
+    assert decide(Program.RESUME, FOUNDER, Settings(), Heard(run=run)).act is act

@@ -16,6 +16,7 @@ def test_entries_count_as_read_only_when_that_has_worked(monkeypatch):
     failures, node = [KeyError()], Mock(**{"log_store.last_index.return_value": 5})
     monkeypatch.setattr(guard, "has_writes", has_writes)
     monkeypatch.setattr(guard, "Inquiry", Mock())
+    monkeypatch.setattr(guard, "Succession", Mock())
     founder = guard.ClusterGuard(node)
     founder._has_writes = False
     with pytest.raises(KeyError):

@@ -65,3 +65,9 @@ def test_ancestors_are_stored_only_if_there_are_some_and_the_nearest_are_kept() 
     heir = Configuration((), origin=21, ancestors=tuple(range(20, 0, -1)))
     assert Configuration.decode(heir.encode()) == heir
     assert (plain.lineage(), heir.lineage()) == ((20,), tuple(range(21, 13, -1)))
+
+
+def test_a_recovery_is_stored_behind_the_fields_of_older_releases() -> None:
+    heir = Configuration((), origin=21, ancestors=(20,), recovered=(4, 1234, True))
+    assert Configuration.decode(heir.encode()) == heir
+    assert msgspec.msgpack.decode(heir.encode())[7:] == [[20], [4, 1234, True]]

@@ -393,7 +393,9 @@ class FakeServer(Upstream):
         self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
         self.output_limits = make_output_limits()
         self.drivers = Drivers()
-        self.admin.guard = SimpleNamespace(is_lone_founder=bool)
+        self.admin.guard = SimpleNamespace(
+            is_lone_founder=bool, succession=SimpleNamespace(own_recovery=lambda: None)
+        )
         self.admin.syncs = Syncs()
         self.admin.persistence = Persistence(
             SimpleNamespace(
