@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from respraft.bootstrap import decision, facts, running_cluster, writes
+from respraft.bootstrap import decision, facts, running_cluster, succession, writes
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.inquiry import Inquiry
 from respraft.node.node import ConsensusNode
@@ -68,6 +68,29 @@ BELONGING_MUTATIONS: Final = (
         "_is_outgrown(disk, answer)",
         "False",
         "old copy",
+    ),
+    _mutation("the old site resumes", decision._resume, "run.age_s > successor.age_s", "True", "has asked"),
+    _mutation("a node that starts does not ask", decision._resume, "bool(run.unheard)", "False", "has asked"),
+    _mutation(
+        "a cluster that has kept running stops",
+        decision._resume,
+        "run.age_s > successor.age_s",
+        "False",
+        "kept running",
+    ),
+    _mutation(
+        "one node that has kept running counts as a quorum",
+        succession.quorum_since,
+        "quorum.has_quorum(nodes)",
+        "True",
+        "beside its successor",
+    ),
+    _mutation(
+        "a rolling restart ends the run",
+        succession.Succession._tell,
+        "now_s - self._since_s,\n            not self._is_asking,\n            None if",
+        "now_s - self._started_s,\n            not self._is_asking,\n            None if True or",
+        "kept running",
     ),
     _mutation("a rival is not reported", decision._run, "{*_rivals(disk, heard)}", "()", "does not report"),
     _mutation(

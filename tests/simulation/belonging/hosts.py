@@ -15,6 +15,7 @@ from respraft.backup.new_cluster import GAP_MIN
 from respraft.bootstrap import arrival
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.own import founded_alone
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.node.node import ConsensusNode, _identity_of
 from respraft.peer.callers import Callers
@@ -112,6 +113,10 @@ def shake(dialing: Dialing, accepting: Accepting) -> None:
         sides.reverse()
 
 
+def _link_status(peer: int, cause: str = "", refusal: str = "", port_closed: bool = False) -> SimpleNamespace:
+    return SimpleNamespace(peer=peer, cause=cause, refusal=refusal, connected=False, port_closed=port_closed)
+
+
 class Process:
     """Stands in for `ConsensusNode`, and for its replica, log and network."""
 
@@ -134,14 +139,15 @@ class Process:
             state_number=lambda: 1 + self.disk.is_restored,
             entries=self._entries,
         )
-        self.network = SimpleNamespace(status=lambda: self.refusals)
+        self.network = SimpleNamespace(status=lambda: {**self._closed_ports, **self.refusals})
+        self._closed_ports: dict[int, SimpleNamespace] = {}
         self.driver = SimpleNamespace(wake=lambda: None)
         self.links: dict[int, Process] = {}
         self.refusals: dict[int, SimpleNamespace] = {}
         self.leading: Process | None = None
         self.refused = ""
         self.when_refused = lambda _peer: None
-        self.removed = self.can_form = self.listens = False
+        self.removed = self.can_form = self.listens = self.is_superseded = False
         self.listens_s = math.inf  # Since when.
         self._dialled_s: dict[int, float] = {}
         self.guard = ClusterGuard(self)
@@ -154,6 +160,7 @@ class Process:
             await self.guard.before_start()
             self.listens, self.listens_s = True, self.world.loop.time()
             self.guard.found_if_new()
+            self._tasks.append(self.world.spawn(self.guard.succession.watch()))
             if (note := REJOIN_NOTE.read(self.disk.path)) is not None:
                 self._tasks.append(self.world.spawn(arrival.rejoin(self, note, self.config)))
             elif self.host.join:
@@ -171,6 +178,8 @@ class Process:
         self.host.process, self.listens = None, False
         for task in self._tasks:
             task.cancel()
+        self.guard.succession._tasks.cancel()
+        self.world.old_sites.process_ended(self)
 
     # -- What production's code uses -------------------------------------------------------------------
 
@@ -178,6 +187,7 @@ class Process:
     cluster_id = property(lambda self: self.disk.cluster_id)
     newest = property(lambda self: self.disk.configuration)
     leader = property(lambda self: self.leading.node_id if self.leading else 0)
+    linked = property(lambda self: dict.fromkeys(self.links, SimpleNamespace(level=FEATURE_LEVEL)))
     has_session = property(lambda self: self.leading is not None)
     applied_index = property(lambda self: sum(self.disk.progress) + GAP_MIN * self.disk.is_restored)
 
@@ -216,6 +226,14 @@ class Process:
     def contact(self, _members: object) -> None:
         """The model's leader needs no answer."""
 
+    def notify(self, to: int, data: bytes) -> None:
+        def arrive() -> None:
+            if self.world.reach(self.host, other.host.peer) is other:
+                other.guard.succession.on_bus_message(self.node_id, data[1:])
+
+        if (other := self.links.get(to)) is not None:
+            self.world.loop.call_later(0.02, arrive)
+
     def stop_serving(self, text: str) -> None:
         if not self.refused:
             self.world.yielded(self)
@@ -246,7 +264,7 @@ class Process:
         )
 
     def check(self, peer: Introduction) -> Objection | None:
-        if self.refused:
+        if self.refused and not self.is_superseded:
             return Objection(self.refused)
         history = SimpleNamespace(
             known=lambda: [self.newest] if self.newest else [], member=self.newest and self.newest.member
@@ -269,18 +287,24 @@ class Process:
 
     def dial(self, rng: random.Random) -> None:
         members = [each for each in self.newest.members if each.id != self.node_id] if self.newest else []
-        links, self.links = self.links, {}
+        links, self.links, self._closed_ports = self.links, {}, {}
         self.refusals = {each.id: self.refusals[each.id] for each in members if each.id in self.refusals}
         for member in members if not self.removed else ():
             other = self.world.reach(self.host, member.peer)
             if other is None:
                 self.refusals.pop(member.id, None)
                 self._dialled_s[member.id] = self.world.loop.time()
+                is_closed = not (self.host.is_cut or self.world.host_at(member.peer).is_cut)
+                self._closed_ports[member.id] = _link_status(member.id, port_closed=is_closed)
             elif links.get(member.id) is other and other.node_id == member.id:
                 self.links[member.id] = other
             elif rng.random() < 0.4 or self.world.loop.time() - self._dialled_s.get(member.id, 0) >= DIAL_S:
                 self._dialled_s[member.id] = self.world.loop.time()
                 self._connect(member.id, other)
+        for peer in [each for each in links if links[each] is not self.links.get(each)]:
+            self.guard.succession.link_down(peer)
+        for peer in [each for each in self.links if self.links[each] is not links.get(each)]:
+            self.guard.succession.link_up(peer)
 
     def _connect(self, node_id: int, other: "Process") -> None:
         if other.accept(dialing := self.dialing(node_id)):
@@ -292,9 +316,7 @@ class Process:
         elif refusal := dialing.refusal:
             self.removed |= refusal.code == REMOVED and refusal.by_peer
             cause = cause_of_refusal(refusal)
-            self.refusals[node_id] = SimpleNamespace(
-                peer=node_id, cause=cause, refusal=refusal.text, connected=False
-            )
+            self.refusals[node_id] = _link_status(node_id, cause, refusal.text)
             self.when_refused(node_id)
 
     def followers(self) -> "list[Process]":
@@ -400,6 +422,8 @@ class Process:
         }
         if self.guard.seeks is not None and founded_alone(self):
             fields[b"seeks"] = [b"%x" % origin for origin in self.guard.seeks]
+        if (recovery := self.guard.succession.own_recovery()) is not None:
+            fields[b"recovery"] = recovery.as_reply()
         return flat(fields)
 
     def accepts_inquiry(self, secret: bytes | None) -> bool:

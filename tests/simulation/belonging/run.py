@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 import msgspec
 
-from respraft.bootstrap import arrival, client_port, facts, inquiry, joining, running_cluster
+from respraft.bootstrap import arrival, client_port, facts, inquiry, joining, running_cluster, succession
 from respraft.bootstrap.client_port import CannotConnect, LoginRefused
 from respraft.bootstrap.decision import Act
 from respraft.bootstrap.facts import is_at_home
@@ -30,6 +30,7 @@ from respraft.status.node_view import NodeView
 from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE
 from tests.simulation.belonging import hosts
 from tests.simulation.belonging.hosts import Disk, Host, Process, VirtualLoop, client_of
+from tests.simulation.belonging.old_sites import OldSites
 from tests.simulation.belonging.proxies import SimulatedProxy
 from tests.simulation.simulation import TICKS, Result
 from tests.simulation.trace import LINES_KEPT, Trace
@@ -62,6 +63,7 @@ class BelongingSimulation:
         self.hosts: list[Host] = []
         self.grown: set[int] = set()
         """The clusters that have had several members."""
+        self.old_sites = OldSites(self)
         self._parents: dict[int, int] = {}
         self._proxies: list[SimulatedProxy] = []
         self._backups: list[Disk] = []
@@ -101,6 +103,9 @@ class BelongingSimulation:
         task = self.loop.create_task(work)
         task.add_done_callback(lambda _: task.cancelled() or self._fail(task.exception()))
         return task
+
+    def wall_s(self) -> float:
+        return 1e9 + self.loop.time()
 
     def config_of(self, host: Host) -> Config:
         return hosts.config_of(host, secret=self.secret, password=self.password)
@@ -154,7 +159,7 @@ class BelongingSimulation:
 
     @contextlib.contextmanager
     def _without_a_host(self) -> Iterator[None]:
-        world, clock = self, SimpleNamespace(monotonic=self.loop.time)
+        world, clock = self, SimpleNamespace(monotonic=self.loop.time, time=self.wall_s)
 
         async def ask_peer(asker: Any, _contact: Any, peer: str, request: Any, *_times: float) -> Any:
             config, _, secret = asker._credentials()
@@ -178,7 +183,8 @@ class BelongingSimulation:
         async def probe(address: str, source: Host, _timeout_s: float) -> wire.Status:
             node = await world._connect(source, address)
             told = (node.node_id, node.disk.origin) if isinstance(node, Process) else (0, 0)
-            return wire.Status(*told, 0, 0, False, False, "", [], peer_port=6479)
+            recovery = node.guard.succession.own_recovery() if isinstance(node, Process) else None
+            return wire.Status(*told, 0, 0, False, False, "", [], peer_port=6479, recovery=recovery)
 
         async def no_peer_port(*_arguments: object) -> bool:
             return False
@@ -201,7 +207,7 @@ class BelongingSimulation:
                 (client_port, "probe", probe),
                 (running_cluster._Survey, "_answers_peers", no_peer_port),
                 (joining, "secrets", SimpleNamespace(token_hex=lambda _: f"name-{self.rng.getrandbits(32)}")),
-                *[(module, "time", clock) for module in (arrival, joining, running_cluster)],
+                *[(module, "time", clock) for module in (arrival, joining, running_cluster, succession)],
                 (os, "fsync", lambda _file: None),
             ):
                 patches.enter_context(patch.object(owner, name, value))
@@ -261,6 +267,7 @@ class BelongingSimulation:
             self._check_founder(node)
             if self.seed % 3 == 0 and ticks % 20 == 0:
                 node.compact()
+        self.old_sites.check(nodes)
         for proxy in self._proxies:
             proxy.tick(writes=self._is_busy and ticks % 3 == 0)
         if ticks % 5 == 0:
@@ -280,6 +287,7 @@ class BelongingSimulation:
 
     def _wrong_states(self, nodes: list[Process]) -> Iterator[str]:
         """Yield what must not last."""
+        yield from self.old_sites.wrong_states(nodes)
         for node in nodes:
             name, disk = f"h{node.host.number} in life {node.identity.nonce % 1000}", node.disk
             near = [each for each in nodes if each is not node and self.reach(each.host, node.host.peer)]
@@ -312,7 +320,7 @@ class BelongingSimulation:
                             yield f"{name} is empty, and does not join h{other.host.number}"
                     elif other.serves and not node.guard.in_view(NodeView(0, "")).unjoined:
                         yield f"{name} does not report that it has not joined h{other.host.number}"
-            if node.refused and not disk.writes and not disk.is_restored:
+            if node.refused and not node.is_superseded and not disk.writes and not disk.is_restored:
                 yield f"{name} has no write, and does not rejoin"
             contacts = (
                 (note.contacts if (note := REJOIN_NOTE.read(disk.path)) else node.host.join)
@@ -386,7 +394,19 @@ class BelongingSimulation:
             self._roll_back,
             self._join_late,
             self._join_late,
+            self._recover,
+            self._recover_in_error,
+            self._restart_in_turn,
+            self._restart_all,
         ]
+        if self.seed % 5 >= 3:
+            await asyncio.sleep(5)
+            await (self._recover if self.seed % 5 == 3 else self._recover_in_error)(
+                rng.choice(self.hosts[:3])
+            )
+            await asyncio.sleep(rng.choice((1, PATIENCE_S + 2)))
+            await rng.choice((self._restart_all, self._restart_in_turn))(rng.choice(self.hosts))
+            await asyncio.sleep(PATIENCE_S + 2)
         for _ in range(ACCIDENTS):
             await asyncio.sleep(rng.choice((0.1, 1, 3, 8, PATIENCE_S + 2)))
             self._is_busy = rng.random() < 0.7
@@ -565,7 +585,32 @@ class BelongingSimulation:
             for each in self.hosts[:3]:
                 self.start(each)
 
-    async def _recovers(self, host: Host) -> bool:
+    async def _recover_in_error(self, host: Host) -> None:
+        """With --even-if-running."""
+        self.stop(host)
+        await asyncio.sleep(self.rng.choice((0.5, 4)))
+        if await self._recovers(host, asks=False) and self.rng.random() < 0.7:
+            await self._restart_in_turn(host)
+
+    async def _restart_in_turn(self, _host: Host) -> None:
+        self.note("rolling restarts", "the nodes restart in turn")
+        for host in [node.host for node in self._running()]:
+            self.stop(host)
+            self.start(host)
+            for _ in range(50):
+                await asyncio.sleep(TICK_S)
+                if host.process is not None and host.process.serves:
+                    break
+
+    async def _restart_all(self, spared: Host) -> None:
+        were_up = [node.host for node in self._running() if node.host is not spared]
+        for host in were_up:
+            self.stop(host)
+        for host in were_up:
+            await asyncio.sleep(self.rng.choice((0, 0.5, 3)))
+            self.start(host)
+
+    async def _recovers(self, host: Host, *, asks: bool = True) -> bool:
         disk, before = host.disk, host.disk.configuration
         if before is None:
             return False
@@ -573,9 +618,10 @@ class BelongingSimulation:
             node_id=disk.node_id, configuration=before, yielded=YIELDED_NOTE.read(disk.path)
         )
         own = [each for each in before.members if each.id == disk.node_id]
-        if not await self._may_found(
-            host, before.members * is_at_home((host.peer, host.client), own), survivor
-        ):
+        at_home = is_at_home((host.peer, host.client), own)
+        if not (await self._may_found(host, before.members * at_home, survivor) if asks else own):
+            return False
+        if host.process is not None:
             return False
         origin, gone = (
             self._new_disk().incarnation,
@@ -583,8 +629,10 @@ class BelongingSimulation:
         )
         self.note("recovered", f"h{host.number} recovers cluster {before.origin} as {origin}")
         self._parents[origin] = before.origin
+        self.old_sites.recovered(origin, before.origin, disk.node_id)
+        recovered = disk.node_id, int(self.wall_s() * 1000), at_home
         disk.configuration = Configuration(
-            tuple(own), removed_ids=gone, origin=origin, ancestors=before.lineage()
+            tuple(own), removed_ids=gone, origin=origin, ancestors=before.lineage(), recovered=recovered
         )
         disk.changes, disk.is_lone_founder = disk.changes + 1, False
         YIELDED_NOTE.remove(disk.path)

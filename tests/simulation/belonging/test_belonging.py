@@ -15,6 +15,7 @@ def test_accidents_leave_no_second_cluster_in_use():
         assert result.passed, "\n".join([*result.last_events[-30:], result.failure])
     happened = sum([result.belonging for result in results], Counter())
     assert happened.keys() >= {"joined", "emptied", "copied", "moved", "restored", "yielded", "rejoined"}
+    assert happened.keys() >= {"old sites refused", "served beside a recovered member"}
     assert run_seed(0, kind=BelongingSimulation).trace_digest == results[0].trace_digest
 
 
