@@ -266,6 +266,8 @@ class Compat:
         """The state lists the latest deletions (`keyspace/deletions.py`), and there is `Watched.time_ms`."""
         self.closes_before_removal: Final = level >= 8
         """A node closes its clients when it is told that it is about to be removed."""
+        self.demotes: Final = level >= 8
+        """A leader can decode `DemoteMember`."""
         self.places_subscriptions: Final = level >= 8
         """There is PLACE, so a transaction changes subscriptions at its place in the log."""
         self.logs_code: Final = level >= 8

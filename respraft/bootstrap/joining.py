@@ -22,6 +22,9 @@ members refuse it.
 **No lost write.** A replacement is an ordinary change of the voters. It needs a quorum of the old voters,
 without the replaced one, and the new node votes only when it has caught up. Without a quorum, the node waits.
 
+**No new vote.** A replacement has the role of the member that it replaces. The leader sees to that. The node
+also asks for that role, because a leader of 0.7.0 gives it the one that it asks for.
+
 **No living member is replaced.** The leader must find the new node at the member's own address, and must not
 have heard from the member for an election timeout (`replica/membership/reconfiguration.py`).
 """
@@ -162,7 +165,7 @@ class Joining:
             node: This node, which belongs to no cluster.
             addresses: Client addresses of members. One that answers is enough.
             node_id: The id for this node. NOBODY: the id in its configuration, or the next free id.
-            voter: False: the node stays a learner.
+            voter: False: the node stays a learner, as with `cluster.learner`, unless it replaces a voter.
             in_place_at: Only for a node that joins again after it lost its data: the peer addresses in its
                 configuration file. They identify the member that the node replaces.
 
@@ -183,7 +186,7 @@ class Joining:
         configured = 0 if self._replaces else node.config.node.id
         self._fixed_id = node_id or configured
         self._id_taken = False  # True: another node has the id that was chosen last.
-        self._voter = voter
+        self._voter = voter and not node.config.cluster.learner
         self._in_place_at = list(in_place_at)
         self._peer, self._client = own_addresses(node)
         self._tried_elsewhere = False
@@ -223,8 +226,9 @@ class Joining:
         self._adopt(member)
         args = ["RAFT.NODE", "ADD", str(self._node.node_id), self._peer, self._client]
         args += ["INCARNATION", f"{self._node.log_store.identity().incarnation:x}"]
-        args += [] if self._voter else ["LEARNER"]
         replaces = self._replaced(member)
+        self._inherit_role(member, replaces)
+        args += [] if self._voter else ["LEARNER"]
         args += ["REPLACES", str(replaces)] if replaces else []
         try:
             await self._inquiry.ask(member.contact, *args, timeout_s=ADD_S)
@@ -252,6 +256,12 @@ class Joining:
                 "joining: this node takes the place of node %d, as node %d", replaces, self._node.node_id
             )
         return True
+
+    def _inherit_role(self, member: Answer, replaces: NodeId) -> None:
+        """The role outlasts this attempt, because `_make_way` may remove the member that had it."""
+        replaced = [each for each in member.members if each.id == replaces or each.peer == self._peer]
+        if replaces and replaced:
+            self._voter = any(each.voter or each.is_catching_up for each in replaced)
 
     def _say(self, problem: str) -> None:
         if problem != self._logged:
@@ -344,7 +354,7 @@ class Joining:
         member = configuration.member(self._node.node_id) if configuration is not None else None
         if configuration is None or member is None:
             return False
-        return not self._voter or (member.voter and configuration.settled)
+        return configuration.settled or not (member.voter or member.id in configuration.planned_voters)
 
 
 class SelfJoining(Joining):

@@ -41,6 +41,7 @@ _COMMON: Final = {
         "join the cluster of the node that serves clients there. Later give it to the first node too, "
         "or that would serve empty data for a moment after losing its disk",
     ),
+    "cluster.learner": ("yes|no", "join without a vote, as a standby does"),
     "cluster.members": (
         "1=HOST:PORT,...",
         "the first members of a cluster, with their addresses for clients",
@@ -249,7 +250,7 @@ def _add(parser: argparse.ArgumentParser, *, explained: bool) -> None:
         metavar, text = _COMMON.get(name, (_metavar(key), ""))
         switch = {"nargs": "?", "const": "yes"} if key.field.type is bool else {}
         if name in SHORT_FLAGS:
-            add(name, *SHORT_FLAGS[name], metavar=metavar, text=text)
+            add(name, *SHORT_FLAGS[name], metavar=metavar, text=text, **switch)
         add(name, key.flag, metavar=metavar, text="" if name in SHORT_FLAGS else text, **switch)
 
 

@@ -108,7 +108,9 @@ def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) ->
     members: tuple[MemberConfig, ...] = values.get("cluster.members", ())
     own = next((member for member in members if member.id == values.get("node.id")), None)
     has_others = bool(members or values.get("cluster.join"))
-    values["cluster.init"] = not has_others and values.get("cluster.init", not waits)
+    values["cluster.init"] = not (has_others or values.get("cluster.learner")) and values.get(
+        "cluster.init", not waits
+    )
     if members and not values.get("cluster.id"):
         values["cluster.id"] = CLUSTER_ID
 
@@ -132,7 +134,9 @@ def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) ->
 
 def without_ports(given: Mapping[str, Any]) -> dict[str, Any]:
     """Do what `completed` does for `port 0`: only the ports that somebody has named are opened."""
-    if any(map(given.get, ("cluster.members", "cluster.join", "node.group", "node.sharded"))):
+    if any(
+        map(given.get, ("cluster.members", "cluster.join", "cluster.learner", "node.group", "node.sharded"))
+    ):
         raise ConfigError(NEEDS_PORTS)
     closed = {"peer.listen": NO_ADDRESS, "http.listen": NO_ADDRESS}
     values: dict[str, Any] = {"node.data_dir": DATA_DIR, "cluster.init": True, "client.standalone": True}

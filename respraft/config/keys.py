@@ -81,6 +81,7 @@ SHORT_FLAGS: Final = {
     "client.unixsocket": ("--unixsocket",),
     "client.unixsocketperm": ("--unixsocketperm",),
     "cluster.join": ("--join",),
+    "cluster.learner": ("--learner",),
 }
 """Further flags of some keys, as users of Redis and etcd know them."""
 

@@ -534,8 +534,9 @@ class ClusterConfig:
     sets the name, and the data directory stores it. With `members`, the default is "respraft"."""
 
     init: bool = False
-    """A node that has no data, no `members` and no `join` creates a new cluster, as with RAFT.CLUSTER INIT.
-    Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless a file sets `peer.listen`."""
+    """A node that has no data, no `members`, no `join` and no `learner` creates a new cluster, as with
+    RAFT.CLUSTER INIT. Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless a file sets
+    `peer.listen`."""
 
     init_wait: bool = True
     """A node that creates a cluster alone may be a member that has lost its disk. So at that first start, its
@@ -552,6 +553,11 @@ class ClusterConfig:
     member that has the same peer address. So does a node that has run alone and has taken no write. Any other
     member stays in its cluster. With `members`, the listed nodes form a cluster only if none answers here,
     and a node that is not listed gets its id from the cluster."""
+
+    learner: bool = False
+    """This node joins as a learner, which receives all data and has no vote, and never creates a cluster by
+    itself. The setting counts only when the node joins. A member keeps its role until `respraft member
+    promote` or `demote`, and a node that replaces a member gets the role of that member."""
 
     rejoin_after_removal: bool = False
     """A node that was removed sets its data aside at its next start, and joins as a new member. This needs

@@ -38,6 +38,7 @@ _REMEDIES: Final = (
         "Log in as a user with +raft.status +raft.node +raft.transfer_leader +raft.upgrade",
     ),
     ("ERR unknown command", EXIT_WRONG, "That node runs an older release"),
+    ("ERR unknown subcommand", EXIT_WRONG, "That node runs an older release. Upgrade it first"),
     ("TIMEOUT the level", EXIT_FAILED, "Repeat this command"),
     (
         "CLUSTERDOWN",
@@ -97,6 +98,9 @@ def run(arguments: argparse.Namespace) -> int:
             case "promote":
                 _change(connection, f"promote node {arguments.id}", "RAFT.NODE", "PROMOTE", arguments.id)
                 say(f"Node {arguments.id} is a voter.")
+            case "demote":
+                _change(connection, f"demote node {arguments.id}", "RAFT.NODE", "DEMOTE", arguments.id)
+                say(f"Node {arguments.id} is a learner.")
             case "remove":
                 _remove(connection, status, arguments.id, force=arguments.force)
             case "can-stop":

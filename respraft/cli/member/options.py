@@ -44,6 +44,16 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     add_address(promote)
     promote.add_argument("id", type=_node_id, metavar="ID", help="id of a learner that has caught up")
 
+    demote = add_tool(
+        actions,
+        "demote",
+        summary="make a voter a learner",
+        description="Take the vote from a member, even if it leads or is down. It keeps its data, and goes on "
+        "serving clients. The command refuses unless a quorum of the other voters runs and keeps up.",
+    )
+    add_address(demote)
+    demote.add_argument("id", type=_node_id, metavar="ID", help="id of the voter")
+
     remove = add_tool(
         actions,
         "remove",

@@ -42,7 +42,7 @@ class AddMember(msgspec.Struct, tag=1, array_like=True, frozen=True):
     member: Member
     replaces: NodeId = NOBODY
     """The same change removes this node. It also removes a member with the new node's address: that member
-    may be an earlier replacement that was lost."""
+    may be an earlier replacement that was lost. The new node gets their role, whatever `member.voter` is."""
 
 
 class RemoveMember(msgspec.Struct, tag=2, array_like=True, frozen=True):
@@ -74,7 +74,13 @@ class SetMembers(msgspec.Struct, tag=5, array_like=True, frozen=True):
     members: tuple[Member, ...]
 
 
-Action: TypeAlias = AddMember | RemoveMember | PromoteMember | MoveMember | SetMembers
+class DemoteMember(msgspec.Struct, tag=6, array_like=True, frozen=True):
+    """Make a voter a learner. Only for a leader with `Compat.demotes`."""
+
+    id: NodeId
+
+
+Action: TypeAlias = AddMember | RemoveMember | PromoteMember | MoveMember | SetMembers | DemoteMember
 
 
 def wanted_members(configuration: Configuration, action: Action) -> tuple[Member, ...]:
@@ -87,8 +93,11 @@ def wanted_members(configuration: Configuration, action: Action) -> tuple[Member
     match action:
         case AddMember(member, replaces):
             if added_member(configuration, member) is None:
-                if replaces != NOBODY:
-                    members = _without(members, replaces, member.peer)
+                if replaced := _replaced(configuration, replaces, member.peer):
+                    votes = [
+                        members.pop(each).voter or each in configuration.planned_voters for each in replaced
+                    ]
+                    member = replace(member, voter=any(votes))
                 members[member.id] = member  # The core refuses an id that is taken.
         case RemoveMember(node_id):
             if node_id not in configuration.removed_ids:
@@ -96,6 +105,8 @@ def wanted_members(configuration: Configuration, action: Action) -> tuple[Member
                 members.pop(node_id)
         case PromoteMember(node_id):
             members[node_id] = replace(_existing(configuration, node_id), voter=True)
+        case DemoteMember(node_id):
+            members[node_id] = replace(_existing(configuration, node_id), voter=False)
         case MoveMember(node_id, peer, client):
             member = _existing(configuration, node_id)
             members[node_id] = replace(member, peer=peer or member.peer, client=client or member.client)
@@ -104,10 +115,9 @@ def wanted_members(configuration: Configuration, action: Action) -> tuple[Member
     return tuple([members[node_id] for node_id in sorted(members)])
 
 
-def _without(members: dict[NodeId, Member], replaced: NodeId, peer: str) -> dict[NodeId, Member]:
-    return {
-        node_id: member for node_id, member in members.items() if node_id != replaced and member.peer != peer
-    }
+def _replaced(configuration: Configuration, replaces: NodeId, peer: str) -> list[NodeId]:
+    members = configuration.members if replaces != NOBODY else ()
+    return [member.id for member in members if member.id == replaces or member.peer == peer]
 
 
 def is_under_way(configuration: Configuration, action: Action) -> bool:
@@ -121,6 +131,8 @@ def is_under_way(configuration: Configuration, action: Action) -> bool:
             return node_id in configuration.removed_ids or node_id in configuration.leaving
         case PromoteMember(node_id):
             return any(member.id == node_id and member.voter for member in target)
+        case DemoteMember(node_id):
+            return any(member.id == node_id and not member.voter for member in target)
         case _:
             return target == wanted_members(configuration, action)
 

@@ -15,7 +15,13 @@ from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE,
 from respraft.engine.catalog.documentation import argument, help_reply, own_command
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.membership.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
+from respraft.replica.membership.conf_change import (
+    AddMember,
+    DemoteMember,
+    MoveMember,
+    PromoteMember,
+    RemoveMember,
+)
 from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import OK, Reply
@@ -45,13 +51,15 @@ _HELP: Final = (
     "NODE ADD <node-id>|0 <host:port> [LEARNER]",
     "    Add the node that has this client address. 0 chooses an id that was never used. Return the node's",
     "    id and the cluster's id.",
+    "NODE DEMOTE <node-id>",
+    "    Make a voter a learner. It keeps its data. A quorum of the other voters must run and keep up.",
     "NODE LIST",
     "    Return id, addresses, role and connection of each member. The leader also returns the last log",
     "    entry that each member has.",
     "NODE MOVE <node-id> <peer host:port> [<client host:port>]",
     "    Change the addresses of a node.",
     "NODE PROMOTE <node-id>",
-    "    Give a learner a vote. It must have caught up.",
+    "    Give a learner a vote. It must be ready, have caught up, and have room on its disk.",
     "NODE REMOVE <node-id>",
     "    Remove a node. Its id is never used again. This also removes a node that is still catching up.",
     "SERVER LIST",
@@ -175,7 +183,7 @@ def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply
     ],
 )
 def node(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
-    """Add, list, move, promote and remove members of the cluster."""
+    """Add, list, move, promote, demote and remove members of the cluster."""
     return _change_node(server, args)
 
 
@@ -191,9 +199,11 @@ def _change_node(server: ServerView, args: list[bytes]) -> Reply | Deferred:
         return server.admin.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
     if subcommand == "PROMOTE" and len(rest) == 1:
         return server.admin.cluster.change(PromoteMember(node_id_of(rest[0])), _ok)
+    if subcommand == "DEMOTE" and len(rest) == 1:
+        return server.admin.cluster.change(DemoteMember(node_id_of(rest[0])), _ok)
     if subcommand == "REMOVE" and len(rest) == 1:
         return server.admin.cluster.change(RemoveMember(node_id_of(rest[0])), _ok)
-    if subcommand in ("LIST", "MOVE", "PROMOTE", "REMOVE"):
+    if subcommand in ("LIST", "MOVE", "PROMOTE", "DEMOTE", "REMOVE"):
         raise wrong_arity(f"{name}|{subcommand.lower()}")
     raise _unknown(name, subcommand)
 
