@@ -25,8 +25,13 @@ from respraft.resp.replies import OK
 from respraft.runtime.jobs import Jobs, retry
 from respraft.runtime.refusals import UNREACHABLE
 from respraft.runtime.services import Service
+from respraft.storage.files import File
+from respraft.storage.interface import StartRefused
+from respraft.storage.log import open_log
 from respraft.storage.rejoin import (
+    LEARNER_NOTE,
     REJOIN_NOTE,
+    Learner,
     Rejoin,
     check_rejoin,
     mark_removed,
@@ -140,6 +145,50 @@ class AutoJoin(Service):
             _log.warning("cannot join the cluster yet, and keeps trying: %s", text)
 
 
+# -- Learners --------------------------------------------------------------------------------------
+
+
+def leave_listed_id(config: Config) -> None:
+    """Let a new learner in `cluster.members` join under another id. Raises StartRefused and StorageFailed.
+
+    With the listed one, it would form a cluster with the others, as a voter.
+    """
+    data_dir, cluster = config.node.data_dir, config.cluster
+    if not cluster.learner or config.node.id not in [each.id for each in cluster.members]:
+        return
+    if not (data_dir / File.LOG).exists():
+        if not cluster.join:
+            raise listed_learner(config)
+        open_log(data_dir, 0, cluster.id, replaces=config.node.id).close()
+
+
+def listed_learner(config: Config) -> StartRefused:
+    """Return the error for a node with `cluster.learner` that would form a cluster."""
+    return StartRefused(
+        f"cluster.learner is set, but {config.node.data_dir} has no data, so cluster.members would make this "
+        "node a voter of a new cluster. To join a running cluster, run `respraft repair --rejoin` with the "
+        "node's flags or --config FILE. To found one, remove cluster.learner"
+    )
+
+
+def keep_role(node: ConsensusNode[Any]) -> None:
+    """Keep a note while this node is a learner. Once it is removed, the cluster does not know its role."""
+    data_dir, membership = node.config.node.data_dir, node.replica.membership
+    noted = LEARNER_NOTE.read(data_dir)
+
+    def note(voter: bool) -> None:
+        nonlocal noted
+        role = None if voter else Learner(membership.origin)
+        try:
+            if role != noted:
+                LEARNER_NOTE.write(data_dir, role) if role else LEARNER_NOTE.remove(data_dir)
+                noted = role
+        except OSError as error:
+            _log.warning("cannot change %s: %s", data_dir / File.LEARNER, error)
+
+    membership.on_role = note
+
+
 # -- After a repair --------------------------------------------------------------------------------
 
 
@@ -231,7 +280,7 @@ async def regroup(node: ConsensusNode[Any], cluster: Cluster, others: Sequence[F
     logged = ""
     for other in others:
         member = Member(other.id, other.peer, other.client, 0, voter=True)
-        while not _is_known(node, other.id):
+        while not _is_known(node, member):
             reply = await reply_of(cluster.change(AddMember(member), lambda _done: OK))
             if isinstance(reply, ReplyError):
                 if reply.text != logged and reply.code != "INPROG":
@@ -242,9 +291,10 @@ async def regroup(node: ConsensusNode[Any], cluster: Cluster, others: Sequence[F
     _log.info("all nodes of cluster.members belong to the new cluster")
 
 
-def _is_known(node: ConsensusNode[Any], node_id: int) -> bool:
-    """Return whether a node is a member, or was one and has been removed."""
+def _is_known(node: ConsensusNode[Any], other: Member) -> bool:
+    """Return whether a node is a member, perhaps under another id, or was one and has been removed."""
     configuration = node.replica.status().applied_configuration
     return configuration is not None and (
-        configuration.member(node_id) is not None or node_id in configuration.removed_ids
+        other.id in configuration.removed_ids
+        or any(other.id == each.id or other.peer == each.peer for each in configuration.members)
     )

@@ -23,7 +23,8 @@ members refuse it.
 without the replaced one, and the new node votes only when it has caught up. Without a quorum, the node waits.
 
 **No new vote.** A replacement has the role of the member that it replaces. The leader sees to that. The node
-also asks for that role, because a leader of 0.7.0 gives it the one that it asks for.
+also asks for that role, because a leader of 0.7.0 gives it the one that it asks for. A learner that was
+removed replaces nobody, and goes by its own note (`arrival.keep_role`).
 
 **No living member is replaced.** The leader must find the new node at the member's own address, and must not
 have heard from the member for an election timeout (`replica/membership/reconfiguration.py`).
@@ -53,6 +54,7 @@ from respraft.resp.errors import ReplyError
 from respraft.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
+from respraft.storage.rejoin import LEARNER_NOTE
 
 ADD_S: Final = 15.0
 """How long to wait until this node is added. Then the node asks again; a repeated request has no effect."""
@@ -187,6 +189,7 @@ class Joining:
         self._fixed_id = node_id or configured
         self._id_taken = False  # True: another node has the id that was chosen last.
         self._voter = voter and not node.config.cluster.learner
+        self._learner = LEARNER_NOTE.read(node.config.node.data_dir)
         self._in_place_at = list(in_place_at)
         self._peer, self._client = own_addresses(node)
         self._tried_elsewhere = False
@@ -262,6 +265,8 @@ class Joining:
         replaced = [each for each in member.members if each.id == replaces or each.peer == self._peer]
         if replaces and replaced:
             self._voter = any(each.voter or each.is_catching_up for each in replaced)
+        elif self._learner is not None and member.origin in (0, self._learner.origin):
+            self._voter = False
 
     def _say(self, problem: str) -> None:
         if problem != self._logged:

@@ -7,12 +7,14 @@ failed.
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final
 
 from respraft.bootstrap.client_port import CannotConnect, NoAnswer, ask, login_of
 from respraft.bootstrap.joining import Joining, client_addresses, found
+from respraft.bootstrap.roles import objection
 from respraft.config import is_wildcard
 from respraft.node.node import ConsensusNode
 from respraft.peer.identify import NodeNotFound
@@ -20,14 +22,22 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.membership.conf_change import Action, AddMember, MoveMember, RemoveMember
+from respraft.replica.membership.conf_change import (
+    Action,
+    AddMember,
+    DemoteMember,
+    MoveMember,
+    PromoteMember,
+    RemoveMember,
+)
 from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.replica.membership.relisted import vacant_host
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.runtime.deferred import Deferred
-from respraft.runtime.jobs import Tasks
+from respraft.runtime.jobs import Tasks, until
 from respraft.runtime.refusals import NO_CLUSTER, change_error, refusal_error
+from respraft.status.node_view import NodeView
 
 CHANGE_TIMEOUT_MS: Final = 15_000.0
 """How long to wait for a change of members. After that, the reply says that the outcome is unknown. A change
@@ -36,6 +46,11 @@ takes a few round trips, and the time to connect to new nodes."""
 INVITATION_S: Final = 60.0
 """How long to wait for a node that was asked to join. If it needs longer to catch up, it continues by
 itself."""
+
+REPORTS_S: Final = 2.5
+"""How long a change of a role waits for better reports. Each node sends one a second."""
+
+LOOK_S: Final = 0.02
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -144,6 +159,12 @@ class Cluster:
             return self._later(self._remove(action, then))
         return self._change(action, then)
 
+    def change_role(
+        self, action: PromoteMember | DemoteMember, reports: Callable[[], Sequence[NodeView]]
+    ) -> Deferred:
+        """Ask the leader for a promotion or a demotion, unless the `reports` of the members forbid it."""
+        return self._later(self._change_role(action, reports))
+
     def announce(self, action: MoveMember) -> Deferred:
         """Store the addresses that a member has in its settings. The only member need not reach its own."""
         configuration = self._node.replica.status().raft.configuration
@@ -197,6 +218,21 @@ class Cluster:
         reply = await reply_of(self._change(action, then))
         # A handshake may tell this node of its own removal before its log does.
         return OK if action.id == self._node.node_id and self._node.replica.membership.removed else reply
+
+    async def _change_role(
+        self, action: PromoteMember | DemoteMember, reports: Callable[[], Sequence[NodeView]]
+    ) -> Reply:
+        replica, end_s = self._node.replica, time.monotonic() + REPORTS_S
+        while reason := objection(action, reports(), replica.leader):
+            if time.monotonic() > end_s:
+                raise ReplyError("ERR", f"{reason}. Nothing was changed")
+            await asyncio.sleep(5 * LOOK_S)
+        reply = await reply_of(self._change(action, lambda _done: OK))
+        if isinstance(action, DemoteMember) and not isinstance(reply, ReplyError):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(4 * self._node.config.raft.election_timeout_ms / 1000):
+                    await until(lambda: replica.leader not in (NOBODY, action.id), LOOK_S)
+        return reply
 
     async def _move(
         self, action: MoveMember, then: Callable[[ChangeDone], Reply], *, identifies: bool

@@ -20,7 +20,7 @@ step is a configuration entry:
 what the log contained when the round began. If a round takes at most an election timeout, the learner is fast
 enough: it would not delay commits for longer than an election does (`progress.py`).
 
-**A leader that leaves the cluster** leads until the configuration without it is committed. It does not count
+**A leader that loses its vote**, by a removal or a demotion, leads until that is committed. It does not count
 itself meanwhile. Then it transfers leadership to the voter with the longest log and steps down. Members that
 left still receive the log until they were told of this commit, or until an election timeout has passed. So
 they learn that they were removed.
@@ -34,7 +34,7 @@ Raft paper: section 6. Raft dissertation: chapter 4.
 """
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -179,6 +179,17 @@ def has_caught_up(state: RaftState, node_id: NodeId) -> bool:
     return peer is not None and peer.keeps_up and node_id in _alive(state)
 
 
+def check_measured(state: RaftState, node_ids: Container[NodeId]) -> None:
+    """Raise LeaderNotReady if it is too early to tell whether one of these members keeps up."""
+    for node_id in _alive(state):
+        peer = state.peers.get(node_id)
+        if peer is None or peer.keeps_up or node_id not in node_ids:
+            continue
+        is_early = not peer.match_index and state.ticks - peer.round_tick <= state.election_ticks
+        if is_early or peer.match_index >= peer.round_index:
+            raise LeaderNotReady(f"the leader does not know yet whether node {node_id} keeps up; try again")
+
+
 # Steps
 
 
@@ -206,6 +217,8 @@ def _first_step(state: RaftState, current: Configuration, members: tuple[Member,
         return first
     fresh = [voter for voter in voters if voter not in old_voters]
     _check_quorum(state, first, voters, fresh)
+    if any(member.id in old_voters and not member.voter for member in members):
+        _check_demotion(state, voters, fresh)
     if all(has_caught_up(state, voter) for voter in fresh):
         return _joint(first, voters, leaving)
     return replace(first, planned_voters=voters, leaving=leaving)
@@ -334,7 +347,22 @@ def _check_quorum(
         names = ", ".join(dead) or "none"
         raise QuorumAtRisk(
             "this change would leave the cluster without a majority that can be reached. "
-            f"Unreachable voters: {names}. Start them again, or remove them first"
+            f"Unreachable voters: {names}. Start them again, or remove or demote them first"
+        )
+
+
+def _check_demotion(state: RaftState, voters: tuple[NodeId, ...], fresh: list[NodeId]) -> None:
+    """Refuse if writes would then wait for a voter that is behind, or whose disk hangs."""
+    unfit = [
+        str(voter)
+        for voter in voters
+        if voter in state.stalled or not (voter in (state.node_id, *fresh) or has_caught_up(state, voter))
+    ]
+    if 2 * len(unfit) >= len(voters):
+        check_measured(state, voters)
+        raise QuorumAtRisk(
+            "this change would leave the cluster without a majority that keeps up. Voters that are behind, "
+            f"down or cannot write: {', '.join(unfit)}. Wait for them, or demote them first"
         )
 
 

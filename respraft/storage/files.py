@@ -61,6 +61,7 @@ class File:
     ANNOUNCED = _row("announced.json", CLUSTER)  # The node's addresses at its last start.
     NEW_CLUSTER = _row("new-cluster.json", CLUSTER)  # The nodes that a restored node still has to add.
     CLUSTER_SEEN = _row("cluster-seen", CLUSTER)  # The cluster exists, so this node must not form it.
+    LEARNER = _row("learner.json", CLUSTER)  # The node is a learner, and joins as one after a removal.
     FOUNDING = _row("founding")  # The node has founded a cluster alone, and still waits for former peers.
 
     # Users.

@@ -65,6 +65,16 @@ class Yielded(msgspec.Struct, frozen=True):
         return self.peer if self.peer and announced == self.announced else announced
 
 
+class Learner(msgspec.Struct, frozen=True):
+    """The content of `learner.json`."""
+
+    origin: int
+    """Of the cluster in which the node has no vote."""
+
+
+LEARNER_NOTE: Final = Note(
+    File.LEARNER, Learner, refusal="{path} is damaged: {error}. Delete it, and set cluster.learner"
+)
 REJOIN_NOTE: Final = Note(
     File.REJOIN,
     Rejoin,

@@ -607,10 +607,7 @@ def _removed_ids_are_forgotten() -> Sequence[Replacement]:
 
 
 def _replaced_one_stays() -> Sequence[Replacement]:
-    def without(members: dict[NodeId, Any], node_id: NodeId, address: str) -> dict[NodeId, Any]:
-        return members
-
-    return [(conf_change, "_without", without)]
+    return [(conf_change, "_replaced", lambda *_: [])]
 
 
 # Leaders are cut off and paused on fast machines, so that two leaders overlap.

@@ -206,7 +206,9 @@ def _add(connection: Connection, status: dict[str, Any], new: str, node_id: int,
 
     role = ["LEARNER"] if learner else []
     added, cluster_id = _change(connection, f"add {new}", "RAFT.NODE", "ADD", node_id, new, *role, wait=wait)
-    kind = "learner" if learner else "voter"
+    # The node may have `cluster.learner`. The node that is asked may not have heard of it yet.
+    found = next((each for each in _members(raft_status(connection)) if each.id == added), None)
+    kind = "learner" if (learner if found is None else not (found.voter or found.becoming)) else "voter"
     say(f"Added {new} to cluster {text_of(cluster_id)} as node {added}, a {kind}.")
 
 

@@ -48,8 +48,8 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         actions,
         "demote",
         summary="make a voter a learner",
-        description="Take the vote from a member, even if it leads or is down. It keeps its data, and goes on "
-        "serving clients. The command refuses unless a quorum of the other voters runs and keeps up.",
+        description="Take the vote from a member, even if it leads or is down. It keeps its data, and goes "
+        "on serving clients. The command refuses unless a quorum of the other voters runs and keeps up.",
     )
     add_address(demote)
     demote.add_argument("id", type=_node_id, metavar="ID", help="id of the voter")

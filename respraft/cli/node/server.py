@@ -89,6 +89,7 @@ def _serve(config: Config) -> int:
             _log.warning("this node joins anew, and its data is in %s. Delete that when it has joined", moved)
         if (yielded := YIELDED_NOTE.read(config.node.data_dir)) is not None and yielded.rejoins:
             repair.rejoin(config)
+        arrival.leave_listed_id(config)
         own = _fit_to_host(arrival.configured(config))
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
@@ -98,6 +99,7 @@ def _serve(config: Config) -> int:
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
             _check_can_join(node)
+            arrival.keep_role(node)
             return runner.run(_run(config, node, arrival.note_of(node), events, workers))
     except StartRefused as error:
         _log.critical("%s", error)
@@ -127,7 +129,9 @@ def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
 
 
 def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:
-    """Raise StartRefused if this node has to join, and has no address that it could tell the cluster."""
+    """Raise StartRefused if this node has to join, and cannot."""
+    if node.config.cluster.learner and node.replica.membership.founders:
+        raise arrival.listed_learner(node.config)
     if node.config.cluster.join and not node.log_store.last_index():
         try:
             own_addresses(node)

@@ -46,7 +46,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Client
 from respraft.replica.membership.addresses import PeerAddresses
 from respraft.replica.membership.bootstrap import WAS_REMOVED, Bootstrap, Objection, PeerIdentity, check_peer
-from respraft.replica.membership.conf_change import Action, RemoveMember, wanted_members
+from respraft.replica.membership.conf_change import Action, RemoveMember, outcome_of, wanted_members
 from respraft.replica.membership.reconfiguration import Asker, Reconfigurator
 from respraft.replica.membership.relisted import Relisted
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
@@ -90,6 +90,9 @@ class Membership:
         """This node was removed from its cluster. `refused` has the text."""
         self.needs_names: Callable[[], bool] = lambda: False
         """See `bootstrap.check_peer`."""
+        self.on_role: Callable[[bool], None] = lambda _voter: None
+        """Called for each applied configuration that keeps this node. A future voter counts as a voter."""
+        self._applied: Configuration | None = None
         self.has_yielded = False
         """Another cluster has this node's place, or a later state of its own. It takes part in nothing."""
         self.is_superseded = False
@@ -479,6 +482,11 @@ class Membership:
         """
         if self._asker.asked:
             self._answers += self._asker.applied(self._node_id, index, configuration)
+        if configuration is not self._applied and configuration is not None:
+            self._applied = configuration
+            for member in outcome_of(configuration):
+                if member.id == self._node_id:
+                    self.on_role(member.voter)
         self._has_left = configuration is not None and self._node_id in configuration.removed_ids
         if self._has_left and not self.removed:
             self.expel(f"node id {self._node_id} {WAS_REMOVED}")

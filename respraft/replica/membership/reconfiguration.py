@@ -27,8 +27,12 @@ The leader connects to a new member before it changes the configuration. So a wr
 not a member that nobody can reach. The handshake also provides the incarnation if the action does not have
 it. Until the node is a member, it is *invited*: the leader accepts it although no configuration has it
 (`bootstrap.check_peer`). A new node never replaces a member that still answers the leader.
+
+A promotion or demotion waits until each future voter has answered the leader again, or counts as dead. So a
+node that has failed just before the request is not taken for alive.
 """
 
+import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -36,7 +40,13 @@ import msgspec
 from msgspec.structs import replace
 
 from respraft.raft.configuration import ChangeId, Configuration, Member
-from respraft.raft.membership import ChangeForgotten, ChangeInProgress, ChangeRefused, LeaderNotReady
+from respraft.raft.membership import (
+    ChangeForgotten,
+    ChangeInProgress,
+    ChangeRefused,
+    LeaderNotReady,
+    check_measured,
+)
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
@@ -123,8 +133,8 @@ class Asker:
     def refuse_demotions(self, leader: NodeId) -> list[Answer]:
         """Refuse the demotions that no leader has got yet, because this one cannot decode them."""
         text = (
-            f"the leader, node {leader}, runs a release that cannot demote. Upgrade it, or transfer leadership "
-            "to an upgraded voter. Nothing was changed"
+            f"the leader, node {leader}, runs a release that cannot demote. Upgrade it, or transfer "
+            "leadership to an upgraded voter. Nothing was changed"
         )
         return [
             _answer(self.asked.pop(number), ChangeDone(NOBODY, ChangeRefused.__name__, text))
@@ -211,6 +221,7 @@ class _Invited(msgspec.Struct):
     action: Action
     new_members: tuple[Member, ...]
     deadline_ms: float
+    asked_tick: int
 
 
 Respond = Callable[[NodeId, AdminResponse], None]
@@ -266,7 +277,7 @@ class Reconfigurator:
                 return
             self._check(configuration, action, change_id)
             new_members = _new_members(configuration, action)
-            if not new_members:
+            if not new_members and not isinstance(action, PromoteMember | DemoteMember):
                 self._change(change_id, action, linked)
                 return
             for member in new_members:
@@ -275,7 +286,8 @@ class Reconfigurator:
                     raise ChangeInProgress(f"node {member.id} is being added already; try again")
             if len(self._invited) >= ACTIONS_MAX:
                 raise ChangeInProgress("too many changes wait for their nodes to be reached; try again")
-            invited = _Invited(change_id, action, new_members, now_ms + INVITATION_MS)
+            deadline_ms = now_ms + INVITATION_MS if new_members else math.inf
+            invited = _Invited(change_id, action, new_members, deadline_ms, core.ticks)
             self._invited.append(invited)
         except ChangeRefused as refusal:
             self._refuse(change_id, refusal)
@@ -296,10 +308,12 @@ class Reconfigurator:
                     self._drop(invited, Unreachable(f"the node at {member.peer} refuses to be added: {text}"))
 
     def tick(self, now_ms: float) -> None:
-        """Refuse the actions whose new members could not be reached in time."""
+        """Refuse the actions whose new members could not be reached in time. Go on with changes of a role."""
         self._enter_term()
         for invited in list(self._invited):
-            if now_ms >= invited.deadline_ms:
+            if not invited.new_members:
+                self._try(invited, {})
+            elif now_ms >= invited.deadline_ms:
                 places = ", ".join(f"node {each.id} at {each.peer}" for each in invited.new_members)
                 self._drop(
                     invited,
@@ -330,9 +344,10 @@ class Reconfigurator:
         if isinstance(action, PromoteMember):
             member = configuration.member(action.id)
             if member is not None and not member.voter and not self._core.has_caught_up(action.id):
+                check_measured(self._core, [action.id])
                 raise NotCaughtUp(
-                    f"node {action.id} has not caught up with the leader's log yet. As a voter, it would "
-                    "delay every write. Try again"
+                    f"node {action.id} has not caught up with the leader's log yet, or does not answer. As a "
+                    "voter, it would delay every write. Try again"
                 )
         self._core.check_change(_with_any_incarnation(wanted_members(configuration, action)), change_id)
 
@@ -344,6 +359,8 @@ class Reconfigurator:
             self._drop(invited, refusal)
 
     def _proceed(self, invited: _Invited, linked: Mapping[NodeId, PeerIdentity]) -> None:
+        if not invited.new_members and not self._has_heard_voters(invited):
+            return
         for member in invited.new_members:
             peer = linked.get(member.id)
             if peer is None:
@@ -355,6 +372,19 @@ class Reconfigurator:
                 )
         self._change(invited.id, invited.action, linked)
         self._invited.remove(invited)
+
+    def _has_heard_voters(self, invited: _Invited) -> bool:
+        """Tell whether each future voter has answered since the request, or is dead. Raises ChangeRefused."""
+        core = self._core
+        configuration = core.configuration
+        assert configuration is not None, "a leader has a configuration"
+        self._check(configuration, invited.action, invited.id)
+        voters = [each.id for each in wanted_members(configuration, invited.action) if each.voter]
+        return not any(
+            peer.heard_tick <= invited.asked_tick and peer.is_alive(core.ticks - core.election_ticks)
+            for node_id, peer in core.peers.items()
+            if node_id in voters
+        )
 
     def _change(self, change_id: ChangeId, action: Action, linked: Mapping[NodeId, PeerIdentity]) -> None:
         core = self._core

@@ -197,10 +197,9 @@ def _change_node(server: ServerView, args: list[bytes]) -> Reply | Deferred:
     if subcommand == "MOVE" and len(rest) in (2, 3):
         peer, moved_client = _address(rest[1]), _address(rest[2]) if len(rest) > 2 else ""
         return server.admin.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
-    if subcommand == "PROMOTE" and len(rest) == 1:
-        return server.admin.cluster.change(PromoteMember(node_id_of(rest[0])), _ok)
-    if subcommand == "DEMOTE" and len(rest) == 1:
-        return server.admin.cluster.change(DemoteMember(node_id_of(rest[0])), _ok)
+    if subcommand in ("PROMOTE", "DEMOTE") and len(rest) == 1:
+        kind = PromoteMember if subcommand == "PROMOTE" else DemoteMember
+        return server.admin.cluster.change_role(kind(node_id_of(rest[0])), server.stats.reports)
     if subcommand == "REMOVE" and len(rest) == 1:
         return server.admin.cluster.change(RemoveMember(node_id_of(rest[0])), _ok)
     if subcommand in ("LIST", "MOVE", "PROMOTE", "DEMOTE", "REMOVE"):

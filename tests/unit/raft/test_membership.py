@@ -235,6 +235,7 @@ def test_a_removed_leader_steps_down_even_if_nobody_takes_over() -> None:
 def test_a_leader_may_become_a_learner() -> None:
     cluster = Cluster(3)
     leader = cluster.elect(1)
+    cluster.pass_ticks(2)  # The leader finds that the others keep up.
     change(leader, 2, 3, learners=(1,))
     cluster.pass_ticks()
     assert role(leader) is Role.FOLLOWER

@@ -31,6 +31,7 @@ SAMPLES: Final = {
     "exported.json": b'{"file":%b,"newest":11}' % STAMP,
     "found.json": b"[%b]" % STAMP,
     "instance.json": b'{"dump":"dump.rdb","aof":"a/b.aof","address":"a:2"}',
+    "learner.json": b'{"origin":7}',
     "loaded.json": b'{"dump.rdb":[1,2]}',
     "new-cluster.json": b'[{"id":2,"peer":"a:1","client":"a:2"}]',
     "rejoin.json": b'{\n  "replaces": 3,\n  "peer": "a:1",\n  "client": "a:2",\n  "contacts": [],\n'
@@ -47,7 +48,7 @@ SAMPLES: Final = {
     b'  "rejoins": false,\n  "announced": ""\n}\n',
 }
 
-REFUSE_START: Final = {"rejoin.json", "rolled-back", "suspects.json", "yielded.json"}
+REFUSE_START: Final = {"learner.json", "rejoin.json", "rolled-back", "suspects.json", "yielded.json"}
 LEAVE_DAMAGE_TO_CALLER: Final = {"new-cluster.json", "reset-user.json", "witness.json"}
 MAY_BE_UNREADABLE: Final = {
     "deaths.json",

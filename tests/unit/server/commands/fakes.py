@@ -289,6 +289,9 @@ class FakeCluster:
         reply.resolve(then(self.done))
         return reply
 
+    def change_role(self, action: Action, reports: object) -> Deferred:
+        return self.change(action, lambda _done: OK)
+
     def transfer_leadership(self, to: int) -> Reply:
         self.asked.append(("transfer", to))
         return OK

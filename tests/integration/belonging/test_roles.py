@@ -1,0 +1,158 @@
+"""A member keeps its role when it loses its disk. Only `member promote` and `member demote` change it."""
+
+import pytest
+import redis
+
+from tests.integration.belonging.grown import Grown
+from tests.integration.belonging.test_removed import counting
+from tests.integration.cluster import REPOSITORY
+from tests.integration.commands import address, done, respraft
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
+from tests.integration.proxy.harness import ProxyProcess, addresses_of
+from tests.integration.releases import COMMITS, code_of
+
+
+def roles(cluster, asked=1):
+    """Return by id whether each member is a voter, or None during a change."""
+    status = cluster.status(asked)
+    votes = {each["id"]: each["voter"] for each in status["members"]}
+    return votes if status["membership"] == "settled" else None
+
+
+def failure(*words):
+    ended = respraft(*words)
+    assert ended.returncode in (1, 2), ended
+    return ended.stdout + ended.stderr
+
+
+def with_learner(directory, **options):
+    """Nodes 1 and 2 are voters, and node 3 is a learner."""
+    cluster = Grown(directory, **options)
+    cluster.configure(3, cluster={"learner": True, "join": [address(cluster, 1)]})
+    return cluster
+
+
+def test_the_role_of_the_replaced_member_wins_over_the_setting(tmp_path):
+    with with_learner(tmp_path) as cluster:
+        first = address(cluster.grow(), 1)
+        eventually(lambda: roles(cluster) == {1: True, 2: True, 3: False})
+        done("member", "promote", first, 3)
+        cluster.lose_disk(3)
+        cluster.start(3)
+        eventually(lambda: roles(cluster) == {1: True, 2: True, 4: True})
+        assert done("member", "demote", first, 2) == "Node 2 is a learner.\n"
+        cluster.lose_disk(2)
+        cluster.start(2)
+        assert roles(cluster) == {1: True, 4: True, 5: False}
+        cluster.lose_disk(2)
+        done("repair", "--rejoin", *cluster.config(2))
+        cluster.start(2)
+        assert roles(cluster) == {1: True, 4: True, 6: False}
+
+
+@pytest.mark.parametrize("repairs", [False, True])
+def test_a_demoted_node_that_was_removed_comes_back_as_a_learner(tmp_path, repairs):
+    with Grown(tmp_path) as cluster:
+        cluster.configure(3, cluster={"rejoin_after_removal": not repairs, "join": [address(cluster, 1)]})
+        cluster.grow()
+        eventually(lambda: roles(cluster) == {1: True, 2: True, 3: True})
+        done("member", "demote", address(cluster, 3), 3)
+        done("member", "remove", address(cluster, 3), 3)
+        cluster.stop(3)
+        if repairs:
+            done("repair", "--rejoin", "--even-if-whole", *cluster.config(3))
+        cluster.launch(3)
+        eventually(lambda: roles(cluster) == {1: True, 2: True, 4: False})
+
+
+def test_a_learner_founds_no_cluster_and_is_added_as_one(make_cluster):
+    cluster = make_cluster(nodes=1).start()
+    cluster.newcomer(2, cluster={"learner": True, "init": True})
+    assert done("member", "add", address(cluster, 1), address(cluster, 2)).endswith("a learner.\n")
+
+
+def test_a_listed_learner_founds_no_cluster_and_replaces_its_member(make_cluster):
+    cluster = make_cluster().start()
+    done("member", "demote", address(cluster, 2), 1)
+    cluster.configure(1, cluster={"learner": True})
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.kill(1)
+    cluster.wipe(1)
+    path = cluster.nodes[1].directory / "respraft.toml"
+    assert "remove cluster.learner" in failure("server", "--config", path)
+    cluster.configure(1, cluster={"learner": True, "join": [address(cluster, 2)]})
+    cluster.start(1)
+    assert roles(cluster) == {2: True, 3: True, 4: False}
+
+
+def test_a_recovered_learner_leads_in_spite_of_its_setting(tmp_path):
+    with with_learner(tmp_path) as cluster:
+        assert cluster.grow().ask(3, "GET", "lock") == b"first"
+        cluster.kill(1, 2, 3)
+        done("recover", "--yes", *cluster.config(3))
+        assert cluster.start(3).ask(3, "APPEND", "lock", "!") == 6
+        assert roles(cluster, 3) == {3: True}
+        assert not (cluster.nodes[3].data / "learner.json").exists()
+
+
+def test_a_learner_with_a_full_disk_or_that_is_down_is_not_promoted(tmp_path):
+    with with_learner(tmp_path) as cluster:
+        cluster.grow().stop(3)
+        assert "node 3 gives no report" in failure("member", "promote", address(cluster, 1), 3)
+        cluster.configure(3, storage={"free_bytes_min": 1 << 40, "free_bytes_warn": 1 << 40})
+        cluster.start(3)
+        for asked in (3, 1):
+            assert "the disk of node 3 is nearly full" in failure(
+                "member", "promote", address(cluster, asked), 3
+            )
+
+
+def test_clients_notice_nothing_of_demotions_and_promotions(make_cluster):
+    cluster = make_cluster().start()
+    leader = cluster.leader()
+    seeds = [(LOOPBACK, cluster.nodes[each].client_port) for each in (leader, *cluster.others(leader))]
+    with ProxyProcess(addresses_of(cluster, leader)) as proxy:
+        proxy.wait_usable(3)
+        with (
+            counting(redis.Sentinel(seeds).master_for("mymaster"), "by sentinel"),
+            counting(redis.RedisCluster(*seeds[0]), "by cluster"),
+            counting(proxy.client(), "by proxy"),
+            counting(cluster.client(leader), "directly"),
+            cluster.client(leader) as operator,
+        ):
+            demoted = []
+            for _ in range(2):
+                demoted.append(cluster.status(leader)["leader_id"])
+                assert operator.execute_command("RAFT.NODE", "DEMOTE", demoted[-1]) == b"OK"
+            assert cluster.status(leader)["leader_id"] not in demoted
+            for each in demoted:
+                assert operator.execute_command("RAFT.NODE", "PROMOTE", each) == b"OK"
+
+
+def test_beside_nodes_of_0_7_0(tmp_path):
+    with Grown(tmp_path, code=code_of(COMMITS["0.7.0"], tmp_path)) as cluster:
+        cluster.nodes[3].code = REPOSITORY
+        cluster.configure(3, cluster={"learner": True, "join": [address(cluster, 1)]})
+        first, third = address(cluster.grow(), 1), address(cluster, 3)
+        cluster.lose_disk(3)
+        cluster.configure(3, cluster={"join": [first]})
+        cluster.start(3)
+        eventually(lambda: roles(cluster) == {1: True, 2: True, 4: False})
+        assert "Upgrade it" in failure("member", "demote", first, 2)
+        assert "runs a release that cannot demote" in failure("member", "demote", third, 2)
+        done("member", "promote", third, 4)
+        done("member", "transfer", third, 4)
+        done("member", "demote", third, 2)
+        assert cluster.ask(2, "INCR", "n") == 1
+        cluster.lose_disk(2)
+        cluster.launch(2)
+        eventually(lambda: roles(cluster) == {1: True, 4: True, 5: False})
+        cluster.wait_listening(2)
+        eventually(lambda: cluster.ask(2, "GET", "n") == b"1")
+        cluster.stop(2)  # Until then, that release waits for its vote, and says that it is not ready.
+        cluster.start(2)
+        done("member", "demote", third, 4)
+        assert cluster.status(3)["leader_id"] == 1 and cluster.ask(3, "INCR", "n") == 2
+        assert cluster.status(3)["feature_level"] == 7
