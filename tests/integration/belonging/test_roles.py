@@ -150,7 +150,8 @@ def test_beside_nodes_of_0_7_0(tmp_path):
         cluster.launch(2)
         eventually(lambda: roles(cluster) == {1: True, 4: True, 5: False})
         cluster.wait_listening(2)
-        eventually(lambda: cluster.ask(2, "GET", "n") == b"1")
+        eventually(lambda: cluster.status(2)["feature_level"] == 7)
+        assert cluster.ask(2, "GET", "n") == b"1"
         cluster.stop(2)  # Until then, that release waits for its vote, and says that it is not ready.
         cluster.start(2)
         done("member", "demote", third, 4)
