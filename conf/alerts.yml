@@ -46,6 +46,18 @@ groups:
           summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }} has the problem {{ $labels.name }}"
           description: "`respraft status` and the logs of the nodes say what to do. `docs/findings.md` lists all names."
 
+      - alert: RespraftSplitBrain
+        expr: >-
+          max by (job, namespace, group) (
+          respraft_finding{name="split_brain"} unless on (job, namespace, instance) respraft_is_removed == 1) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: a second cluster runs with the same name or addresses"
+          description: >-
+            Both may accept writes and hand out the same locks. `respraft status` names the nodes. Stop one of the two
+            clusters at once: see "End a split brain" in `docs/recovery.md`.
+
       - alert: RespraftNoLeader
         expr: max by (job, namespace, group) (respraft_has_leader unless on (job, namespace, instance) respraft:removed) == 0
         for: 30s
@@ -213,8 +225,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B free on its disk"
           description: >-
-            Below storage.free_bytes_min, the whole cluster refuses commands that add data, with the error OOM. Delete
-            data, or give the node a larger disk.
+            If a voter has less than storage.free_bytes_min, the whole cluster refuses commands that add data, with the
+            error OOM. A learner stops when its disk is full. Delete data, or give the node a larger disk.
 
       - alert: RespraftLargeCollection
         expr: max by (job, namespace, group) (respraft_large_collections) > 0
@@ -365,6 +377,19 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} committed entries that are not applied"
           description: >-
             The clients of the node wait. It replays its log after a start, or its CPU is too slow for the load.
+
+      # Each node has an upper bound, so the least one counts.
+      - alert: RespraftLearnerLags
+        expr: >-
+          min by (job, namespace, group, learner) (
+          respraft_learner_lag_seconds unless on (job, namespace, instance) respraft:removed) > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: learner {{ $labels.learner }} lags by over 10 s"
+          description: >-
+            A failover to it would lose the writes of that time. The voters do not wait for it. `respraft status` says
+            whether it is down, cut off or still copying the data. Otherwise its link or its disk is too slow for the writes.
 
       - alert: RespraftEventLoopLag
         expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, le) (rate(respraft_loop_lag_seconds_bucket[5m]))) > 0.1

@@ -44,6 +44,7 @@ from respraft.services.groups import Groups
 from respraft.services.integrity.bad_reads import BadReads
 from respraft.services.integrity.consistency_check import ConsistencyCheck
 from respraft.services.integrity.fingerprint_check import FingerprintCheck
+from respraft.services.lag import LagWatch
 from respraft.services.node_reports import Reports, views_by_links
 from respraft.services.saving.dumps import Dumps
 from respraft.services.saving.last_save import LastSave
@@ -85,6 +86,7 @@ def of_server(
         HttpPort(server, collector, page),
         keyspace,
         disk_watch_of(node, services.pins),
+        LagWatch(node),
         reports,
         page,
         *_backups(server, reports),  # They archive the last entries, when all below has stopped.
@@ -113,7 +115,7 @@ def of_server(
 def of_library(services: Services, table: CommandTable) -> tuple[list[Service], ClientPorts | None]:
     """Return the services of a node in a user's program, and its ports for Redis clients if it has any."""
     node = services.node
-    always = [Consensus(node), findings_of(services, views_by_links)]
+    always = [Consensus(node), LagWatch(node), findings_of(services, views_by_links)]
     if not (node.config.client.listen or node.config.client.unixsocket):
         return always, None
     _, ports, for_clients = serving(services, ClusterGuard(node), table, table)

@@ -7,7 +7,7 @@ from typing import Final
 import yaml
 
 from respraft.monitoring.backup_findings import FIRST_BACKUP_MS
-from respraft.monitoring.diagnosis import BEHIND_ENTRIES, LONG_WRITE_MS
+from respraft.monitoring.diagnosis import BEHIND_ENTRIES, LAG_MS, LONG_WRITE_MS
 from respraft.monitoring.host_findings import CLOCK_DIFFERENCE_MS, LITTLE_ROOM_BYTES
 from respraft.monitoring.proxy_metrics import FIGURES
 from respraft.net.certificates import WARNING_S
@@ -28,6 +28,7 @@ THRESHOLDS: Final[dict[str, tuple[float, list[str]]]] = {
     "RespraftDataDiffers": (RECENT_S / 3600, ["[{}h]"]),
     "RespraftDiskNearlyFull": (LITTLE_ROOM_BYTES, ["< {}"]),
     "RespraftInternalError": (RECENT_S / 3600, ["[{}h]"]),
+    "RespraftLearnerLags": (LAG_MS / 1000, ["> {}", "over {} s"]),
     "RespraftLongCommand": (LONG_WRITE_MS / 1000, ["> {}", "over {} s"]),
     "RespraftSlowFsync": (SLOW_FSYNC_MS / 1000, ["> {}", "over {} s"]),
 }

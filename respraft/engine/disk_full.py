@@ -1,4 +1,4 @@
-"""While the disk of any node is nearly full, no node executes commands that add data.
+"""While the disk of a voter is nearly full, no node executes commands that add data.
 
 Every node executes every write, so one full disk would stop that node. A node with little free space reports
 this through the log, repeatedly (`services/disk.py`). Then all nodes refuse the same commands: those with
@@ -18,6 +18,7 @@ shortage is *critical*. Then each script that would go on to add data is undone.
 If that node is gone, the leader ends its report. Besides, a report expires by the log's time.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from respraft.engine.catalog.definition import CALLS, DENY_OOM, NO_AUTH, Args, Definition, Kind
@@ -48,6 +49,14 @@ def full_node(shortages: SystemTable, log_time_ms: int, *, critical: bool = Fals
         if int(stored.removesuffix(_CRITICAL)) > log_time_ms:
             return node
     return None
+
+
+def without_reports(commands: Sequence[Args]) -> Sequence[Args]:
+    """Return a learner's batch with each report turned into its end. Learners up to 0.7.0 send reports."""
+    reports = ([b"SHORTAGE", b"BEGIN"], [b"SHORTAGE", b"CRITICAL"])
+    if not any(each[:2] in reports for each in commands):
+        return commands
+    return [[b"SHORTAGE", b"END", *each[2:]] if each[:2] in reports else each for each in commands]
 
 
 def adds_data(definition: Definition) -> bool:

@@ -19,7 +19,7 @@ from respraft.engine.budget import SHORT_ENTRY_WORK_MAX
 from respraft.engine.calls import by_columns, with_first_subcommand
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
-from respraft.engine.disk_full import full_node
+from respraft.engine.disk_full import full_node, without_reports
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_kinds, no_receivers
 from respraft.engine.executor import Executor
@@ -581,6 +581,9 @@ class KeyspaceMachine(ServedMachine):
     def imports(self) -> int:
         """Return how many imports hold the TTLs of their keys."""
         return len(self._keyspace.imports.leases)
+
+    def from_learner(self, commands: Sequence[Args]) -> Sequence[Args]:
+        return without_reports(commands)
 
     def reported_disks(self) -> list[int]:
         """Return the nodes for which `is_disk_full` holds, also if their reports have expired."""

@@ -14,6 +14,7 @@ from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.keyspace.shard_map import Phase, ShardMap
 from respraft.monitoring.backup_findings import lacks_its_data
+from respraft.monitoring.diagnosis import lag_ms
 from respraft.monitoring.finding_log import FindingLog
 from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.output_buffer import dropped_lines
@@ -120,6 +121,7 @@ class Collector:
         self._set_long_commands(state)
         self._set_view(server.stats.view())
         self._set_findings()
+        self._set_lags()
         self._set_storage()
         self._set_groups()
         self._set_clients(server.stats.totals())
@@ -188,7 +190,8 @@ class Collector:
     def _set_view(self, view: NodeView) -> None:
         metrics.FEATURE_LEVEL.labels("used").set(view.level)
         metrics.FEATURE_LEVEL.labels("supported").set(view.level_max)
-        metrics.WRITES_BLOCKED.labels("disk_full").set(view.takes_part and bool(view.full_disks))
+        is_current = view.takes_part and view.id not in self._server.replica.lag.learners()
+        metrics.WRITES_BLOCKED.labels("disk_full").set(is_current and bool(view.full_disks))
         metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
         metrics.UNLOADABLE_ITEMS.set(view.unloadable_items)
         metrics.FAILED_INDEXES.set(view.failed_indexes)
@@ -214,6 +217,14 @@ class Collector:
         for kind in Kind:
             if kind.onset is not Onset.TOOL:
                 metrics.FINDING.labels(kind.label, kind.severity).set(kind in found)
+
+    def _set_lags(self) -> None:
+        metrics.LEARNER_LAG_SECONDS.clear()
+        learners = self._server.replica.lag.learners()
+        nodes = self._server.stats.reports() if learners else ()
+        for each in learners:
+            found_ms = lag_ms(nodes, each)
+            metrics.LEARNER_LAG_SECONDS.labels(str(each)).set(inf if found_ms is None else found_ms / 1000)
 
     def _set_groups(self) -> None:
         slots, directory = self._server.slots, self._server.groups.directory

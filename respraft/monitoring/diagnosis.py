@@ -6,7 +6,7 @@ yield the findings that `findings.py` lists.
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Final
 
@@ -22,7 +22,7 @@ from respraft.peer.failure import Cause
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
 from respraft.sharding.standing import Standing
-from respraft.status.findings import Finding, Kind, Weight, age_text
+from respraft.status.findings import Finding, Kind, Weight, age_text, lag_text
 from respraft.status.node_status import NodeStatus
 from respraft.status.node_view import (
     CONNECTED,
@@ -37,6 +37,8 @@ from respraft.status.node_view import (
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
 
+LAG_MS: Final = 10_000
+"""A learner whose data may be older than this is a problem."""
 
 LONG_WRITE_MS: Final = 5000
 """A long write that is older is a problem: by default, other writes get BUSY after this time."""
@@ -214,6 +216,18 @@ def end_of_log(nodes: Sequence[NodeView]) -> int:
     return known[0] if known else max((node.last_index for node in nodes), default=0)
 
 
+def lag_ms(nodes: Sequence[NodeView], node_id: int) -> int | None:
+    """Return how old the data of a node is at most. Each node that knows has a bound, so the least counts."""
+    bounds = [ms + node.age_ms for node in nodes for each, ms in node.lags_ms if each == node_id]
+    return min(bounds, default=None)
+
+
+def learner_lag_s(nodes: Sequence[NodeView], node: NodeView) -> float | None:
+    """Return the lag of a learner. None: it is unknown, or the node votes."""
+    found_ms = None if node.voter else lag_ms(nodes, node.id)
+    return None if found_ms is None else found_ms / 1000
+
+
 def _leader_of(nodes: Sequence[NodeView]) -> tuple[int, int]:
     """Return the leader that most voters know, and their number. 0: there is none."""
     leaders = Counter(node.leader for node in nodes if node.voter and node.state == UP and node.leader)
@@ -263,6 +277,13 @@ def _no_quorum(cluster: Cluster) -> Iterator[Finding]:
             f"longer, the nodes cannot reach each other{f' (nodes {broken})' if broken else ''}: check the "
             f"network and the firewalls between their peer addresses.{_CHANGE if up < len(voters) else ''}",
         )
+
+
+def _with_ages(cluster: Cluster, finding: Finding) -> Finding:
+    """Add what a recovery from each node would lose."""
+    lags = [(node.id, lag_ms(cluster.nodes, node.id)) for node in cluster.nodes if node.answers]
+    ages = [f"The data of node {each} is at most {lag_text(ms)} old." for each, ms in lags if ms is not None]
+    return replace(finding, text=" ".join([finding.text, *ages])) if cluster.has_formed else finding
 
 
 def _none_ready(cluster: Cluster) -> Iterator[Finding]:
@@ -396,8 +417,8 @@ def _one_side(cluster: Cluster) -> Iterator[Finding]:
 def _full_disks(cluster: Cluster) -> Iterator[Finding]:
     """Name full disks. The other nodes know of one even if its node is down, or was removed."""
     answering = {node.id: node for node in cluster.nodes if node.answers}
-    full = {node.id for node in answering.values() if node.disk_full}
-    full.update(each for node in answering.values() if node.takes_part for each in node.full_disks)
+    full = {node.id for node in answering.values() if node.disk_full and node.voter}
+    full.update(each for node in cluster.voters if node.takes_part for each in node.full_disks)
     for node_id in sorted(full):
         begin = f"The cluster refuses commands that add data, because the disk of node {node_id}"
         if node_id in answering:
@@ -433,11 +454,15 @@ def _hanging_disks(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _long_write(cluster: Cluster) -> Iterator[Finding]:
-    writes = [each for node in cluster.nodes for each in node.long_commands if each.kind == WRITE]
+    writes = [each for node in cluster.voters for each in node.long_commands if each.kind == WRITE]
     if not writes:
+        for node in cluster.nodes:
+            if any(each.kind == WRITE for each in node.long_commands):
+                text = f"Node {node.id}, a learner, still runs a long write. Only its own clients wait."
+                yield Finding(Kind.LONG_WRITE, text, node.name)
         return
     write = max(writes, key=attrgetter("age_ms"))
-    has_refused = any(node.refusal == Refusal.LONG_WRITE.name for node in cluster.nodes)
+    has_refused = any(node.refusal == Refusal.LONG_WRITE.name for node in cluster.voters)
     kind = Kind.LONG_WRITE_BLOCKS if has_refused or write.age_ms > LONG_WRITE_MS else Kind.LONG_WRITE
     yield Finding(
         kind,
@@ -761,6 +786,17 @@ def _lagging_nodes(cluster: Cluster) -> Iterator[Finding]:
             )
 
 
+def _lagging_learners(cluster: Cluster) -> Iterator[Finding]:
+    for node in cluster.nodes:
+        if not node.voter and (found_ms := lag_ms(cluster.nodes, node.id) or 0) > LAG_MS:
+            yield Finding(
+                Kind.LEARNER_LAGS,
+                f"Node {node.id}, a learner, may lack the writes of the last {lag_text(found_ms)}, which a "
+                "failover to it would lose. Check that it runs, and that its link and its disk keep up.",
+                node.name,
+            )
+
+
 def _services(cluster: Cluster) -> Iterator[Finding]:
     for node in cluster.nodes:
         if node.failed_jobs:
@@ -779,11 +815,10 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _split_brain,
     _stuck_nodes,
     _bad_entry,
-    _no_quorum,
+    lambda cluster: [_with_ages(cluster, each) for each in (*_no_quorum(cluster), *_cut_off(cluster))],
     _none_ready,
     _no_slots,
     _hanging_disks,
-    _cut_off,
     _full_disks,
     _long_write,
     _refusing_nodes,
@@ -793,6 +828,7 @@ _CHECKS: Final[Sequence[Callable[[Cluster], Iterable[Finding]]]] = (
     _cuts,
     _unreached_client_ports,
     _lagging_nodes,
+    _lagging_learners,
     _one_side,
     _snapshots,
     _after_bad_entry,

@@ -7,7 +7,7 @@ from respraft.config.values import MIB
 from respraft.net.certificates import expiry_text
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.status.findings import Finding, Kind
-from respraft.status.node_view import DNS, HARD_LINKS, MEMORY, SLOW_FSYNC_MS, UP, NodeView
+from respraft.status.node_view import DNS, HARD_LINKS, MEMORY, SLOW_FSYNC_MS, UNKNOWN_MS, UP, NodeView
 
 CLOCK_DIFFERENCE_MS: Final = TOLERANCE_MS
 """Clocks that differ by more than this are wrong."""
@@ -68,30 +68,41 @@ def _hosts(nodes: Sequence[NodeView]) -> Iterator[Finding]:
 
 
 def _disk(node: NodeView) -> Iterator[Finding]:
-    if node.disk_free_bytes < LITTLE_ROOM_BYTES and not node.disk_full:
+    is_full = node.disk_full or Kind.LEARNER_DISK_FULL.label in dict(node.findings)
+    if node.disk_free_bytes < LITTLE_ROOM_BYTES and not is_full:
+        result = "the cluster refuses commands that add data" if node.voter else "this learner stops"
         yield Finding(
             Kind.DISK_LOW,
             f"Only {node.disk_free_bytes // MIB} MiB are free on the disk of node {node.id}. If it gets "
-            "full, the cluster refuses commands that add data. Make room on this disk, or delete keys.",
+            f"full, {result}. Make room on this disk, or delete keys.",
             node.name,
         )
     if node.fsync_ms > SLOW_FSYNC_MS and not node.stall:
+        result = (
+            "Clients wait for it if another disk is slow or another node fails"
+            if node.voter
+            else "It is a learner, so only its own clients wait for it"
+        )
         yield Finding(
             Kind.DISK_SLOW,
-            f"The disk of node {node.id} is slow: a write takes {node.fsync_ms:.0f} ms. Clients wait for it "
-            "if another disk is slow or another node fails. Look for programs that use this disk (`iotop`). "
-            "If there are none, the disk may be failing.",
+            f"The disk of node {node.id} is slow: a write takes {node.fsync_ms:.0f} ms. {result}. Look for "
+            "programs that use this disk (`iotop`). If there are none, the disk may be failing.",
             node.name,
         )
 
 
+def _error_ms(node: NodeView) -> float:
+    return node.reply_ms + node.clock_error_ms
+
+
 def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    """Name clocks that differ from most others. A slow reply makes the comparison inexact."""
-    answering = sorted((node for node in nodes if node.state == UP), key=lambda node: node.clock_ms)
+    """Name clocks that differ from most others. A difference that delay can explain does not count."""
+    known = [node for node in nodes if node.state == UP and node.clock_error_ms < UNKNOWN_MS]
+    answering = sorted(known, key=lambda node: node.clock_ms)
     remedy = "Absolute times are wrong if most clocks are. Start a time service (NTP) on"
     if len(answering) == 2:
         first, second = answering
-        if second.clock_ms - first.clock_ms > CLOCK_DIFFERENCE_MS + first.reply_ms + second.reply_ms:
+        if second.clock_ms - first.clock_ms > CLOCK_DIFFERENCE_MS + _error_ms(first) + _error_ms(second):
             yield Finding(
                 Kind.CLOCK_SKEW,
                 f"The clocks of nodes {first.id} and {second.id} differ by "
@@ -99,8 +110,9 @@ def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[Finding]:
             )
         return
     for node in answering:
-        difference_ms = node.clock_ms - answering[len(answering) // 2].clock_ms
-        if abs(difference_ms) > CLOCK_DIFFERENCE_MS + node.reply_ms:
+        median = answering[len(answering) // 2]
+        difference_ms = node.clock_ms - median.clock_ms
+        if abs(difference_ms) > CLOCK_DIFFERENCE_MS + _error_ms(node) + _error_ms(median):
             yield Finding(
                 Kind.CLOCK_SKEW,
                 f"The clock of node {node.id} is {abs(difference_ms) / 1000:.0f} s "
@@ -120,7 +132,7 @@ def _all_clocks(nodes: Sequence[NodeView]) -> Iterator[Finding]:
             "them. Keys have kept their TTLs.",
         )
     nearest = min(up, key=lambda node: abs(node.clock_ms), default=None)
-    if nearest is not None and abs(nearest.clock_ms) > OWN_CLOCK_DIFFERENCE_MS + nearest.reply_ms:
+    if nearest is not None and abs(nearest.clock_ms) > OWN_CLOCK_DIFFERENCE_MS + _error_ms(nearest):
         yield Finding(
             Kind.OWN_CLOCK_SKEW,
             f"The clocks of the nodes are {abs(nearest.clock_ms) / 1000:.0f} s "

@@ -27,7 +27,7 @@ from respraft.engine.catalog.definition import Definition
 from respraft.keyspace.shard_map import SLOTS, ShardMap, SlotRange
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
-from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge_on_node, level_of
+from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge_on_node, learner_lag_s, level_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
 from respraft.runtime.jobs import Jobs
@@ -74,6 +74,8 @@ class Row(msgspec.Struct):
     disk_ms: float | None
     """0: it has not written lately. None: it does not answer."""
     disk_free_bytes: int | None
+    lag_seconds: float | None
+    """How old the data of a learner is at most. None: that is unknown, or it votes."""
 
 
 class GroupRow(msgspec.Struct):
@@ -261,6 +263,7 @@ class StatusPage(Service):
                     behind=max(0, last_index - node.applied_index) if node.answers else None,
                     disk_ms=round(node.fsync_ms, 3) if node.answers else None,
                     disk_free_bytes=node.disk_free_bytes if node.answers else None,
+                    lag_seconds=learner_lag_s(nodes, node),
                 )
                 for node in nodes
             ],

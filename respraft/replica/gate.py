@@ -19,7 +19,7 @@ Reads go on. If a read's barrier lies before the verdict, then no node had appli
 read arrived. So the state in front of the gate is a linearizable answer (`readable_index`).
 
 Reads behind the verdict wait for their node's worker. To keep that short, followers report that their workers
-are running, and the leader waits a while for them before it says KEEP.
+are running, and the leader waits a while for those of voters before it says KEEP.
 """
 
 import logging
@@ -203,7 +203,7 @@ class Gate:
         wait = self._wait
         if wait is not None and wait.entry.index == report.index:
             wait.is_killed |= report.kill
-            if report.running:
+            if report.running and report.sender in self._core.quorum.voters:
                 wait.running_peers[report.sender] = now_ms
             else:
                 wait.running_peers.pop(report.sender, None)

@@ -5,6 +5,7 @@ It appends batches, appends entries that only advance the log's time, and transf
 
 import logging
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from respraft.config import RaftConfig
@@ -14,7 +15,14 @@ from respraft.raft.ready import Role
 from respraft.replica.admission import Admission
 from respraft.replica.applier import Applier
 from respraft.replica.leader_transfer import LeaderTransfer
-from respraft.replica.payload import ABANDON_PAYLOAD, KIND_OPEN, TIME_PAYLOAD, UnknownPayload, parse_foreign
+from respraft.replica.payload import (
+    ABANDON_PAYLOAD,
+    KIND_OPEN,
+    TIME_PAYLOAD,
+    UnknownPayload,
+    parse_foreign,
+    with_commands,
+)
 from respraft.replica.state_machine import Machine
 
 TIME_ENTRY_MS: Final = 100.0
@@ -90,7 +98,7 @@ class Leader:
         assert self._admission is not None and self._core.transfer is None, "the caller has checked this"
         core, admission = self._core, self._admission[1]
         full = core.log.unwritten_bytes > self._raft.unwritten_bytes_max
-        propose = core.propose if sender == core.node_id else self._propose_foreign
+        propose = core.propose if sender == core.node_id else partial(self._propose_foreign, sender)
         try:
             answer = admission.append(payloads, session, sender, propose, full=full)
         except UnknownPayload as error:
@@ -106,11 +114,16 @@ class Leader:
             return expected, expected, True
         return None if answer is None else (*answer, False)
 
-    def _propose_foreign(self, payload: bytes) -> Index:
+    def _propose_foreign(self, sender: NodeId, payload: bytes) -> Index:
         """Append another node's payload. Raises UnknownPayload if it cannot be applied."""
         if payload[0] == KIND_OPEN:
             return self._core.propose(payload)
         decoded = parse_foreign(payload, self._machine.databases)
+        commands = (
+            decoded[0] if sender in self._core.quorum.voters else self._machine.from_learner(decoded[0])
+        )
+        if commands is not decoded[0]:
+            return self._core.propose(with_commands(payload, commands, decoded[1]))
         index = self._core.propose(payload)
         self._applier.keep_decoded(index, payload, decoded)
         return index

@@ -180,6 +180,13 @@ def marked_as_skipped(payload: bytes) -> bytes:
     return _PACKED_HEADER.pack(kind, session, sequence, form + FORM_PACKED, len(body)) + packed
 
 
+def with_commands(payload: bytes, commands: Sequence[Command], databases: Sequence[int]) -> bytes:
+    """Return a batch with other commands in the places of its own."""
+    kind, session, sequence = read_header(payload)
+    body = Body(commands, databases, PACKED_BYTES_MAX, parse_spans(payload), lambda _: parse_counts(payload))
+    return body.payload(session, sequence, kind)
+
+
 def is_skipped(payload: bytes) -> bool:
     """Tell whether a batch is a result of `marked_as_skipped`."""
     return size_of(payload) < len(payload) - _PACKED_AT and payload[FORM_AT] < FORM_STAMPED

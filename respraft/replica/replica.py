@@ -54,6 +54,7 @@ from respraft.replica.feature_level import LevelRaiser, LevelWait
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
 from respraft.replica.health import LOOK_TICKS, Health
+from respraft.replica.lag import Lag
 from respraft.replica.leader import Leader
 from respraft.replica.long_upkeep import LongUpkeep
 from respraft.replica.lookahead import POLL_MS, ColdEntries, Lookahead
@@ -202,6 +203,7 @@ class Replica:
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
+        self.lag = Lag(core, identity.start_counter, self._send)
         self._reads = self._new_reads()
         self._long_upkeep = LongUpkeep(machine, self._proposer)
         self._lookahead = Lookahead(machine)
@@ -226,6 +228,7 @@ class Replica:
         return Reads(
             start_counter=self.identity.start_counter,
             barrier=self._barrier,
+            lag=self.lag,
             core=self._core,
             machine=self._machine,
             applier=self._applier,
@@ -352,6 +355,11 @@ class Replica:
         """Return the last read barrier for which no bundle has to wait."""
         return self._barrier.passed
 
+    @property
+    def fresh_ms(self) -> float:
+        """The state has all writes that were acknowledged before this monotonic time."""
+        return self._barrier.fresh_ms
+
     def follows_since(self, since_ms: float) -> bool:
         """Tell whether this node has not led since a monotonic time; see `Reads.follows_since`."""
         return self._reads.follows_since(since_ms)
@@ -416,6 +424,7 @@ class Replica:
         elif isinstance(message, HealthReport):
             self.health.on_report(message)
             self.snapshots.retention.on_report(message)
+            self.lag.note(sender, message.log_index or 0)
         elif isinstance(message, SuspectReport):
             self.suspects.on_report(message, self._now_ms)
         else:

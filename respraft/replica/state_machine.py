@@ -261,6 +261,10 @@ class Machine:
         """Use this offset from the next entry on. It is a part of the run."""
         raise TypeError("the log has an offset to the wall clocks, but this state machine has none")
 
+    def from_learner(self, commands: Sequence[Command]) -> Sequence[Command]:
+        """Return what a leader appends for a learner's batch: the same object, or as many other commands."""
+        return commands
+
     def use_code(self, index: int, time_ms: int, code: bytes) -> None:
         """Apply an entry of the kind CODE. It is a part of the run, and `checksum` follows."""
         raise TypeError("the log belongs to a program that uses respraft as a library")

@@ -7,11 +7,14 @@ transfers give up the space that they pin first (`status/pins.py`).
 
 The leader ends the report of a node that has been gone for `GONE_S`. If that node returns with a full disk,
 it finds its report missing, and repeats it.
+
+A learner reports nothing, and only has a finding. It goes on until a write to its disk fails. So a report
+ends with a demotion, and begins with a promotion.
 """
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,6 +30,7 @@ from respraft.replica.health import LOG, SILENT
 from respraft.replica.replica import Replica
 from respraft.runtime.jobs import Jobs
 from respraft.runtime.services import Service
+from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import SLOW_FSYNC_MS
 from respraft.status.pins import Pin, free_bytes_of, make_room
 
@@ -57,6 +61,7 @@ class DiskWatch(Service):
         compat: Callable[[], Compat],
         reported: Callable[[], Sequence[int]],
         is_gone: Callable[[int], bool],
+        is_learner: Callable[[], bool],
         submit: Callable[[Bundle], Refusal | None],
         write_ms: Callable[[], float],
         make_room: Callable[[int], None] = lambda _room: None,
@@ -70,7 +75,8 @@ class DiskWatch(Service):
             node_id: Returns the id of this node.
             compat: Returns the switches of the cluster's feature level.
             reported: Returns the nodes of which the state says that their disks are nearly full.
-            is_gone: Returns whether this node leads, and a node takes no part in the cluster.
+            is_gone: Returns whether this node leads, and a node takes no part in the quorum.
+            is_learner: Returns whether this node has no vote.
             submit: Brings a command into the log.
             write_ms: Returns how long most of the last writes to the log have taken.
             make_room: Gets the free space above `storage.free_bytes_min`.
@@ -82,6 +88,7 @@ class DiskWatch(Service):
         self._compat = compat
         self._reported = reported
         self._is_gone = is_gone
+        self._is_learner = is_learner
         self._gone_s: dict[int, float] = {}  # Reported nodes that are gone, and since when.
         self._submit = submit
         self._write_ms = write_ms
@@ -105,8 +112,8 @@ class DiskWatch(Service):
         if free < self._config.free_bytes_warn and not self._warned:
             self._warned = True
             _log.warning(
-                "only %d MiB are free on the disk of %s. Below %d MiB, the cluster refuses commands that add "
-                "data",
+                "only %d MiB are free on the disk of %s. If a voter has less than %d MiB, the cluster "
+                "refuses commands that add data",
                 free >> 20,
                 self._path,
                 least >> 20,
@@ -124,6 +131,10 @@ class DiskWatch(Service):
         if gone:
             _log.info("the full disk of node %d no longer counts, because the node is gone", gone[0])
             self._tell(b"END", gone[0])
+        elif self._is_learner():
+            self._told_s, self._told_critical = 0.0, False
+            if own in reported:
+                self._tell(b"END", own)
         elif is_short and (
             has_changed or self._was_refused or own not in reported or now_s - self._told_s >= RENEW_S
         ):
@@ -147,6 +158,14 @@ class DiskWatch(Service):
             _log.info("the disk of %s has room again", self._path)
             self._told_s, self._told_critical = 0.0, False
             self._tell(b"END", own)
+
+    def findings(self) -> Iterator[Finding]:
+        if self._is_learner() and (free := self._free_bytes(self._path)) < self._config.free_bytes_min:
+            yield Finding(
+                Kind.LEARNER_DISK_FULL,
+                f"The disk of node {self._node_id()}, a learner, is nearly full ({free >> 20} MiB are free). "
+                "The voters go on, so the learner stops when its disk is full. Make room on it.",
+            )
 
     def answer(self, answer: Answer) -> None:
         """Take the reply. If the command was not executed, `check` soon repeats it."""
@@ -187,16 +206,17 @@ def disk_watch_of(node: ConsensusNode[KeyspaceMachine], pins: Callable[[], Seque
         compat=lambda: node.replica.compat,
         reported=node.machine.reported_disks,
         is_gone=partial(is_gone, node.replica),
+        is_learner=lambda: node.node_id in node.replica.lag.learners(),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
         make_room=lambda room: make_room(pins(), node.states.path, room),
     )
 
 
 def is_gone(replica: Replica, node_id: int) -> bool:
-    """Tell whether this node leads, and another one is removed, down, or unable to write to its log."""
+    """Tell whether this node leads, and another one has no vote, is down, or is unable to write."""
     if not replica.leading.active or node_id == replica.identity.node_id:
         return False
     configuration = replica.status().raft.configuration
-    is_member = configuration is not None and configuration.member(node_id) is not None
+    is_voter = configuration is not None and configuration.is_voter(node_id)
     is_linked = node_id in replica.membership.linked
-    return not (is_member and is_linked) or replica.health.problem_of(node_id) in (LOG, SILENT)
+    return not (is_voter and is_linked) or replica.health.problem_of(node_id) in (LOG, SILENT)

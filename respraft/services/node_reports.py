@@ -2,6 +2,9 @@
 
 Each node sends a report to the other nodes once a second. If two nodes cannot reach each other, a node that
 reaches both passes their reports on. So a broken network does not look like a dead node.
+
+A report that arrives late makes its sender's clock look slow, and its lags look small. So a report echoes the
+last one of its receiver, which learns the round trip time from that. The delay is at most as long.
 """
 
 import time
@@ -18,11 +21,10 @@ from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.runtime.bus import Send
 from respraft.runtime.services import Service
 from respraft.status.node_status import MemberStatus
-from respraft.status.node_view import CONNECTED, FRESH_S, SILENT, STOPPED, BackupStatus, NodeView
+from respraft.status.node_view import CONNECTED, FRESH_S, SILENT, STOPPED, UNKNOWN_MS, BackupStatus, NodeView
 
 CLOCK_SAMPLES: Final = 5
-"""A report that arrives late makes its sender's clock look slow. So only the fastest of the last few
-counts."""
+"""Only the fastest of the last few reports tells the clock of their sender."""
 
 REPORTS_BYTES_MAX: Final = 64 << 10
 """Maximum size of a bus message. It has at most one report of about 500 bytes for each member."""
@@ -42,6 +44,10 @@ class Report(msgspec.Struct, frozen=True):
     """`clock_ms` is its Unix time when this was sent."""
     write_ms: float = 0.0
     """Average time for the writes of its clients in the last second. 0: there were none."""
+    sent_ms: int | None = None
+    """By the monotonic clock of the sender. Releases up to 0.7.0 do not tell, and do not echo."""
+    echo_ms: int | None = None
+    """The last `sent_ms` of the receiver, plus the time since it has arrived."""
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -56,7 +62,8 @@ class _Known:
         self.made_s = 0.0
         self.own_index: Index = 0  # What this node had applied at that time.
         self.direct = False
-        self.clocks_ms: deque[int] = deque(maxlen=CLOCK_SAMPLES)  # Differences to the clock of this node.
+        self.clocks_ms: deque[tuple[int, int]] = deque(maxlen=CLOCK_SAMPLES)
+        """The possible error, and by how much the clock of this node is ahead."""
 
 
 class Reports(Service):
@@ -87,6 +94,9 @@ class Reports(Service):
         self._wall_ms = wall_ms
         self._linked: dict[NodeId, None] = {}
         self._known: dict[NodeId, _Known] = {}
+        self._echoes_ms: dict[
+            NodeId, int
+        ] = {}  # The last `sent_ms` of each peer, less the time of its arrival.
 
     def send(self, own: Report) -> None:
         """Send the report of this node to the connected nodes, with the reports of nodes that they cannot
@@ -95,7 +105,9 @@ class Reports(Service):
         for peer in self._linked:
             lacks = set(self._known[peer].report.node.peers_down if peer in self._known else ())
             others = [self._renewed(self._known[each]) for each in lacks if self._is_direct(each)]
-            self._send_to(peer, _encode([own, *others]))
+            now_ms = round(self._monotonic_s() * 1000)
+            echo_ms = now_ms + self._echoes_ms[peer] if peer in self._echoes_ms else None
+            self._send_to(peer, _encode([Report(own.node, own.write_ms, now_ms, echo_ms), *others]))
 
     def nodes(
         self, own: Report, members: Sequence[MemberStatus], peers: Mapping[NodeId, PeerStatus]
@@ -146,6 +158,7 @@ class Reports(Service):
 
     def link_down(self, peer: NodeId) -> None:
         self._linked.pop(peer, None)
+        self._echoes_ms.pop(peer, None)
         if self._is_direct(peer):
             del self._known[peer]  # The node may have ended.
 
@@ -159,22 +172,30 @@ class Reports(Service):
             raise ValueError(f"it has no valid report: {error}") from error
         if own.node.id != sender:
             raise ValueError(f"it has a report of node {own.node.id}")
-        if not all(_is_possible(report.node) for report in [own, *others]):
+        if not all(_is_possible(report) for report in [own, *others]):
             raise ValueError("it has a report with impossible numbers")
-        self._take(own, direct=True)
+        now_ms, trip_ms = round(self._monotonic_s() * 1000), 0
+        if own.sent_ms is not None:
+            self._echoes_ms[sender] = own.sent_ms - now_ms
+            # Rounding and the drift of the clocks can make a short time negative.
+            trip_ms = 2 * UNKNOWN_MS if own.echo_ms is None else max(0, now_ms - own.echo_ms)
+        self._take(own, trip_ms, direct=True)
         for report in others:
             known = report.node.id in self._known or len(self._known) < NODES_MAX
             if known and not self._is_direct(report.node.id):
-                self._take(report, direct=False)
+                self._take(report, trip_ms, direct=False)
 
     # -- Private -------------------------------------------------------------------------------------
 
-    def _take(self, report: Report, *, direct: bool) -> None:
+    def _take(self, report: Report, trip_ms: int, *, direct: bool) -> None:
         known = self._known.setdefault(report.node.id, _Known())
-        known.report, known.direct = report, direct
+        error_ms = min(UNKNOWN_MS, report.node.clock_error_ms + trip_ms // 2)
+        lags_ms = tuple((each, ms + trip_ms) for each, ms in report.node.lags_ms if ms + trip_ms < UNKNOWN_MS)
+        known.report, known.direct = Report(replace(report.node, lags_ms=lags_ms), report.write_ms), direct
         known.made_s = self._monotonic_s() - report.node.age_ms / 1000
         known.own_index = self._applied_index()
-        known.clocks_ms.append(report.node.clock_ms - self._wall_ms())
+        delay_ms = trip_ms // 2 if error_ms < UNKNOWN_MS else 0
+        known.clocks_ms.append((error_ms, self._wall_ms() - report.node.clock_ms - delay_ms))
 
     def _is_direct(self, node_id: NodeId) -> bool:
         return node_id in self._known and self._known[node_id].direct
@@ -182,9 +203,11 @@ class Reports(Service):
     def _renewed(self, known: _Known) -> Report:
         """Return a report as it would be now. Otherwise its sender would look as if it were behind."""
         node, since = known.report.node, self._applied_index() - known.own_index
+        error_ms, behind_ms = min(known.clocks_ms)
         node = replace(
             node,
-            clock_ms=self._wall_ms() + max(known.clocks_ms),
+            clock_ms=self._wall_ms() - behind_ms,
+            clock_error_ms=error_ms,
             last_index=node.last_index + since,
             applied_index=node.applied_index + since,
             age_ms=round((self._monotonic_s() - known.made_s) * 1000),
@@ -214,7 +237,14 @@ def _state_without_report(peer: PeerStatus | None) -> str:
     return STOPPED if peer is not None and peer.port_closed else SILENT
 
 
-def _is_possible(node: NodeView) -> bool:
+def _is_possible(report: Report) -> bool:
     """Return whether this node can calculate with the numbers of a report, and pass them on."""
-    numbers = node.last_index, node.applied_index, node.clock_ms, node.disk_free_bytes, node.age_ms
+    node = report.node
+    numbers = [node.last_index, node.applied_index, node.clock_ms, node.disk_free_bytes, node.age_ms]
+    numbers += [
+        node.clock_error_ms,
+        report.sent_ms or 0,
+        report.echo_ms or 0,
+        *[ms for _, ms in node.lags_ms],
+    ]
     return all(0 <= number <= COUNT_MAX for number in numbers)

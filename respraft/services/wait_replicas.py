@@ -58,6 +58,7 @@ class ReplicaWaits(BusReceiver):
         applied_index: Callable[[], Index],
         guaranteed: Callable[[], int],
         report_commit: Callable[[NodeId], None] = lambda _follower: None,
+        is_awaited: Callable[[NodeId], bool] = lambda _peer: True,
     ) -> None:
         """Begin without blocked clients.
 
@@ -67,12 +68,14 @@ class ReplicaWaits(BusReceiver):
             applied_index: Returns the last entry that this node has applied.
             guaranteed: Returns how many other nodes have each acknowledged write.
             report_commit: If this node leads, it tells a follower of all commits, without waiting for a tick.
+            is_awaited: Whether `wait_for_all` waits for a node.
         """
         self._loop = loop
         self._send_to = send
         self._applied_index = applied_index
         self._guaranteed = guaranteed
         self._report_commit = report_commit
+        self._is_awaited = is_awaited
         self._positions: dict[NodeId, Index] = {}  # What the connected nodes have applied at least.
         self._waits: dict[object, _Wait] = {}  # By client.
         self._question: asyncio.Handle | None = None  # The next one.
@@ -155,7 +158,7 @@ class ReplicaWaits(BusReceiver):
 
     def _is_over(self, wait: _Wait, guaranteed: int) -> bool:
         if wait.count is None:
-            return all(position >= wait.index for position in self._positions.values())
+            return all(at >= wait.index or not self._is_awaited(peer) for peer, at in self._positions.items())
         if wait.count <= guaranteed:
             return True
         return wait.count <= len(self._positions) and self._have(wait) >= wait.count

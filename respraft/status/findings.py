@@ -8,6 +8,7 @@ To add one, give it a `Kind`, and run `make generate`. A service yields it (`Ser
 changes.
 """
 
+import math
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto, unique
 
@@ -106,7 +107,7 @@ class Kind(Enum):
     DISK_FULL = (
         Weight.NO_WRITES,
         Onset.LASTING,
-        "Commands that add data are refused, because a disk is nearly full.",
+        "Commands that add data are refused, because the disk of a voter is nearly full.",
         "Make room, or delete keys.",
     )
     LONG_WRITE_BLOCKS = (
@@ -291,6 +292,12 @@ class Kind(Enum):
         "The other nodes reach a node, but the command does not.",
         "Check its client port and its password.",
     )
+    LEARNER_DISK_FULL = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "The disk of a learner is nearly full. The voters go on.",
+        "Make room before the learner stops.",
+    )
     DISK_LOW = (
         Weight.WARNING,
         Onset.LASTING,
@@ -308,6 +315,12 @@ class Kind(Enum):
         Onset.PASSING,
         "A node lags behind the leader.",
         "If it does not catch up, give it a faster host.",
+    )
+    LEARNER_LAGS = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "A learner may lack the writes of more than the last 10 seconds.",
+        "Check that it runs, and that its link and its disk keep up with the writes.",
     )
     CLOCK_SKEW = (
         Weight.WARNING,
@@ -572,3 +585,10 @@ class Finding:
 def age_text(age_ms: int) -> str:
     units = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
     return next((f"{age_ms // ms} {unit}" for unit, ms in units if age_ms >= 2 * ms), f"{age_ms // 1000} s")
+
+
+def lag_text(lag_ms: float) -> str:
+    """Round up, because a lag is a promise."""
+    units = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
+    unit, ms = next(((unit, ms) for unit, ms in units if lag_ms >= 10 * ms), ("s", 1000))
+    return f"{math.ceil(lag_ms / ms)} {unit}"

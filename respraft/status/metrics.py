@@ -72,6 +72,12 @@ IS_LEARNER: Final = _gauge(
     "respraft_is_learner",
     "1 if this node is a member without a vote. It is catching up, or was added as a learner.",
 )
+LEARNER_LAG_SECONDS: Final = _gauge(
+    "respraft_learner_lag_seconds",
+    "The learner has all writes that were acknowledged longer ago than this. It grows while this node has no "
+    "news of the learner, so the least value in a cluster counts. +Inf: it has not been seen to catch up.",
+    ["learner"],
+)
 IS_REMOVED: Final = _gauge(
     "respraft_is_removed",
     "1 if this node knows that it was removed from its cluster. Alerts about the members leave it out.",

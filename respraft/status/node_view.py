@@ -14,6 +14,8 @@ from respraft.watchdog.stall import Stall
 FRESH_S: Final = 4.0
 """A node whose last report is older than this does not answer."""
 
+UNKNOWN_MS: Final = 1 << 40
+
 UP: Final = "up"
 SILENT: Final = "no answer"
 STOPPED: Final = "not running"
@@ -217,6 +219,10 @@ class NodeView:
     """The services whose background work has recently raised an exception (`runtime/jobs.py`)."""
     findings: tuple[tuple[str, str], ...] = ()
     """What its services have found: the label of a `Kind`, and the text."""
+    lags_ms: tuple[tuple[int, int], ...] = ()
+    """For itself and each learner, as far as it knows: the id, and how old the data is at most."""
+    clock_error_ms: int = 0
+    """By how much the delay of this report may have changed `clock_ms`, or `UNKNOWN_MS`."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

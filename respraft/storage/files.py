@@ -49,6 +49,7 @@ class File:
     ROLLED_BACK = _row("rolled-back", DATA)  # The node regains lost entries, and does not vote.
     LOG = _row("raft", DATA, SHOWS_NODE)  # The Raft log (`log.py`), with its payload files.
     UNWRITTEN = _row("unwritten.json", DATA)  # The compacted entries of a lone founder had no write.
+    LAG = _row("lag.json", DATA)  # How old the data of this node and of the learners is.
     SUSPECTS = _row("suspects.json", DATA)  # The entries that the node runs only in a worker.
     LOG_MARK = _row("log.mark", DATA, SHOWS_NODE)  # The number of the last acknowledged write.
     NEW_LOG_MARK = _row("log.mark.new", DATA)  # The first mark, until it is durable.

@@ -40,6 +40,42 @@ tests:
               summary: r has the problem started_empty
               description: "`respraft status` and the logs of the nodes say what to do. `docs/findings.md` lists all names."
 
+  - name: a learner lags when no node knows better, whichever site is left
+    interval: 15s
+    input_series:
+      - {series: 'respraft_learner_lag_seconds{job="r", instance="a", learner="4"}', values: 0.2x8 15+15x12}
+      - {series: 'respraft_learner_lag_seconds{job="r", instance="b", learner="4"}', values: Infx21}
+      - {series: 'respraft_learner_lag_seconds{job="r", instance="a", learner="5"}', values: 0.2x12 30 30 0.2x6}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: RespraftLearnerLags, exp_alerts: []}
+      - eval_time: 3m30s
+        alertname: RespraftLearnerLags
+        exp_alerts:
+          - exp_labels: {job: r, learner: "4", severity: warning}
+            exp_annotations:
+              summary: "r: learner 4 lags by over 10 s"
+              description: >-
+                A failover to it would lose the writes of that time. The voters do not wait for it. `respraft status` says
+                whether it is down, cut off or still copying the data. Otherwise its link or its disk is too slow for the writes.
+
+  - name: a split brain is critical, and is reported once
+    interval: 15s
+    input_series:
+      - {series: 'respraft_finding{job="r", instance="a", name="split_brain", severity="problem"}', values: 0x4 1x8}
+      - {series: 'respraft_finding{job="r", instance="b", name="split_brain", severity="problem"}', values: 0x4 1x8}
+      - {series: 'respraft_finding{job="r", instance="a", name="disk_low", severity="problem"}', values: 1x13}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RespraftSplitBrain, exp_alerts: []}
+      - eval_time: 2m
+        alertname: RespraftSplitBrain
+        exp_alerts:
+          - exp_labels: {job: r, severity: critical}
+            exp_annotations:
+              summary: "r: a second cluster runs with the same name or addresses"
+              description: >-
+                Both may accept writes and hand out the same locks. `respraft status` names the nodes. Stop one of the two
+                clusters at once: see "End a split brain" in `docs/recovery.md`.
+
   - name: a long write is reported once for all nodes while it runs, and then its timeout
     interval: 15s
     input_series:

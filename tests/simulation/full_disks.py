@@ -2,6 +2,7 @@
 
 Each node runs the real `DiskWatch`. Clients add, take and finish jobs with transactions and scripts. A job is
 in a ledger, and either waiting or active, so an operation that runs only in part changes a sum.
+In some runs, learners hide their role as those of 0.7.0 do, and report. No such report may enter the log.
 """
 
 import random
@@ -104,6 +105,8 @@ class FullDiskSimulation(Simulation):
         self.counts: Counter[str] = Counter()
         self._free: dict[int, int] = {}
         self._fills = False
+        self._learners_report = seed % 2 == 1
+        self._voters: set[int] = set()  # All that have had a vote.
         self._watches: dict[tuple[int, int], Watch] = {}  # By node and life.
         self._reports: dict[bytes, bytes] = {}  # The subcommand of each node's report in the log.
 
@@ -151,20 +154,30 @@ class FullDiskSimulation(Simulation):
                 compat=lambda: node.replica.compat,
                 reported=node.machine.reported_disks,
                 is_gone=partial(is_gone, node.replica),
+                is_learner=partial(self._is_learner, node),
                 submit=node.room.submit,
                 write_ms=lambda: 0.0,
                 free_bytes=lambda _path: self._free.get(node.id, ROOMY),
             )
         self._watches[node.id, node.lives].check(self.schedule.now_us / 1e6)
 
+    def _is_learner(self, node):
+        if node.id not in node.replica.lag.learners():
+            return False
+        self.counts["full learners"] += self._free.get(node.id, ROOMY) < RESERVE
+        return not (self._learners_report and self._fills)
+
     def _executed(self, index, batch):
         super()._executed(index, batch)
+        self._voters.update(self.configuration.voters() if self.configuration else self.nodes)
         if batch is None:
             return
         reports = set(self._reports.values())  # Those of an entry count from the next one on.
         for command, reply, text in zip(batch.commands, batch.values, batch.replies, strict=False):
             if command[0] == b"SHORTAGE":
                 assert reply == OK, f"entry {index}: not every release can apply {command}: {reply}"
+                may_report = command[1] == b"END" or int(command[2]) in self._voters
+                assert may_report, f"entry {index} has the report of a learner: {command}"
                 self._reports[command[2]] = command[1]
                 if command[1] == b"END":
                     del self._reports[command[2]]

@@ -7,6 +7,7 @@ from respraft.engine import disk_full
 from respraft.engine.context import Context
 from respraft.engine.executor import Executor
 from respraft.engine.scripts.scripting import Scripting
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.errors import ReplyError
 from respraft.services.disk import DiskWatch
 from tests.simulation.full_disks import FullDiskSimulation
@@ -40,6 +41,10 @@ def _critical_at_every_level() -> Sequence[Replacement]:
     return [(DiskWatch, "_is_critical", lambda self, free: 2 * free < self._config.free_bytes_min)]
 
 
+def _the_leader_takes_reports_of_learners() -> Sequence[Replacement]:
+    return [(KeyspaceMachine, "from_learner", lambda _self, commands: commands)]
+
+
 FULL_DISK_MUTATIONS: Final = tuple(
     Mutation(breaks, 30, replacements, _CALM, shows=shows, kind=FullDiskSimulation)
     for breaks, replacements, shows in (
@@ -55,5 +60,6 @@ FULL_DISK_MUTATIONS: Final = tuple(
             "adds data",
         ),
         ("a node reports a critical shortage below level 7", _critical_at_every_level, "not every release"),
+        ("a learner's full disk refuses writes", _the_leader_takes_reports_of_learners, "of a learner"),
     )
 )

@@ -18,7 +18,7 @@ def test_clusters_with_nearly_full_disks_pass_all_checks() -> None:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
     # If too little happens, the checkers cannot find errors.
     counts = sum((result.full_disks for result in results), Counter())
-    assert counts.keys() == {"adds refused", "moves refused", "moves run"}
+    assert counts.keys() == {"adds refused", "moves refused", "moves run", "full learners"}
 
 
 @pytest.mark.release

@@ -17,7 +17,7 @@ from respraft.config.values import MIB
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.logs import printable
 from respraft.monitoring.backup_findings import restorable_age_ms
-from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge, level_of
+from respraft.monitoring.diagnosis import Diagnosis, end_of_log, judge, learner_lag_s, level_of
 from respraft.net.client import Server, ServerFailed
 from respraft.status.node_view import NodeView
 
@@ -69,11 +69,18 @@ def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:
         each for each in (verdict.margin, f"The feature level is {level}." if level else "") if each
     ]:
         parts += ["", *facts]
+    if lags := [_lag_of(nodes, node) for node in nodes if not node.voter and len(nodes) > 1]:
+        parts += ["", *lags]
     if missed := [
         f"Node {each.id}: {each.unreached}." for each in nodes if each.unreached and not each.suspect
     ]:
         parts += ["", _NOT_REACHED, _list_of(missed)]
     return Group(*parts)
+
+
+def _lag_of(nodes: Sequence[NodeView], node: NodeView) -> str:
+    lag_s = learner_lag_s(nodes, node)
+    return f"Node {node.id} is a learner. Its lag is {'unknown' if lag_s is None else f'{lag_s:.1f} s'}."
 
 
 def _list_of(sentences: Sequence[str]) -> Table:
@@ -102,11 +109,11 @@ def document_of(nodes: Sequence[NodeView], verdict: Diagnosis) -> dict[str, obje
         "feature_level": level_of(nodes) or None,
         "survives_failures": verdict.survives,
         "restorable_age_ms": restorable_age_ms(nodes),
-        "members": [_member_of(node, last_index) for node in nodes],
+        "members": [_member_of(node, last_index, learner_lag_s(nodes, node)) for node in nodes],
     }
 
 
-def _member_of(node: NodeView, last_index: int) -> dict[str, object]:
+def _member_of(node: NodeView, last_index: int, lag_s: float | None) -> dict[str, object]:
     reported = {
         "role": node.role,
         "ready": node.is_ready,
@@ -125,6 +132,7 @@ def _member_of(node: NodeView, last_index: int) -> dict[str, object]:
         "voter": node.voter,
         "state": node.state,
         "unreached": node.unreached or None,
+        "lag_seconds": lag_s,
         **(reported if node.answers else dict.fromkeys(reported)),
     }
 

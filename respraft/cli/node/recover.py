@@ -13,6 +13,7 @@ The new cluster has another origin (`Configuration.origin`). Old nodes, and othe
 recovered as well, are refused. They come back through `respraft repair --rejoin`, or with an empty directory.
 """
 
+import math
 import secrets
 import time
 from contextlib import closing
@@ -33,6 +34,8 @@ from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardSt
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
+from respraft.services.lag import LAG_NOTE, age_ms
+from respraft.status.findings import lag_text
 from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
@@ -68,6 +71,8 @@ class Survivor:
     members: tuple[Member, ...]
     written_at: str
     disk: Disk
+    age_ms: float
+    """How old its data is at most. Infinite: unknown."""
 
     def is_at_home(self, config: Config) -> bool:
         """Tell whether the settings have an address of this member. If not, its data is a copy elsewhere."""
@@ -87,12 +92,18 @@ class Survivor:
         return (
             f"Node {self.node_id} of cluster {self.cluster_id}. The other members are: {others or 'none'}.\n"
             f"Its last write is from {self.written_at}: term {self.term}, entry {self.index}.\n"
+            f"{self._age()}\n"
             "\n"
             "Writes that the other nodes have acknowledged without this node will be LOST.\n"
             "If other nodes can still start, run this command there, too, and answer no. Then recover only\n"
             "the node with the highest term, and among these the one with the highest entry.\n"
             "If a majority of the nodes can still start, do not recover: start them."
         )
+
+    def _age(self) -> str:
+        if self.age_ms == math.inf:
+            return "The age of its data is unknown, because the clock of this host is behind."
+        return f"Its data is at most {lag_text(self.age_ms)} old. It has all earlier writes."
 
 
 def look(config: Config) -> Survivor:
@@ -194,8 +205,10 @@ def _look(config: Config, log: LogStore) -> Survivor:
         [entry] = log.entries(last, last + 1, 0)
         term, time_ms = entry.term, entry.time_ms
     moment = written_at(config, log, last, time_ms)
+    noted_ms = (LAG_NOTE.read(config.node.data_dir) or {}).get(identity.node_id)
+    age = age_ms(noted_ms or time_ms + wall_offset_ms(config, log, last))
     return Survivor(
-        identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment, disk
+        identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment, disk, age
     )
 
 

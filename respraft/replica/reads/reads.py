@@ -19,6 +19,7 @@ from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.bundle import Bundle, Client
+from respraft.replica.lag import FIRST_TOKEN, Lag
 from respraft.replica.lookahead import ColdReads
 from respraft.replica.reads.catch_up import CatchUp
 from respraft.replica.reads.long_reads import LongReads
@@ -34,6 +35,7 @@ class Reads:
         *,
         start_counter: int,
         barrier: ReadBarrier,
+        lag: Lag,
         core: RaftNode,
         machine: Machine,
         applier: Applier,
@@ -48,6 +50,7 @@ class Reads:
         Args:
             start_counter: The start counter of this process. Answers to an earlier process are ignored.
             barrier: Has the reads until they can run.
+            lag: Gets the answers to its own questions.
             core: Knows the leader, and confirms barriers if this node leads.
             machine: Has the state.
             applier: Knows the last applied entry.
@@ -60,6 +63,7 @@ class Reads:
         self.again = False  # There are reads for the next turn.
         self._start_counter = start_counter
         self._barrier = barrier
+        self._lag = lag
         self._core = core
         self._machine = machine
         self._applier = applier
@@ -120,8 +124,10 @@ class Reads:
 
     def confirmed(self, number: object, index: Index, now_ms: float) -> None:
         """Let the reads of barrier `number` run when `index` is applied. Index 0: the barrier was refused."""
-        waited_ms = self._barrier.confirmed(cast(int, number), index, now_ms)
-        if waited_ms is not None:
+        token = cast(int, number)
+        if token >= FIRST_TOKEN:
+            self._lag.on_answer(token, index)
+        elif (waited_ms := self._barrier.confirmed(token, index, now_ms)) is not None:
             self._samples.barrier_ms.append(waited_ms)
 
     def forget(self, client: Client) -> None:

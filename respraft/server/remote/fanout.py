@@ -65,6 +65,7 @@ class FanOut(BusReceiver):
         send: Send,
         answer: Callable[[Args, int], tuple[Part, int]],
         understood: Callable[[], bool],
+        is_awaited: Callable[[NodeId], bool] = lambda _peer: True,
     ) -> None:
         """Begin without other nodes.
 
@@ -75,11 +76,13 @@ class FanOut(BusReceiver):
                 client with an id. Returns a part of the reply, and the id after which the next part begins;
                 0: this was the last part.
             understood: Whether all nodes understand such questions.
+            is_awaited: Whether the reply waits for a node. Others run the command, too.
         """
         self._loop = loop
         self._send_to = send
         self._answer = answer
         self._understood = understood
+        self._is_awaited = is_awaited
         self._peers: set[NodeId] = set()
         self._questions: dict[int, _Question] = {}
         self._last = 0
@@ -94,9 +97,13 @@ class FanOut(BusReceiver):
         if not self._peers or not self._understood():
             return make_reply([])
         self._last += 1
-        question = self._questions[self._last] = _Question(args, set(self._peers), make_reply)
+        awaited = set(filter(self._is_awaited, self._peers))
+        question = self._questions[self._last] = _Question(args, awaited, make_reply)
         for peer in self._peers:
             self._send_to(peer, _encode((QUESTION, self._last, 0, args)))
+        if not awaited:
+            del self._questions[self._last]
+            return make_reply([])
         self._loop.call_later(WAIT_S, self._finish, self._last)
         return question.reply
 

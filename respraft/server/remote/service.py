@@ -6,6 +6,7 @@ from typing import Any
 
 from respraft.bootstrap.members import voters_of
 from respraft.raft.message import NOBODY, NodeId
+from respraft.replica.health import SILENT
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.runtime.jobs import TICK_S, Jobs
 from respraft.runtime.services import Service, Services
@@ -37,9 +38,14 @@ class Remote(Service):
             applied_index=lambda: replica.applied_index,
             guaranteed=lambda: guaranteed_replicas(voters_of(node), node.node_id),
             report_commit=self._report_commit,
+            is_awaited=self._is_awaited,
         )
         self.fanout = FanOut(
-            loop, send=send(FanOut), answer=answer, understood=lambda: replica.compat.fans_out_client_commands
+            loop,
+            send=send(FanOut),
+            answer=answer,
+            understood=lambda: replica.compat.fans_out_client_commands,
+            is_awaited=self._is_awaited,
         )
         self.kills = Kills(loop, self.fanout, OfNode(node))
         self.sentinel_ports = SentinelPorts(
@@ -50,6 +56,11 @@ class Remote(Service):
     def start(self, jobs: Jobs) -> None:
         jobs.every(TICK_S, self.commit_hints.tick)
         jobs.every(TICK_S, self.sentinel_ports.tick)
+
+    def _is_awaited(self, peer: NodeId) -> bool:
+        """A learner is awaited for the sake of its own clients, unless it has stopped answering."""
+        replica = self._node.replica
+        return peer not in replica.lag.learners() or replica.health.problem_of(peer) != SILENT
 
     def _report_commit(self, follower: NodeId) -> None:
         self._node.driver.wake()

@@ -22,6 +22,7 @@ class Node:
         self.refusal: Refusal | None = None
         self.reported: set[int] = set()
         self.gone: set[int] = set()
+        self.is_learner = False
         self.watch = DiskWatch(
             Path("/data"),
             StorageConfig(free_bytes_min=LEAST, free_bytes_warn=2 * LEAST),
@@ -29,6 +30,7 @@ class Node:
             compat=lambda: at_level(self.level),
             reported=lambda: sorted(self.reported),
             is_gone=self.gone.__contains__,
+            is_learner=lambda: self.is_learner,
             submit=self.submit,
             write_ms=lambda: self.write_ms,
             free_bytes=lambda _: self.free,
@@ -127,3 +129,15 @@ def test_a_report_that_was_refused_is_repeated_at_once() -> None:
     node.watch.answer(Answer(node, 1, (), Refusal.LONG_WRITE))
     assert node.check(105, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
     assert node.check(106, LEAST - 1) == []
+
+
+def test_a_report_begins_with_a_promotion_and_ends_with_a_demotion() -> None:
+    node = Node()
+    for now_s in (100, 110):
+        node.is_learner = True
+        assert node.check(now_s, 0) == ([] if now_s == 100 else [b"SHORTAGE END 7"])
+        assert node.check(now_s + 1, 0) == []
+        assert [each.kind.label for each in node.watch.findings()] == ["learner_disk_full"]
+        node.is_learner = False
+        assert node.check(now_s + 2, 0) == [b"SHORTAGE CRITICAL 7"]
+        assert not list(node.watch.findings())

@@ -1,12 +1,16 @@
 """What nodes tell each other, with the links between them as the test wants."""
 
 from dataclasses import replace
+from functools import partial
 
 import msgspec
 import pytest
 
+from respraft.monitoring.diagnosis import lag_ms
+from respraft.monitoring.host_findings import host_findings
 from respraft.peer.interface import PeerStatus
 from respraft.services.node_reports import NODES_MAX, REPORTS_BYTES_MAX, Report, Reports
+from respraft.status.findings import Kind
 from respraft.status.node_status import view_of
 from respraft.status.node_view import FRESH_S, SILENT, STOPPED, UP, NodeView
 from tests.unit.server.commands.fakes import STATUS, member
@@ -135,6 +139,37 @@ def test_a_late_report_does_not_make_a_clock_wrong() -> None:
     world.now_s += 3
     world.nodes[1].on_bus_message(2, late)
     assert [node.clock_ms for node in world.seen_by(1)] == [0, 5000, 0]
+
+
+@pytest.mark.parametrize("slow", [{1}, {2}, {1, 2}])
+@pytest.mark.parametrize("ahead_ms", [0, 20_000, -20_000])
+def test_steady_delay_is_not_blamed_on_a_clock_and_counts_as_lag(slow: set[int], ahead_ms: int) -> None:
+    world, under_way = World(), []
+    world.ahead_ms[2] = ahead_ms
+
+    def tell(sender: int, to: int, data: bytes) -> None:
+        under_way.append((world.now_s + (3 if sender in slow else 0), sender, to, data))
+
+    for number in (1, 2):
+        world.nodes[number] = Reports(
+            partial(tell, number),
+            applied_index=lambda: world.index,
+            monotonic_s=lambda number=number: world.now_s + 1000 * number,
+            wall_ms=partial(world._wall_ms, number),
+        )
+        world.nodes[number].link_up(3 - number)
+    for second in range(20):
+        world.now_s += 1
+        for number in (1, 2):
+            world.nodes[number].send(
+                Report(replace(world.own(number).node, lags_ms=((9, 0),) * (number - 1)))
+            )
+        for _, sender, to, data in [each for each in under_way if each[0] == world.now_s]:
+            world.nodes[to].on_bus_message(sender, data)
+        for number in (1, 2):
+            is_blamed = any(each.kind is Kind.CLOCK_SKEW for each in host_findings(world.seen_by(number)))
+            assert is_blamed == bool(ahead_ms) or (second < 8 and not is_blamed)
+    assert lag_ms(world.seen_by(1), 9) == 3000 * len(slow)
 
 
 def test_a_node_is_not_behind_because_its_report_is_old() -> None:

@@ -32,6 +32,7 @@ SAMPLES: Final = {
     "found.json": b"[%b]" % STAMP,
     "instance.json": b'{"dump":"dump.rdb","aof":"a/b.aof","address":"a:2"}',
     "learner.json": b'{"origin":7}',
+    "lag.json": b'{"4":1700000000000}',
     "loaded.json": b'{"dump.rdb":[1,2]}',
     "new-cluster.json": b'[{"id":2,"peer":"a:1","client":"a:2"}]',
     "rejoin.json": b'{\n  "replaces": 3,\n  "peer": "a:1",\n  "client": "a:2",\n  "contacts": [],\n'
@@ -55,6 +56,7 @@ MAY_BE_UNREADABLE: Final = {
     "exported.json",
     "found.json",
     "instance.json",
+    "lag.json",
     "unwritten.json",
     "written.json",
 }

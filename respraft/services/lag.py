@@ -1,0 +1,98 @@
+"""Measures the lag of the learners (`replica/lag.py`), and keeps it for a restart and for `respraft recover`.
+
+The note has times of this host's wall clock, and only this host reads it. So the clock may be wrong, as long
+as nobody sets it while the node is down. A note that was not renewed makes the data look older than it is.
+"""
+
+import asyncio
+import contextlib
+import math
+import time
+from dataclasses import replace
+from typing import Any, Final
+
+from respraft.backup.retries import on_thread
+from respraft.node.node import ConsensusNode
+from respraft.raft.message import NOBODY, NodeId
+from respraft.runtime.jobs import TICK_S, Jobs
+from respraft.runtime.services import Service
+from respraft.status.node_view import NodeView
+from respraft.storage.files import File
+from respraft.storage.notes import ANY_FAILURE, Note
+
+ASK_S: Final = 0.2
+NOTE_S: Final = 2.0
+
+LAG_NOTE: Final = Note(File.LAG, dict[int, int], ignores=ANY_FAILURE)
+"""By node: it has all writes that were acknowledged before this Unix time, in ms."""
+
+
+def age_ms(unix_ms: int | None) -> float:
+    """Return how long ago a time was. Infinite: that is unknown, or the clock was set back."""
+    passed_ms = math.inf if unix_ms is None else time.time() * 1000 - unix_ms
+    return passed_ms if passed_ms >= 0 else math.inf
+
+
+class LagWatch(Service):
+    name = "lag"
+
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        self._node = node
+        self._lag = node.replica.lag
+        self._noted_ms: dict[NodeId, float] = {}  # By an earlier process, on the monotonic clock.
+        self._has_note = False
+        self._writing = asyncio.Lock()
+
+    def start(self, jobs: Jobs) -> None:
+        noted = LAG_NOTE.read(self._node.config.node.data_dir) or {}
+        self._noted_ms = {each: _now_ms() - age_ms(at_ms) for each, at_ms in noted.items()}
+        self._has_note = bool(noted)
+        jobs.run(self._ask)
+        jobs.repeat(NOTE_S, self._write)
+
+    async def stop(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._write(), TICK_S)
+
+    def in_view(self, view: NodeView) -> NodeView:
+        lags, replica = self._lags(), self._node.replica
+        if view.id not in lags and replica.leader == NOBODY and replica.log_time_ms:
+            lags[view.id] = age_ms(replica.log_time_ms + (self._node.machine.wall_offset_ms or 0))
+        return replace(view, lags_ms=tuple((each, round(ms)) for each, ms in lags.items() if ms < math.inf))
+
+    def _lags(self) -> dict[NodeId, float]:
+        """Return the known lags of the learners, and that of this node."""
+        own, lags = self._node.node_id, {}
+        for each in (own, *self._lag.learners()):
+            complete_ms = self._lag.complete_ms(each)
+            if each == own:
+                complete_ms = max(complete_ms, self._node.replica.fresh_ms)
+            if complete_ms == -math.inf:
+                complete_ms = self._noted_ms.get(each, -math.inf)
+            if complete_ms > -math.inf:
+                lags[each] = max(0.0, _now_ms() - complete_ms)
+        return lags
+
+    async def _ask(self) -> None:
+        while True:
+            if has_learners := bool(self._lag.learners()):
+                self._node.driver.wake()
+                self._lag.ask()
+            await asyncio.sleep(ASK_S if has_learners else TICK_S)
+
+    async def _write(self) -> None:
+        directory, now_ms = self._node.config.node.data_dir, time.time() * 1000
+        noted = {each: int(now_ms - ms) for each, ms in self._lags().items() if self._lag.learners()}
+        if noted or self._has_note:
+            self._has_note = bool(noted)
+            with contextlib.suppress(OSError):  # The disk watch reports a full disk.
+                async with self._writing:
+                    await asyncio.wrap_future(
+                        on_thread(
+                            lambda: LAG_NOTE.write(directory, noted) if noted else LAG_NOTE.remove(directory)
+                        )
+                    )
+
+
+def _now_ms() -> float:
+    return time.monotonic() * 1000
