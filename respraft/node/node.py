@@ -440,7 +440,8 @@ class ConsensusNode(Generic[M]):
             self.replica.membership.give_up_vote()
             give_up_copy(self.config.node.data_dir, objection.text)
         self.replica.refused(peer, objection.text, removed=objection.removed)
-        if self.replica.status().refused and time.monotonic() - self._refusal_logged_s > REFUSED_REPEAT_S:
+        is_refused = self.replica.membership.refused and not self.replica.membership.is_superseded
+        if is_refused and time.monotonic() - self._refusal_logged_s > REFUSED_REPEAT_S:
             self._refusal_logged_s = time.monotonic()
             _log.error("the cluster refuses this node, so it serves no clients: %s", objection.text)
 

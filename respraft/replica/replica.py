@@ -779,7 +779,7 @@ class Replica:
         """Return why this node serves no clients, whatever the leader does, or ""."""
         core, membership = self._core, self.membership
         if membership.refused:
-            return f"refused by the cluster: {membership.refused}"
+            return "refused by the cluster: " * (not membership.is_superseded) + membership.refused
         if self.health.stall:
             return f"its disk hangs: the {self.health.stall} cannot be written"
         if (entry := self.suspects.entry) is not None:
