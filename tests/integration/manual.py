@@ -26,6 +26,7 @@ VARIES = {
     "SNAPSHOT": r"time_ms: \d+, size: \d+",
     "VERSION": r"(?<= )\d+\.\d+\.\d+(\.dev\d+)?(?= \d+ [\d.]+ ms)",
     "AGE": r"\d+ s old",
+    "LAG": r"lag is [\d.]+ s",
     "ROLE": r"(?<=\d )(leader|follower)\b",
     "HOST": r"[\d.]+ ms [\d.]+ [GT]iB \d+ ms",
 }
@@ -85,10 +86,14 @@ class Console:
     def __exit__(self, kind, *_):
         assert kind or not self._examples, f"no test runs `{self._examples[0][0]}`"
 
-    def run(self, *words):
-        """Run one command for each word, which it must contain."""
+    def export(self, **variables):
+        """Stand in for the `export` of an earlier part."""
+        self._profile += [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
+
+    def run(self, *words, code=0):
+        """Run one command for each word, which it must contain. `code` is their exit code."""
         for word in words:
-            self._end(self.peek(word), 0)
+            self._end(self.peek(word), code)
 
     def repeat(self, word, code=0):
         """Run the next command until it prints what the manual shows. `code` is its exit code."""

@@ -22,6 +22,7 @@ from tests.integration.ports import LOOPBACK, free_base, free_ports
 HOSTS = 1, 2, 3
 ELSEWHERE = {
     "upgrade.md": "test_way_back.py",
+    "standby.md": "test_standby.py",
     "swap.md": "swapping/test_round_trip.py",
 }
 
