@@ -1,7 +1,6 @@
 """Two sites on one host: a relay in front of each port delays what comes from a process of the other site."""
 
 import asyncio
-import os
 import threading
 from contextlib import suppress
 from pathlib import Path
@@ -95,6 +94,6 @@ class Sites:
             with suppress(OSError):
                 for file in Path(f"/proc/{pid}/fd").iterdir():
                     with suppress(OSError):
-                        if os.readlink(file) in sockets:
+                        if str(file.readlink()) in sockets:
                             return True
         return False
