@@ -10,6 +10,7 @@ One thread does all disk work, one step at a time. So the event loop never waits
 never closed during a flush or a checkpoint.
 
 All peers that need a snapshot at the same time get the same one. It is removed after the last transfer.
+But a voter does not get that of a learner, whose slow link may have let it grow old.
 
 A transfer stops as soon as the log behind its snapshot is given up. A failed transfer is logged. It is
 repeated after a pause, if the peer still needs one. A failed flush ends the node, like a failed log write.
@@ -365,7 +366,7 @@ class StateThread(States, SnapshotOwner):
         if retention.is_receiving(peer):  # From an earlier leader, whose snapshot is as good.
             await asyncio.sleep(RETRY_S)
         else:
-            snapshot = self._snapshot_to_send()
+            snapshot = self._snapshot_to_send(peer)
             owner.snapshot_begun(peer, snapshot.index)
             try:
                 await self._transfer(transfer, snapshot)
@@ -430,10 +431,12 @@ class StateThread(States, SnapshotOwner):
             if course != (network.links_to(transfer.peer), self._replica.status().raft.term):
                 return
 
-    def _snapshot_to_send(self) -> "_Snapshot":
+    def _snapshot_to_send(self, peer: NodeId) -> "_Snapshot":
         """Return the snapshot that other peers are being sent if the log reaches back to it, or a new one."""
         status, snapshot = self._replica.status(), self._shared
-        if snapshot is None or snapshot.index + 1 < status.raft.first_index:
+        learners = set(self._replica.lag.learners())
+        may_be_old = peer not in learners and not learners.isdisjoint(self._sending)
+        if snapshot is None or snapshot.index + 1 < status.raft.first_index or may_be_old:
             index = status.applied_index
             snapshot = self._shared = _Snapshot(index, self._loop.create_task(self.take_snapshot()))
         return snapshot

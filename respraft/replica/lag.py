@@ -14,12 +14,9 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Final
 
-from respraft.raft.message import NOBODY, Index, NodeId, ReadIndexRequest
+from respraft.raft.message import COUNT_MAX, NOBODY, Index, NodeId, ReadIndexRequest
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
-
-FIRST_TOKEN: Final = 1 << 52
-"""The token of a question is this plus its time. Read barriers have lower ones."""
 
 MARKS_MAX: Final = 2048
 PRECISION: Final = 0.02
@@ -32,7 +29,7 @@ class Lag:
     ) -> None:
         """Begin without marks. `start_counter` tells the answers for this process from older ones."""
         self._core = core
-        self._start_counter = start_counter
+        self._process = COUNT_MAX - start_counter  # Unlike that in the token of any read barrier.
         self._send = send
         self._marks: list[tuple[Index, int]] = []  # Both the indexes and the times rise.
         self._complete_ms: dict[NodeId, float] = {}
@@ -45,16 +42,16 @@ class Lag:
     def ask(self) -> None:
         """Ask for a mark."""
         core = self._core
-        token = FIRST_TOKEN + int(core.clock.monotonic_ms)
+        token = self._process, int(core.clock.monotonic_ms)
         if core.role is Role.LEADER:
             core.read_index(token)
         elif core.leader != NOBODY:
-            self._send(core.leader, ReadIndexRequest(core.node_id, core.term, (self._start_counter, token)))
+            self._send(core.leader, ReadIndexRequest(core.node_id, core.term, token))
 
-    def on_answer(self, token: int, index: Index) -> None:
-        """Take a mark. Index 0: the question was refused."""
-        marks, asked_ms, now_ms = self._marks, token - FIRST_TOKEN, self._core.clock.monotonic_ms
-        if not index or asked_ms > now_ms or (marks and asked_ms <= marks[-1][1]):
+    def on_answer(self, token: tuple[int, int], index: Index) -> None:
+        """Take a mark, unless the token is another one's. Index 0: the question was refused."""
+        marks, asked_ms, now_ms = self._marks, token[1], self._core.clock.monotonic_ms
+        if token[0] != self._process or not index or (marks and asked_ms <= marks[-1][1]):
             return
         self.complete_ms(self._core.node_id)
         while marks and marks[-1][0] >= index:

@@ -9,12 +9,13 @@ import contextlib
 import math
 import time
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from respraft.backup.retries import on_thread
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY, NodeId
-from respraft.runtime.jobs import TICK_S, Jobs
+from respraft.runtime.jobs import TICK_S, Jobs, repeat
 from respraft.runtime.services import Service
 from respraft.status.node_view import NodeView
 from respraft.storage.files import File
@@ -40,15 +41,14 @@ class LagWatch(Service):
         self._node = node
         self._lag = node.replica.lag
         self._noted_ms: dict[NodeId, float] = {}  # By an earlier process, on the monotonic clock.
-        self._has_note = False
+        self._has_note = self._is_measuring = False
         self._writing = asyncio.Lock()
 
     def start(self, jobs: Jobs) -> None:
         noted = LAG_NOTE.read(self._node.config.node.data_dir) or {}
         self._noted_ms = {each: _now_ms() - age_ms(at_ms) for each, at_ms in noted.items()}
         self._has_note = bool(noted)
-        jobs.run(self._ask)
-        jobs.repeat(NOTE_S, self._write)
+        jobs.every(TICK_S, partial(self._look, jobs), at_once=True)
 
     async def stop(self) -> None:
         with contextlib.suppress(TimeoutError):
@@ -73,12 +73,19 @@ class LagWatch(Service):
                 lags[each] = max(0.0, _now_ms() - complete_ms)
         return lags
 
+    def _look(self, jobs: Jobs) -> None:
+        """A cluster without learners has no timers for this."""
+        if not self._is_measuring and (self._has_note or self._lag.learners()):
+            self._is_measuring = True
+            jobs.run(partial(jobs.during, self._ask, partial(repeat, NOTE_S, self._write)))
+
     async def _ask(self) -> None:
-        while True:
-            if has_learners := bool(self._lag.learners()):
-                self._node.driver.wake()
-                self._lag.ask()
-            await asyncio.sleep(ASK_S if has_learners else TICK_S)
+        while self._lag.learners():
+            self._node.driver.wake()
+            self._lag.ask()
+            await asyncio.sleep(ASK_S)
+        await self._write()
+        self._is_measuring = False
 
     async def _write(self) -> None:
         directory, now_ms = self._node.config.node.data_dir, time.time() * 1000

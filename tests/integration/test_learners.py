@@ -1,8 +1,10 @@
 """A learner never holds up the voters, and each node can tell how old its data is."""
 
 import json
+import os
 import re
 import time
+from functools import partial
 
 import pytest
 import redis
@@ -63,6 +65,12 @@ def test_the_full_disk_of_a_learner_is_a_finding_and_refuses_no_write(make_clust
         assert not is_refused(client)
     document = status(cluster, 1)
     assert document["works"] and list(findings(document)) == ["learner_disk_full"]
+    note = cluster.nodes[1].data / "lag.json"
+    eventually(note.exists)
+    with cluster.client(1) as client:
+        client.execute_command("RAFT.NODE", "REMOVE", 2)
+    eventually(lambda: not note.exists())
+    assert "respraft_learner_lag_seconds{" not in cluster.http(1, "/metrics")[1]
 
 
 def test_a_learner_of_an_older_release_cannot_report_its_full_disk(make_cluster, tmp_path):
@@ -139,3 +147,20 @@ def test_delay_on_a_link_is_lag_and_no_wrong_clock(make_cluster):
         assert 2 <= lag(cluster, 1) < 7 and 2 <= lag(cluster, 2) < 7
     finally:
         proxy.close()
+
+
+def test_a_voter_does_not_get_the_old_snapshot_that_a_learner_still_copies(make_cluster):
+    slow = {**PATIENT, "peer": {"snapshot_bytes_per_second": 1 << 18}}
+    cluster = with_learner(make_cluster(settings=slow))
+    leader = cluster.leader()
+    [voter, _] = cluster.others(leader, 4)
+    cluster.kill(voter, 4)
+    with cluster.client(leader) as client:
+        client.mset({str(number): os.urandom(20_000) for number in range(200)})
+        written = cluster.status(leader)["last_index"]
+        compact = partial(client.execute_command, "RAFT.SNAPSHOT", "NOW")
+        eventually(lambda: compact() and cluster.status(leader)["first_index"] > written)
+        for count, node_id in enumerate((4, voter), 1):
+            cluster.launch(node_id)
+            eventually(lambda to=node_id: f"sending node {to} a snapshot" in cluster.log_text(leader))
+            assert len([*cluster.nodes[leader].data.glob("checkpoint/?")]) == count

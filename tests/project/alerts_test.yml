@@ -44,7 +44,7 @@ tests:
     interval: 15s
     input_series:
       - {series: 'respraft_learner_lag_seconds{job="r", instance="a", learner="4"}', values: 0.2x8 15+15x12}
-      - {series: 'respraft_learner_lag_seconds{job="r", instance="b", learner="4"}', values: Infx21}
+      - {series: 'respraft_learner_lag_seconds{job="r", instance="b", learner="4"}', values: +Inf+0x21}
       - {series: 'respraft_learner_lag_seconds{job="r", instance="a", learner="5"}', values: 0.2x12 30 30 0.2x6}
     alert_rule_test:
       - {eval_time: 2m, alertname: RespraftLearnerLags, exp_alerts: []}

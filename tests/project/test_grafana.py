@@ -29,6 +29,7 @@ def exposed_names() -> set[str]:
     metrics.CERTIFICATE_EXPIRY.labels("ca_file").set(0)
     metrics.BACKUP_AGE_SECONDS.labels("archive").set(0)
     metrics.BACKUP_AGE_LIMIT_SECONDS.labels("archive").set(60)
+    metrics.LEARNER_LAG_SECONDS.labels("4").set(0)
     metrics.HOST_PROBLEM.labels("dns").set(0)
     metrics.WRITES_BLOCKED.labels("disk_full").set(0)
     metrics.FEATURE_LEVEL.labels("used").set(1)

@@ -2,7 +2,7 @@
 
 Each node runs the real `DiskWatch`. Clients add, take and finish jobs with transactions and scripts. A job is
 in a ledger, and either waiting or active, so an operation that runs only in part changes a sum.
-In some runs, learners hide their role as those of 0.7.0 do, and report. No such report may enter the log.
+Half of the runs add a learner. In half of those it reports, as in 0.7.0, which must not enter the log.
 """
 
 import random
@@ -15,9 +15,11 @@ from typing import Final
 from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
 from respraft.engine.multi import encode_transaction
+from respraft.replica.membership.conf_change import AddMember
 from respraft.resp.replies import OK
 from respraft.services.disk import GONE_S, DiskWatch, is_gone
 from tests.simulation.client import ACCOUNTS_DATABASE, Client, Command
+from tests.simulation.operator import _member
 from tests.simulation.simulation import TICKS, Simulation
 
 RESERVE: Final = 1000
@@ -105,8 +107,8 @@ class FullDiskSimulation(Simulation):
         self.counts: Counter[str] = Counter()
         self._free: dict[int, int] = {}
         self._fills = False
-        self._learners_report = seed % 2 == 1
-        self._voters: set[int] = set()  # All that have had a vote.
+        self._adds_learner, self._learners_report = seed % 4 >= 2, seed % 4 == 3
+        self._have_voted: set[int] = set()  # All that have had a vote.
         self._watches: dict[tuple[int, int], Watch] = {}  # By node and life.
         self._reports: dict[bytes, bytes] = {}  # The subcommand of each node's report in the log.
 
@@ -135,6 +137,16 @@ class FullDiskSimulation(Simulation):
     def _look(self):
         self.schedule.after(LOOK_US, self._look)
         rng = self._disk_rng
+        leaders = [node for node in self.nodes.values() if node.up and node.core.takes_proposals]
+        if (
+            self._adds_learner
+            and self._fills
+            and leaders
+            and self.configuration
+            and not self.operator.waiting
+        ):
+            self._adds_learner = False
+            self.operator._ask(leaders[0], AddMember(_member(self.add_node(), voter=False)))
         has_jobs = self.reference.read(ACCOUNTS_DATABASE, (b"EXISTS", b"waiting"))
         if not has_jobs and at_level(self.reference.level).refuses_whole:  # Otherwise no script would add.
             self._free = {}
@@ -169,14 +181,14 @@ class FullDiskSimulation(Simulation):
 
     def _executed(self, index, batch):
         super()._executed(index, batch)
-        self._voters.update(self.configuration.voters() if self.configuration else self.nodes)
+        self._have_voted.update(self.configuration.voters() if self.configuration else self.nodes)
         if batch is None:
             return
         reports = set(self._reports.values())  # Those of an entry count from the next one on.
         for command, reply, text in zip(batch.commands, batch.values, batch.replies, strict=False):
             if command[0] == b"SHORTAGE":
                 assert reply == OK, f"entry {index}: not every release can apply {command}: {reply}"
-                may_report = command[1] == b"END" or int(command[2]) in self._voters
+                may_report = command[1] == b"END" or int(command[2]) in self._have_voted
                 assert may_report, f"entry {index} has the report of a learner: {command}"
                 self._reports[command[2]] = command[1]
                 if command[1] == b"END":

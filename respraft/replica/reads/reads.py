@@ -19,7 +19,7 @@ from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.bundle import Bundle, Client
-from respraft.replica.lag import FIRST_TOKEN, Lag
+from respraft.replica.lag import Lag
 from respraft.replica.lookahead import ColdReads
 from respraft.replica.reads.catch_up import CatchUp
 from respraft.replica.reads.long_reads import LongReads
@@ -121,13 +121,14 @@ class Reads:
         start_counter, number = response.token
         if start_counter == self._start_counter:
             self.confirmed(number, response.index, now_ms)
+        else:
+            self._lag.on_answer(response.token, response.index)
 
     def confirmed(self, number: object, index: Index, now_ms: float) -> None:
         """Let the reads of barrier `number` run when `index` is applied. Index 0: the barrier was refused."""
-        token = cast(int, number)
-        if token >= FIRST_TOKEN:
-            self._lag.on_answer(token, index)
-        elif (waited_ms := self._barrier.confirmed(token, index, now_ms)) is not None:
+        if isinstance(number, tuple):
+            self._lag.on_answer(number, index)
+        elif (waited_ms := self._barrier.confirmed(cast(int, number), index, now_ms)) is not None:
             self._samples.barrier_ms.append(waited_ms)
 
     def forget(self, client: Client) -> None:

@@ -98,7 +98,7 @@ class FanOut(BusReceiver):
             return make_reply([])
         self._last += 1
         awaited = set(filter(self._is_awaited, self._peers))
-        question = self._questions[self._last] = _Question(args, awaited, make_reply)
+        question = self._questions[self._last] = _Question(args, set(awaited), make_reply)
         for peer in self._peers:
             self._send_to(peer, _encode((QUESTION, self._last, 0, args)))
         if not awaited:

@@ -1,12 +1,13 @@
 """The service that asks other nodes for the clients of this one, and answers them."""
 
 import asyncio
+import time
 from collections.abc import Callable
 from typing import Any
 
 from respraft.bootstrap.members import voters_of
 from respraft.raft.message import NOBODY, NodeId
-from respraft.replica.health import SILENT
+from respraft.replica.health import SILENT, STALL_MS
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.runtime.jobs import TICK_S, Jobs
 from respraft.runtime.services import Service, Services
@@ -58,9 +59,10 @@ class Remote(Service):
         jobs.every(TICK_S, self.sentinel_ports.tick)
 
     def _is_awaited(self, peer: NodeId) -> bool:
-        """A learner is awaited for the sake of its own clients, unless it has stopped answering."""
-        replica = self._node.replica
-        return peer not in replica.lag.learners() or replica.health.problem_of(peer) != SILENT
+        """A learner is awaited for the sake of its own clients, unless it could not serve them either."""
+        health, lag = self._node.replica.health, self._node.replica.lag
+        lags = not health.is_ready(peer) and time.monotonic() * 1000 - lag.complete_ms(peer) > STALL_MS
+        return peer not in lag.learners() or not (lags or health.problem_of(peer) == SILENT)
 
     def _report_commit(self, follower: NodeId) -> None:
         self._node.driver.wake()

@@ -322,3 +322,22 @@ def test_a_replacement_that_takes_long_is_no_wrong_configuration() -> None:
         "Node 2 is being replaced by node 4",
         "Node 4 is joining the cluster",
     ]
+
+
+@pytest.mark.parametrize(
+    ("changes", "label"),
+    [
+        ({"long_commands": (LongCommand("write", "EVAL", 60_000),), "refusal": "LONG_WRITE"}, "long_write"),
+        ({"lags_ms": ((4, 10_001),), "full_disks": (2,)}, "learner_lags"),
+        ({"fsync_ms": 700.0}, "disk_slow"),
+    ],
+)
+def test_a_slow_learner_has_a_finding_and_the_cluster_works(changes: dict[str, Any], label: str) -> None:
+    verdict = judge([*NODES, replace(NODES[0], id=4, voter=False, **changes)])
+    assert verdict.works
+    assert [each.kind.label for each in verdict.found if each.about == "node 4"] == [label]
+
+
+def test_slow_replies_of_most_nodes_do_not_blame_the_clock_of_the_near_one() -> None:
+    far = [replace(node, clock_ms=1400, reply_ms=2800) for node in NODES]
+    assert not judge([*far, replace(NODES[0], id=4, voter=False)]).findings

@@ -11,6 +11,7 @@ from respraft.raft.message import KIND_CONFIGURATION, Entry, HardState
 from respraft.replica import gate
 from respraft.replica.answer import Refusal
 from respraft.replica.gate import FOLLOWERS_MS_MIN
+from respraft.replica.membership.conf_change import AddMember
 from respraft.replica.message import ForwardRequest, WorkerReport
 from respraft.replica.payload import verdict_payload
 from respraft.replica.state_machine import Verdict
@@ -20,6 +21,7 @@ from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
 from tests.unit.replica.cluster import WALL_MS, Cluster, Supervised
+from tests.unit.replica.membership.test_membership import member
 
 LONG = [b"EVAL", b"redis.call('INCR', 'n') for i = 1, 1200000 do end return redis.call('INCR', 'n')", b"0"]
 PATIENCE_MS = ClientConfig(listen="127.0.0.1:1").request_timeout_ms
@@ -115,6 +117,24 @@ def test_the_leader_waits_for_the_workers_of_followers_but_not_for_ever(cluster)
     assert not slow.replies("reader")
     become(cluster, TaskState.DONE, slow)
     assert slow.replies("reader") == [b"2"]
+
+
+def test_the_leader_does_not_wait_for_the_worker_of_a_learner(cluster):
+    voters, learner = cluster.live(), cluster.newcomer(4)
+    learner.level = FEATURE_LEVEL
+    cluster.crash(4)
+    cluster.restart(4)
+    cluster.change(1, AddMember(member(4, voter=False)))
+    cluster.until(lambda: learner.replica.has_session)
+    leader = cluster.leader()
+    begin(cluster, leader)
+    become(cluster, TaskState.DONE, *voters)
+    assert leader.replies("long") == [2]
+    cluster.submit(learner.id, "reader", ["GET n"])
+    cluster.advance(100)
+    assert not learner.replies("reader")
+    become(cluster, TaskState.DONE, learner)
+    assert learner.replies("reader") == [b"2"]
 
 
 def test_the_time_limit_begins_when_the_worker_runs(cluster):

@@ -5,7 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from respraft.replica.lag import FIRST_TOKEN, MARKS_MAX, PRECISION, Lag
+from respraft.raft.message import COUNT_MAX
+from respraft.replica.lag import MARKS_MAX, PRECISION, Lag
 
 LEARNER = 4
 
@@ -18,7 +19,7 @@ def marked(marks):
     lag = Lag(core, 1, print)
     for asked_ms, index in marks:
         core.clock.monotonic_ms = asked_ms + 100
-        lag.on_answer(FIRST_TOKEN + asked_ms, index)
+        lag.on_answer((COUNT_MAX - 1, asked_ms), index)
     return lag
 
 
