@@ -28,13 +28,16 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.replica.health import LOG, SILENT
 from respraft.replica.replica import Replica
-from respraft.runtime.jobs import Jobs
+from respraft.runtime.jobs import Jobs, Tasks, until
 from respraft.runtime.services import Service
 from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import SLOW_FSYNC_MS
 from respraft.status.pins import Pin, free_bytes_of, make_room
 
 CHECK_S: Final = 1.0
+
+ROLE_S: Final = 0.02
+"""How often a node whose report stands looks whether it still votes."""
 
 RENEW_S: Final = LASTS_MS / 3000
 """How often a node repeats that it has little room."""
@@ -100,9 +103,13 @@ class DiskWatch(Service):
         self._warned = False
         self._told_s = 0.0  # When this node last reported that its disk is full; 0: it has room.
         self._told_critical = False
+        self._tasks = Tasks()
 
     def start(self, jobs: Jobs) -> None:
-        jobs.every(CHECK_S, lambda: self.check(time.monotonic()), at_once=True)
+        jobs.every(CHECK_S, self._tick, at_once=True)
+
+    async def stop(self) -> None:
+        self._tasks.cancel()
 
     def check(self, now_s: float) -> None:
         """Compare the free space and the time for writes with the limits."""
@@ -173,6 +180,16 @@ class DiskWatch(Service):
 
     def abort(self) -> None:
         """Do nothing: `answer` cannot fail."""
+
+    def _tick(self) -> None:
+        self._tasks.cancel()
+        self.check(time.monotonic())
+        if self._told_s:
+            self._tasks.spawn(self._end_at_demotion())
+
+    async def _end_at_demotion(self) -> None:
+        await until(self._is_learner, ROLE_S)
+        self.check(time.monotonic())
 
     def _is_critical(self, free: int) -> bool:
         least = self._config.free_bytes_min * (ENOUGH if self._told_critical else 1)
