@@ -40,7 +40,7 @@ from respraft.raft.quorum import Quorum
 from respraft.runtime.bus import decoded
 from respraft.runtime.jobs import Jobs, Tasks
 from respraft.runtime.services import Service
-from respraft.status.node_view import NodeView
+from respraft.status.node_view import FRESH_S, NodeView
 from respraft.storage.rejoin import YIELDED_NOTE, Yielded
 
 POLL_S: Final = 0.02
@@ -106,6 +106,7 @@ class Succession(Service):
         self._peers: dict[
             NodeId, tuple[float, _Told] | None
         ] = {}  # The linked ones, and when they have told.
+        self._traffic: dict[NodeId, tuple[int, float]] = {}  # Bytes from each peer, and since when.
         self._unlinked_s: dict[NodeId, float] = {}
         self._asked_s: dict[NodeId, float] = {}  # When each member may be asked again.
         self._answered: set[NodeId] = set()
@@ -141,8 +142,17 @@ class Succession(Service):
     async def watch(self) -> None:
         """Ask the members that refuse this node, and follow the decision."""
         while True:
-            for member in self._strangers():
-                if self._successor is None and self._now_s() >= self._asked_s.get(member.id, -math.inf):
+            links = self._node.network.status()
+            for peer, link in links.items():
+                if link.bytes_received != self._traffic.get(peer, (0,))[0]:
+                    self._traffic[peer] = link.bytes_received, self._now_s()
+            for member in self._others():
+                is_stranger = member.id in links and links[member.id].cause in OF_STRANGERS
+                if (
+                    is_stranger
+                    and self._successor is None
+                    and self._now_s() >= self._asked_s.get(member.id, -math.inf)
+                ):
                     self._asked_s[member.id] = math.inf
                     self._tasks.spawn(self._ask(member))
             self._update()
@@ -199,7 +209,13 @@ class Succession(Service):
         self._node.notify(peer, self.topic + msgspec.msgpack.encode(told))
 
     def _heard(self) -> dict[NodeId, tuple[float, _Told]]:
-        return {peer: heard for peer, heard in self._peers.items() if heard is not None}
+        """Leave out the silent peers. A tunnel may keep the links of a dead host open."""
+        recent_s = self._now_s() - FRESH_S
+        return {
+            peer: heard
+            for peer, heard in self._peers.items()
+            if heard is not None and max(heard[0], self._traffic.get(peer, (0, recent_s))[1]) > recent_s
+        }
 
     def _quorum_since(self, *, with_askers: bool) -> float | None:
         """Return when the run of the linked nodes began, with or without those that still ask."""
@@ -217,10 +233,6 @@ class Succession(Service):
     def _others(self) -> list[Member]:
         newest = self._node.replica.membership.newest
         return [each for each in (newest.members if newest else ()) if each.id != self._node.node_id]
-
-    def _strangers(self) -> list[Member]:
-        links = self._node.network.status()
-        return [each for each in self._others() if each.id in links and links[each.id].cause in OF_STRANGERS]
 
     async def _ask(self, member: Member) -> None:
         pause_s = LOOK_S
@@ -250,7 +262,7 @@ class Succession(Service):
     # -- The decision ----------------------------------------------------------------------------------
 
     def _update(self) -> None:
-        node, heard, recent_s = self._node, self._heard(), self._now_s() - 2 * ASKING_S
+        node, heard = self._node, self._heard()
         if (since_s := self._quorum_since(with_askers=True)) is not None:
             self._since_s, self._is_new = min(self._since_s, since_s), False
             self._quorum_since_s = self._quorum_since(with_askers=True) or 0.0
@@ -261,7 +273,7 @@ class Succession(Service):
             age_s=self._now_s() - self._quorum_since_s,
             successor=self._known_successor(),
             is_refusing=self._is_noted,
-            others_ask=any(not told.has_asked and at_s > recent_s for at_s, told in heard.values()),
+            others_ask=not all(told.has_asked for _, told in heard.values()),
         )
         if self._is_asking:
             links = node.network.status() if self._waited_s else {}

@@ -1,11 +1,13 @@
 """The old site does not resume beside the cluster that has replaced it. No other cluster stops for that."""
 
+import json
 import re
 import shutil
 
 import pytest
 import redis
 
+from respraft.status.node_view import SILENT
 from tests.integration.clocks import clock_ahead
 from tests.integration.commands import address, done, respraft
 from tests.integration.eventually import eventually
@@ -230,3 +232,14 @@ def test_without_a_secret_the_successor_is_found_although_its_password_has_chang
     ask(sites, STANDBY, "CONFIG", "SET", "requirepass", "a new password")
     launch(sites, 1)
     assert_refuses(sites, 1)
+
+
+def test_a_silent_member_has_not_kept_running_although_its_link_stays_open(sites):
+    """A tunnel may keep the connections of a dead host open."""
+    restarted, silent, survivor = MAIN
+    sites.pause(silent)
+    sites.kill(restarted)
+    recover(sites, "--even-if-running")
+    eventually(lambda: json.loads(sites.http(survivor, "/status.json")[1])["nodes"][1]["state"] == SILENT)
+    launch(sites, restarted)
+    wait_for_refusal(sites, restarted, survivor)

@@ -114,7 +114,9 @@ def shake(dialing: Dialing, accepting: Accepting) -> None:
 
 
 def _link_status(peer: int, cause: str = "", refusal: str = "", port_closed: bool = False) -> SimpleNamespace:
-    return SimpleNamespace(peer=peer, cause=cause, refusal=refusal, connected=False, port_closed=port_closed)
+    return SimpleNamespace(
+        peer=peer, cause=cause, refusal=refusal, connected=False, port_closed=port_closed, bytes_received=0
+    )
 
 
 class Process:
@@ -139,7 +141,7 @@ class Process:
             state_number=lambda: 1 + self.disk.is_restored,
             entries=self._entries,
         )
-        self.network = SimpleNamespace(status=lambda: {**self._closed_ports, **self.refusals})
+        self.network = SimpleNamespace(status=self._link_states)
         self._closed_ports: dict[int, SimpleNamespace] = {}
         self.driver = SimpleNamespace(wake=lambda: None)
         self.links: dict[int, Process] = {}
@@ -202,6 +204,12 @@ class Process:
 
     def needs_login(self) -> bool:
         return bool(self.config.client.requirepass)
+
+    def _link_states(self) -> dict[int, SimpleNamespace]:
+        linked = {peer: _link_status(peer) for peer in self.links}
+        for each in linked.values():
+            each.bytes_received = self.world.loop.time()
+        return linked | self._closed_ports | self.refusals
 
     def _base(self) -> SnapshotPoint:
         return SnapshotPoint(self.disk.compacted + GAP_MIN * self.disk.is_restored, 1, self.disk.incarnation)
