@@ -51,7 +51,7 @@ class Row:
     follower: bool
     connections: int = POOL
     rate: int = 300
-    """0: each request follows the reply to the last one."""
+    """0: each request follows a reply, so that one is under way for each connection."""
     round_trip_ms: float = 10
     nodes: int = 3
 
@@ -112,7 +112,7 @@ def measure(peer: Peer, row: Row, seconds: float) -> Figures:
         due_s = time.perf_counter() + 0.2  # The servers accept the connections first.
         last_s = due_s + seconds
         while due_s < last_s or len(tally.latencies_s) < sent:
-            may_send = due_s < last_s and (row.rate or len(tally.latencies_s) == sent)
+            may_send = due_s < last_s and (row.rate or sent - len(tally.latencies_s) < row.connections)
             wait_s = due_s - time.perf_counter() if may_send else SILENCE_S
             if wait_s <= 0:
                 turn[sent % len(turn)].send(due_s)
