@@ -15,7 +15,9 @@ Scheduled backups (`services/backups/schedule.py`) and archived log entries give
     points.py           where a backup stands in the history of its cluster
     retention.py        which backups stay
     ownership.py        whether a node may write and delete, or is a clone or rolled back
+    place.py            where a node runs, which tells a copy from its original
     promises.py         which ones must be there
+    losses.py           which of these the operator has given up
     log_archive.py      the files with the entries
     catalog.py          what a backup directory holds
     planner.py          chooses histories, backups and ends, or the nearest point that works

@@ -12,6 +12,7 @@ from typing import Final
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import History, Label, Saved, Span, is_list, other_groups
 from respraft.backup.log_archive import BEGINNING, END
+from respraft.backup.losses import accepted_losses
 from respraft.backup.planner import BEHIND_MS_MAX, PRESUMED_MS, Planner, Target, missing_group, part_to_list
 from respraft.backup.points import Stamp, time_text
 from respraft.backup.promises import Owed, order_of, owed_by
@@ -30,6 +31,7 @@ class Coverage:
         for history in self._known.values():  # All ends first, so that they are of one moment.
             reader.survey(history, END)
         self._now_ms = max(map(end_of, self._known.values()), default=0)
+        self._accepted = accepted_losses(reader.files)
         self._listed = self._read_lists()
         named = [each for each in self._known.values() if each.name.startswith(name)]
         starts = {each: self._survey(each) for each in named}
@@ -83,7 +85,8 @@ class Coverage:
             if is_told or self._needs_unusable(history, unix_ms):
                 continue
             if refusal := self._refusal(alone(history, unix_ms)):
-                what = f"a backup that backup.keep promises: {refusal}. A later --since accepts the loss"
+                remedy = "`respraft member accept-backups` or a later --since accepts the loss"
+                what = f"a backup that backup.keep promises: {refusal}. {remedy}"
                 return [_lacks(history, what), *found]
         return found
 
@@ -99,7 +102,8 @@ class Coverage:
             if node_id := Label.of(each.file).node_id:
                 by_node[node_id].append(each)
         now_ms = self._now_ms - history.logged[-1].offset_ms
-        return [owed for backups in by_node.values() if (owed := owed_by(backups, now_ms))]
+        owed = [owed_by(own, now_ms, self._accepted[history.name, node]) for node, own in by_node.items()]
+        return list(filter(None, owed))
 
     def _wanted_times(self, history: History) -> Iterator[int]:
         """Yield the oldest Unix time that each archive owes, and that of each backup without an archive."""
@@ -178,7 +182,9 @@ class Coverage:
             file, point = max(listed, key=lambda each: order_of(each.point))
             unix_ms, spans = point.until_ms + point.offset_ms, self._known.get(name, History(name)).logged
             is_later = point.last > spans[-1].last if spans else unix_ms > self._now_ms
-            if is_later and unix_ms >= self._since_ms and not file.is_file():
+            losses = self._accepted[name, Label.of(file).node_id]
+            is_accepted = point.promise and any(a.has(point.promise.count, point.until_ms) for a in losses)
+            if is_later and unix_ms >= self._since_ms and not is_accepted and not file.is_file():
                 yield name, f"history {name} lacks its end: its node has listed {file}, which is gone"
         for history in self.checked:
             last = history.logged[-1].last

@@ -14,11 +14,14 @@ Invariants, which `python -m tests.simulation --restores` checks:
    that may be such a copy *asks* and waits, and the original objects with a new mark.
 4. **Nothing is deleted while the operator owes an answer**: for a branch on both sides, since neither can
    prove that it is the original, or for a newest backup that is out of sight.
+5. **A node in another place deletes only what it has written there**, until the operator answers. It cannot
+   tell a move from a copy whose original is down (`place.py`).
 
 No clock decides about a branch. `services/backups/ownership_check.py` does the I/O.
 """
 
 import re
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
@@ -27,6 +30,8 @@ import msgspec
 from msgspec.structs import replace
 
 from respraft.backup.catalog import Saved
+from respraft.backup.log_archive import BEGINNING
+from respraft.backup.place import Place, announcing, difference
 from respraft.backup.points import Stamp
 from respraft.raft.message import Index, NodeId
 
@@ -34,6 +39,9 @@ REMEMBERED_MAX: Final = 64
 """Of marks, and of entries."""
 
 ACCEPTED_MAX: Final = 10_000
+
+SAVED_MAX: Final = 1000
+"""A process recognizes so many of its last backups."""
 
 _PREFIX: Final = ".witness"
 _NAME: Final = "([0-9a-f]{16})"
@@ -104,6 +112,14 @@ class Memory(msgspec.Struct, frozen=True, omit_defaults=True):
     successor: str = ""
     """One that has appeared while this node was down. So these disks are from before a restore."""
     accepted: tuple[str, ...] = ()
+    place: Place = {}
+    """Of the last start. Empty up to 0.7.0."""
+    arrived: Stamp | None = None
+    """What the node had applied when it first ran there. All that it has saved there has this entry."""
+    moved: str = ""
+    """How the place before differs, until the operator answers."""
+    inherits: bool = False
+    """The directory has files that were saved in that place."""
 
 
 class Sight(NamedTuple):
@@ -125,6 +141,10 @@ class Sight(NamedTuple):
     """That one is of an empty start that nobody has accepted. The return of the disks undoes it."""
     other_peer: str = ""
     """The address in the newest backup, if an older release has made it at another one."""
+    has_older: bool = False
+    """This node's backups or archive begin before `Memory.arrived`."""
+    older_peer: str = ""
+    """The address in the last such backup that can be read."""
 
     @property
     def marks(self) -> list[Mark]:
@@ -170,6 +190,7 @@ class BackupOwnership:
         self._unwritten: Mark | None = None
         self._asked_s: float | None = None
         self._has_right = False
+        self._saved = deque[Stamp](maxlen=SAVED_MAX)  # The entry of its arrival, and the last of each backup.
 
     @property
     def unanswered(self) -> list[str]:
@@ -183,6 +204,24 @@ class BackupOwnership:
     def is_in_conflict(self) -> bool:
         return bool(self.unanswered or self.memory.missing)
 
+    @property
+    def prunes_since(self) -> Stamp:
+        """The files from before this entry may be those of an original."""
+        return self.memory.arrived if self.memory.moved and self.memory.arrived else BEGINNING
+
+    def arrive(self, place: Place, applied: Stamp) -> None:
+        """Note where this process runs. A read barrier has passed, so `applied` is behind all copied data."""
+        memory = self.memory
+        if moved := difference(memory.place, place):
+            memory = replace(memory, arrived=None, moved=moved, inherits=bool(memory.backup))
+        known = {key: value or memory.place.get(key, "") for key, value in place.items()}
+        self.memory = replace(memory, place=known, arrived=memory.arrived or applied)
+        self._saved.append(applied)
+
+    def will_save(self, last: Stamp) -> None:
+        """Note the last entry of a backup that this process is about to write."""
+        self._saved.append(last)
+
     def remember(self, entries: Iterable[Stamp]) -> None:
         known = sorted({*self.memory.entries, *entries})[-REMEMBERED_MAX:]
         self.memory = replace(self.memory, entries=tuple(known))
@@ -191,6 +230,8 @@ class BackupOwnership:
         """Take the operator's answer."""
         self.learn_answers(self.unanswered)
         self.memory = replace(self.memory, missing="")
+        if self.memory.inherits:
+            self.memory = replace(self.memory, arrived=BEGINNING, moved="", inherits=False)
 
     def learn_answers(self, branches: Iterable[str]) -> None:
         accepted = tuple(dict.fromkeys([*self.memory.accepted, *branches]))
@@ -202,7 +243,7 @@ class BackupOwnership:
         if (branchings, history) <= (memory.branchings, memory.history) or not branchings:
             return False
         self.memory = replace(
-            memory, history=history, branchings=branchings, entries=(), backup="", missing=""
+            memory, history=history, branchings=branchings, entries=(), backup="", missing="", inherits=False
         )
         self.mark = self._inherited = self._unwritten = self._asked_s = None
         self._has_right = False
@@ -225,11 +266,12 @@ class BackupOwnership:
         trunk, stamps, own = self.memory.trunk, self.stamps_in(sight), self._own_marks(sight)
         branches = {each.history for each in sight.marks if each.trunk == trunk} - {trunk}
         self.memory = replace(self.memory, branches=tuple(sorted(branches)))
+        self._note_older(sight)
         if foreign := [each for each in stamps if self._is_foreign(each, log)]:
             return self._branch(f"has an entry {foreign[-1].entry} that this cluster's log does not have")
         if self.mark is None and any(each > log.applied and not log.has(*each) for each in stamps):
             return Act.WAIT
-        if self._strangers(own, log):
+        if self._strangers(own, log) or self._has_strange_backup(sight):
             return self._branch(f"is also used by another node {self._node_id} of this cluster")
         if branches and not (has_guide or self.memory.marks or self.memory.branchings or sight.backups):
             return self._branch("has several branches of this cluster, and no member knows which is its own")
@@ -274,6 +316,7 @@ class BackupOwnership:
     def outdated(self, sight: Sight) -> list[Mark]:
         """Return the marks that the present one replaces. One of another history may be the original's."""
         known = [each for each in self.memory.marks if each != self.mark and each.name in sight.names]
+        known = [each for each in known if each.stamp >= self.prunes_since]
         return [each for each in known if each.asks or each.history == self.memory.history]
 
     def _branch(self, evidence: str) -> Act:
@@ -303,10 +346,22 @@ class BackupOwnership:
             self._inherited = {m for m in unknown if log.is_replicated or not known or log.has(*m.stamp)}
         return unknown - self._inherited
 
+    def _has_strange_backup(self, sight: Sight) -> bool:
+        """Tell whether another process has saved since this one began. Its mark may be gone."""
+        others = {each.point.last for each in sight.backups}.difference(self._saved)
+        return bool(self._saved) and any(each > self._saved[0] for each in others)
+
     def _may_be_copy(self, listed: Sequence[Mark]) -> bool:
         """The lock of the data directory proves that an earlier process in the same home has ended."""
         last = [each for each in self.memory.marks if not each.asks][-1:]
         return bool(listed) and (self.memory.home not in ("", self._home) or listed[-1] not in last)
+
+    def _note_older(self, sight: Sight) -> None:
+        """Without a remembered place, as after an upgrade, the address in a backup is the only evidence."""
+        memory = self.memory
+        if memory.arrived != BEGINNING:  # The sight may be from before the answer.
+            moved = memory.moved or difference(announcing("peer", sight.older_peer), memory.place)
+            self.memory = replace(memory, moved=moved, inherits=bool(moved) and sight.has_older)
 
     def _note_namesake(self, sight: Sight) -> None:
         """One that appears while this node runs is on another host, as with loopback addresses."""

@@ -34,6 +34,27 @@ class Owed(NamedTuple):
         return (self.promise.keep - 1) * self.promise.interval_ms
 
 
+class Loss(NamedTuple):
+    """Promised backups of one node that are gone."""
+
+    node_id: int
+    numbers: list[int]
+    until_ms: int
+    """Of its last backup so far. Later ones may get the same numbers."""
+
+    def has(self, number: int, time_ms: int) -> bool:
+        return number in self.numbers and time_ms <= self.until_ms
+
+
+def loss_of(node_id: int, latest: Point | None, backups: Sequence[Saved]) -> Loss | None:
+    """Return what a node's backups lack. `latest` is its last one, even if that is gone."""
+    if latest is None or latest.promise is None:
+        return None
+    present = {point.promise.count for _, point in backups if point.promise and not point.is_extra}
+    numbers = [each for each in range(latest.promise.oldest, _count_with(latest)) if each not in present]
+    return Loss(node_id, numbers, latest.until_ms) if numbers else None
+
+
 def promise_after(latest: Point | None, point: Point, config: BackupConfig) -> Promise:
     """Return the promise of a new backup. `latest` is the one before it, even if that is gone."""
     count, oldest, previous_ms, archived_ms = 0, 0, 0, None
@@ -55,28 +76,28 @@ def order_of(point: Point) -> tuple[Stamp, int, int]:
     return point.last, point.until_ms, _count_with(point)
 
 
-def owed_by(backups: Sequence[Saved], now_ms: int) -> Owed | None:
-    """Return what the sorted backups of one node promise, less what a lifecycle rule may have expired."""
+def owed_by(backups: Sequence[Saved], now_ms: int, accepted: Sequence[Loss] = ()) -> Owed | None:
+    """Return what the sorted backups of one node promise, less what may have expired or was given up."""
     file, newest = backups[-1]
     if (promise := newest.promise) is None:
         return None
     expired_ms = now_ms - (promise.keep + 1) * promise.interval_ms
     points = {order_of(each.point): each.point for each in backups}  # A copy of a file does not count.
     times = islice(_times(list(points.values()), promise.oldest), promise.keep)
-    times_ms = sorted(each for each in times if each > expired_ms)
+    times_ms = sorted(ms for n, ms in times if ms > expired_ms and not any(a.has(n, ms) for a in accepted))
     return Owed(Label.of(file).node_id, promise, times_ms) if times_ms else None
 
 
-def _times(points: Sequence[Point], oldest: int) -> Iterator[int]:
-    """Yield the times of the regular backups, back to the number `oldest`."""
+def _times(points: Sequence[Point], oldest: int) -> Iterator[tuple[int, int]]:
+    """Yield the numbers and times of the regular backups, back to the number `oldest`."""
     for point, earlier in pairwise([*reversed(points), None]):
         if point is None or (promise := point.promise) is None or promise.count < oldest:
             return
         oldest = max(oldest, promise.oldest)  # The numbers begin again if a node sees none of its backups.
         if not point.is_extra:
-            yield point.until_ms
+            yield promise.count, point.until_ms
         for lost in range(promise.count - max(oldest, _count_with(earlier))):
-            yield promise.previous_ms - lost * promise.interval_ms
+            yield promise.count - 1 - lost, promise.previous_ms - lost * promise.interval_ms
         if promise.count == oldest:
             return
 

@@ -26,10 +26,11 @@ from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import SUFFIX, TIME_FORMAT, TIME_PATTERN, Label, Saved, group_of
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.log_reader import Unreadable
+from respraft.backup.losses import note_losses
 from respraft.backup.paths import BackupPath
 from respraft.backup.planner import oldest_needed
-from respraft.backup.points import Point, Share
-from respraft.backup.promises import order_of
+from respraft.backup.points import Point, Share, Stamp
+from respraft.backup.promises import loss_of, order_of
 from respraft.backup.reader import Reader, manifest_of
 from respraft.keyspace.shard_map import SLOTS, SlotRange
 from respraft.sharding.owners import owners_of
@@ -60,6 +61,7 @@ class OwnBackups:
         self.latest: Point | None = None
         """The newest backup that a look has seen or found noted, even if it is gone."""
         self._directory = directory
+        self._cluster_id, self._node_id = cluster_id, node_id
         self._archive = NodeArchive(directory, history, node_id)
         self._prefix = f"{cluster_id}-node-{node_id}-"
         self._suffix = f"-{history}{SUFFIX}" if names_history else f".{history}{SUFFIX}" if trunk else SUFFIX
@@ -118,16 +120,33 @@ class OwnBackups:
         self.latest = max([*earlier, *[each.point for each in own]], key=order_of, default=None)
         return sorted(own, key=lambda each: (each.point.last, each.point.until_ms, each.file.name))
 
-    def prune(self, backups: Sequence[Saved], keep: int, progress: Callable[[], object]) -> list[str]:
-        """Delete the backups that are too many, and the archive before the others. Return warnings."""
-        kept = kept_by_count(backups, keep)
+    def has_older(self, backups: Sequence[Saved], stamp: Stamp) -> bool:
+        """Tell whether a backup, or the archive, is from before an entry."""
+        if stamp == BEGINNING:
+            return False
+        if any(each.point.last < stamp for each in backups):
+            return True
+        with suppress(PermissionError, NotADirectoryError):  # Then nothing can be deleted there.
+            return any(start < stamp for start in self._archive.starts())
+        return False
+
+    def prune(
+        self, backups: Sequence[Saved], keep: int, progress: Callable[[], object], since: Stamp = BEGINNING
+    ) -> list[str]:
+        """Delete the backups that are too many, and the archive before the others. Return warnings.
+
+        Backups from before the entry `since` stay. So does the whole archive then, which would get a gap.
+        """
+        kept, is_inherited = kept_by_count(backups, keep), self.has_older(backups, since)
         names = {each.file.name for each in kept}
-        old = [each for each in backups if each.file.name not in names]
+        old = [each for each in backups if each.file.name not in names and each.point.last >= since]
         if (share := kept[-1].point.share) is not None and last_copies(old, _ranges_of(kept)):
             needed = last_copies(old, _ranges_of([*kept, *self._of_other_groups(share)]))
             old = [each for each in old if each not in needed]
-        is_full = len(kept) >= keep
-        unusable = [n for n, point in self._points.items() if point is None and is_full and n < min(names)]
+        # A damaged file does not tell who has written it.
+        is_alone = since == BEGINNING and not any(map(self._is_foreign, self._points))
+        may_go = len(kept) >= keep and is_alone
+        unusable = [n for n, point in self._points.items() if point is None and may_go and n < min(names)]
         warnings = [
             f"{self._directory / name} stays beyond backup.keep, and so does the archive, until you make it "
             f"readable or delete it: {reason}"
@@ -139,9 +158,24 @@ class OwnBackups:
                 refused[file.name] = refusal
         self.write_note(backups)
         staying = [each.point for each in backups if each.file.name in names or each.file.name in refused]
-        oldest = oldest_needed([*staying, *[None for _ in self._unread]])
+        oldest = BEGINNING if is_inherited else oldest_needed([*staying, *[None for _ in self._unread]])
         refusals = [*refused.values(), _delete(self._archive.outdated(oldest), progress)]
         return warnings + list(filter(None, refusals[:1]))
+
+    def accept_losses(self, progress: Callable[[], object]) -> None:
+        """Note the lost backups of this history, also those of a node that is down or was removed."""
+        latest, names, losses = self.latest, set(self._directory.files()), []
+        labels = [Label.of(self._directory / name) for name in names]
+        for node_id in {self._node_id, *[e.node_id for e in labels if e.cluster_id == self._cluster_id]}:
+            node = OwnBackups(
+                self._directory, self._cluster_id, node_id, self.history, names_history=True, trunk=self.trunk
+            )
+            node.latest = latest if node_id == self._node_id else None
+            backups = node.among(names, progress)
+            if loss := loss_of(node_id, node.latest, backups):
+                losses.append(loss)
+        if losses:
+            note_losses(self._directory, self.history, self._node_id, losses)
 
     def foreign_after(self, own: Saved, names: Collection[str]) -> list[str]:
         """Return the later backups of other histories that have the names of this cluster and node."""

@@ -13,7 +13,7 @@ FIRST_BACKUP_MS: Final = 600_000
 
 
 def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_empty_start, _branches, _missing, _late_backups, _unsaved_slots, _restorable):
+    for check in (_empty_start, _branches, _missing, _inherited, _late_backups, _unsaved_slots, _restorable):
         yield from check(nodes)
 
 
@@ -91,6 +91,18 @@ def _missing(nodes: Sequence[NodeView]) -> Iterator[Finding]:
                 "If a mount is missing, new backups go to the disk below the mount point: mount it, and this "
                 f"ends by itself. If the file is gone for good, run {_answer([node])}. Until then, the node "
                 "deletes no backup.",
+                node.name,
+            )
+
+
+def _inherited(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    for node in nodes:
+        if node.backups and node.backups.moved:
+            yield Finding(
+                Kind.BACKUPS_INHERITED,
+                f"Node {node.id} may be a copy, because its {node.backups.moved}. So it deletes neither the "
+                "backups from before nor the archive. If it is a copy, give it a backup.directory of its "
+                f"own. If it has moved, or replaces the original for good, run {_answer([node])}.",
                 node.name,
             )
 

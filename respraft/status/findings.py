@@ -183,6 +183,12 @@ class Kind(Enum):
         "The newest backup of a node is no longer in its backup directory.",
         "Mount the disk, or run `respraft member accept-backups`.",
     )
+    BACKUPS_INHERITED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A node has another host name, port or data directory, so it keeps the backups from before.",
+        "Give a copy its own backup.directory. After a move, run `respraft member accept-backups`.",
+    )
     DATA_DIFFERS = (
         Weight.WARNING,
         Onset.LASTING,

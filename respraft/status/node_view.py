@@ -96,6 +96,8 @@ class BackupStatus:
     missing: str = ""
     is_shared: bool = False
     """Another cluster with the same name saves in its directory."""
+    moved: str = ""
+    """Why it may be a copy, if it keeps the backups of its original for that reason."""
 
 
 @dataclass(frozen=True, slots=True)

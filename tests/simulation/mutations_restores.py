@@ -11,7 +11,7 @@ from respraft.backup.log_reader import LogReader
 from respraft.backup.ownership import BackupOwnership
 from respraft.backup.planner import Planner, Step
 from respraft.backup.points import Share
-from respraft.backup.retention import kept_by_count
+from respraft.backup.retention import OwnBackups, kept_by_count
 from respraft.services.backups.archiver import Archiver
 from respraft.services.backups.ownership_check import OwnershipCheck
 from tests.simulation.mutations import Mutation
@@ -256,6 +256,31 @@ RESTORE_MUTATIONS: Final = (
     ),
     _of_ownership(
         "the answer leaves a backup missing", "never ends green", BackupOwnership.accept, ', missing=""', ""
+    ),
+    # A node in another place deletes only what it has written there.
+    _of_ownership(
+        "a copy prunes the backups of its original",
+        "an inherited file",
+        OwnBackups.prune,
+        " and each.point.last >= since",
+        "",
+        only="_rename",
+    ),
+    _of_ownership(
+        "a copy prunes the archive of its original",
+        "an inherited file",
+        OwnBackups.prune,
+        "BEGINNING if is_inherited else ",
+        "",
+        only="_rename",
+    ),
+    _of_ownership(
+        "a copy forgets at a restart that it is one",
+        "an inherited file",
+        BackupOwnership.arrive,
+        "place=known,",
+        "place=known, moved=moved,",
+        only="_rename",
     ),
     # No false alarms.
     _of_ownership(

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import secrets
+import socket
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
@@ -10,7 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from respraft.backup.paths import BackupPath, backup_path
+from respraft.backup.place import Place, place_of
 from respraft.backup.points import Point, point_of
+from respraft.config import Config
 from respraft.config.buckets import endpoint_in, is_in_bucket
 from respraft.config.outside import OutsidePath
 from respraft.services.supervision import boot_of
@@ -44,6 +47,11 @@ class BackupEnvironment:
     def home(self) -> str:
         """Return what changes with a reboot, and in a copy of the data directory. This blocks."""
         return f"{boot_of(self._data_dir).hex()} {self._data_dir.stat().st_dev}"
+
+    def place(self, config: Config) -> Place:
+        """Return where this node runs. This blocks."""
+        directory = bytes(self._data_dir.resolve()).decode(errors="backslashreplace")
+        return place_of(config, socket.gethostname(), directory)
 
     def fellows(self) -> Sequence[BackupStatus] | None:
         """Return what the other members report. None: a connected one has not reported yet."""

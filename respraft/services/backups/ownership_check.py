@@ -18,6 +18,7 @@ from respraft.backup.catalog import Label, Saved
 from respraft.backup.log_archive import BEGINNING, NodeArchive
 from respraft.backup.ownership import Act, BackupOwnership, Mark, Memory, OwnLog, Sight
 from respraft.backup.paths import BackupPath
+from respraft.backup.place import Place
 from respraft.backup.points import Stamp, history_of
 from respraft.backup.reader import manifest_of
 from respraft.backup.retention import OwnBackups
@@ -26,6 +27,7 @@ from respraft.config.buckets import is_in_bucket
 from respraft.node.node import ConsensusNode
 from respraft.services.backups.archiver import CHECK_S, Confirmed
 from respraft.services.backups.environment import BackupEnvironment
+from respraft.status.node_status import DETAIL_CHARACTERS_MAX
 from respraft.status.node_view import BackupStatus
 from respraft.storage.files import File
 from respraft.storage.notes import DAMAGE, Note
@@ -86,6 +88,7 @@ class OwnershipCheck:
         self._ownership: BackupOwnership | None = None
         self._stored: Memory | None = None
         self._home = ""
+        self._place: Place = {}
         self._sight: Sight | None = None  # None: the next one looks at everything.
         self._act = Act.WAIT
         self._begun_s = self._agreed_s = self._due_s = self._thorough_s = -math.inf
@@ -104,10 +107,12 @@ class OwnershipCheck:
 
         self._stored = await self._disk.call(read)
         self._home = await self._disk.call(self._environment.home)
+        self._place = await self._disk.call(partial(self._environment.place, self._node.config))
 
     def begin(self) -> None:
         """Begin behind a read barrier, when the origin is certain."""
         self._ownership, self._begun_s = self._new_ownership(), self._clock()
+        self._ownership.arrive(self._place, self._stamp(self._log.last_index))
         self._enter(self._ownership)
 
     async def watch(self, own: OwnBackups) -> None:
@@ -129,6 +134,7 @@ class OwnershipCheck:
     async def permits_backup(self, own: OwnBackups, last: Stamp) -> bool:
         """Leave a mark for a backup that ends with this entry, since its upload may take hours."""
         async with self._one_comparison:
+            self._deciding.will_save(last)
             if await self._has_agreed():
                 await self._compare(last)
             return self._act is Act.WRITE and self.own is own
@@ -156,6 +162,10 @@ class OwnershipCheck:
     @property
     def is_in_conflict(self) -> bool:
         return self._ownership is not None and self._ownership.is_in_conflict
+
+    @property
+    def prunes_since(self) -> Stamp:
+        return self._deciding.prunes_since
 
     async def accept(self) -> None:
         if self._ownership is None:
@@ -192,6 +202,7 @@ class OwnershipCheck:
             unanswered=tuple(ownership.unanswered[:REPORTED_MAX]),
             accepted=memory.accepted[-REPORTED_MAX:],
             missing=memory.missing,
+            moved=memory.moved[:DETAIL_CHARACTERS_MAX] if memory.inherits else "",
             is_shared=self._ownership is not None and self.own.is_shared and self._node.machine.slots is None,
         )
 
@@ -206,7 +217,9 @@ class OwnershipCheck:
             history_of(node.origin(), node.cluster_id),
             self._environment.address(self._config.directory),
         )
-        memory = stored if stored is not None and stored.trunk == trunk else Memory(trunk, trunk)
+        memory = stored or Memory(trunk, trunk)
+        if memory.trunk != trunk:  # A copy is still one after `recover`.
+            memory = Memory(trunk, trunk, place=memory.place, moved=memory.moved)
         return BackupOwnership(
             memory, node.node_id, address, self._home, self._lease_s + TURN_S + OBJECTION_S
         )
@@ -314,7 +327,7 @@ class OwnershipCheck:
                 ends.append(archive.end())
         self._thorough_s = now_s
         later = max(own.foreign_after(backups[-1], names), default="") if backups else ""
-        namesake = later and self._namesake(later)
+        namesake, arrived = later and self._namesake(later), self._deciding.memory.arrived or BEGINNING
         return Sight(
             now_s,
             names,
@@ -325,7 +338,16 @@ class OwnershipCheck:
             namesake=namesake,
             began_empty=note_name(namesake) in names,
             other_peer=self._other_peer(backups),
+            has_older=own.has_older(backups, arrived),
+            older_peer=self._last_peer([each for each in backups if each.point.last < arrived]),
         )
+
+    def _last_peer(self, backups: list[Saved]) -> str:
+        for each in () if self._deciding.memory.moved else reversed(backups):
+            self._outside.note_progress()
+            with suppress(BadBackup):
+                return manifest_of(each.file).peer
+        return ""
 
     def _other_peer(self, backups: list[Saved]) -> str:
         if backups and backups[-1].point.promise is None and not self._deciding.memory.marks:

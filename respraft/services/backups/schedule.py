@@ -154,12 +154,14 @@ class BackupSchedule(Service):
                 await self._ownership.stop()
 
     async def accept(self) -> None:
-        """Take the operator's answer to each conflict that `status` has. Raises OSError."""
+        """Take the operator's answer to each conflict in `status`, and each lost backup. Raises OSError."""
+        was_held = bool(self.status().moved)
         await self._ownership.accept()
+        self._owes_pruning |= was_held
+        outside = self._environment.outside(f"backup.directory ({self._directory})")
         if self._empty_start is not None and self._note_of_empty_start():
-            await self._environment.outside(f"backup.directory ({self._directory})").call(
-                self._empty_start.accept
-            )
+            await outside.call(self._empty_start.accept)
+        await outside.call(partial(self._ownership.own.accept_losses, outside.note_progress))
 
     def pins(self) -> list[Pin]:
         return self._pins
@@ -275,11 +277,8 @@ class BackupSchedule(Service):
             if keeps_all or self._ownership.is_in_conflict:  # The thread may begin late.
                 own.write_note(self._backups)
                 return None
-            return (
-                own.prune(self._backups, self._config.keep, self._outside.note_progress)
-                if self._backups
-                else []
-            )
+            keep, since = self._config.keep, self._ownership.prunes_since
+            return own.prune(self._backups, keep, self._outside.note_progress, since) if self._backups else []
 
         self._owes_pruning = True
         if not await self._ownership.has_right(own):

@@ -254,7 +254,7 @@ def test_the_return_of_old_disks_is_a_rollback_unless_it_undoes_an_empty_start(t
 
 
 @pytest.mark.requires_tool("rclone")
-def test_an_upgrade_and_moves_of_the_host_and_of_the_backups_raise_no_alarm(tmp_path):
+def test_an_upgrade_and_moves_keep_the_history_and_only_new_ports_need_an_answer(tmp_path):
     place, moved, bucket = tmp_path / "saved", tmp_path / "moved", f"{BUCKET}/saved"
     with running_store(tmp_path / "store"), without_branches(tmp_path, place).start() as cluster:
         eventually(lambda: any(place.rglob("*.entries")))
@@ -265,6 +265,8 @@ def test_an_upgrade_and_moves_of_the_host_and_of_the_backups_raise_no_alarm(tmp_
         put_disks(cluster, copy_disks(cluster, tmp_path / "volume"))
         cluster.move(1)
         assert save(cluster.start(), place, "rescheduled") == history
+        wait_for(cluster, "backups_inherited")
+        answer(cluster)
         cluster.stop(1)
         shutil.copytree(place, moved, ignore=shutil.ignore_patterns(".*"))
         for old, new in ((place, moved), (moved, bucket)):
@@ -278,4 +280,5 @@ def test_an_upgrade_and_moves_of_the_host_and_of_the_backups_raise_no_alarm(tmp_
         assert keys_in(cluster.nodes[1].data) == {"upgraded", "rescheduled", "moved"}
         save(cluster.start(), bucket, "restored")
         eventually(lambda: is_green(cluster))
-        assert "accept-backups" not in cluster.log_text(1)
+        lines = [each for each in cluster.log_text(1).splitlines() if "accept-backups" in each]
+        assert all("[backups_inherited]" in each for each in lines)

@@ -69,6 +69,7 @@ class AccidentSimulation(Course):
         harmless = [self._crash, self._reboot, self._upgrade, self._move_bucket, self._expire]
         harmless += [self._replace_disk]
         accidents = [*[self._clone] * 3, *[self._roll_back] * 2, *[self._unmount] * 2, self._delete]
+        accidents += [self._rename]
         acts = rng.choice((harmless, accidents, harmless + accidents, harmless + accidents))
         acts = [getattr(self, self.only)] if self.only else acts
         if rng.random() < self.sharded_share:
@@ -281,7 +282,7 @@ class AccidentSimulation(Course):
                 node.die("killed", killed=True)
 
     def _reboot(self, site: Site) -> None:
-        """To a node, a move to another host is the same."""
+        """To a node, a move to another host with the same name is the same."""
         self._did("reboots or moved hosts", site)
         self._stop(nodes := self._some_nodes(site), cleanly=self.rng.random() < 0.5)
         for node in nodes:
@@ -359,14 +360,14 @@ class AccidentSimulation(Course):
             self.rng.choice((self._crash, self._reboot, self._expire, self._delete, self._unmount))(site)
 
     def _start_from(self, images: list[Image], *, in_place: bool = False, may_be_blind: bool = True) -> None:
-        site = []
+        site, host = [], "" if in_place or self.rng.random() < 0.3 else self._new_host()
         for image in images:
             old = image.source
             site.append(new := self._add(old.cluster_id, old.faults.nodes, old.backup.directory))
-            image.put_on(new, in_place=in_place)
+            image.put_on(new, in_place=in_place, host=host)
             new.boot()
         self._begin(site)
-        self._allow("history", "unanswered", "missing")
+        self._allow("history", "unanswered", "missing", "moved")
         if not may_be_blind or self.rng.random() >= self.blind_share:
             return
         if self._scheme:
@@ -376,6 +377,22 @@ class AccidentSimulation(Course):
             self._has_lost_files = True
             for node in _nodes(site):
                 node.world.machines[node.id].has_mount = False
+
+    def _new_host(self) -> str:
+        return f"host-{next(self._tokens)}"
+
+    def _rename(self, site: Site) -> None:
+        """To a node, this is a copy whose original never returns."""
+        self._let_nodes_look(site)
+        self._did("new host names", site)
+        self._stop(nodes := self._some_nodes(site), cleanly=self.rng.random() < 0.5)
+        self._allow("moved")
+        for node in nodes:
+            node.world.machines[node.id].host = self._new_host()
+        self._start(nodes)
+        if self.rng.random() < 0.5:
+            self._idle()
+            self._crash(site)
 
     def _clone(self, site: Site) -> None:
         if len(self._sites) >= SITES_MAX:

@@ -103,7 +103,7 @@ class Cluster(Simulation):
         """Without an accident, no node reports a conflict or begins a branch."""
         has_branched = status.branchings and status.history != self.answered_history
         alarms = {"history": has_branched, "unanswered": status.unanswered, "missing": status.missing}
-        for name, alarm in alarms.items():
+        for name, alarm in {**alarms, "moved": status.moved}.items():
             assert not alarm or name in self.allowed, f"a false alarm ({name}) of {self.name}: {status}"
 
     def config_of(self, node: SimulatedNode) -> Config:

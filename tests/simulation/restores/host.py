@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from respraft.backup.place import Place, place_of
 from respraft.backup.points import Point, point_of
+from respraft.config import Config
 from respraft.config.buckets import SCHEME
 from respraft.replica.answer import Refusal
 from respraft.replica.bundle import Bundle
@@ -99,7 +101,7 @@ class SimulatedHost(BackupEnvironment):
 
     def __init__(self, cluster: "Cluster", node: SimulatedNode) -> None:
         self.cluster, self._node = cluster, node
-        self._machine = cluster.machines[node.id]
+        self.machine = cluster.machines[node.id]
         self._heard: dict[SimulatedHost, BackupStatus] = {}
         self.releases = 0
         self.loop = _Loop(node)
@@ -130,6 +132,7 @@ class SimulatedHost(BackupEnvironment):
 
     def accept(self) -> None:
         """Do what `respraft member accept-backups` does."""
+        self.machine.trusted_us = self.cluster.schedule.now_us
         self._start(self.backups.accept())
 
     def release_memory(self) -> None:
@@ -195,7 +198,7 @@ class SimulatedHost(BackupEnvironment):
     def path(self, name: str) -> MemoryPath:
         store = self.cluster.store
         return MemoryPath(
-            Mount(self._machine, store, lambda: setattr(store, "user", self)), name.removeprefix(SCHEME)
+            Mount(self.machine, store, lambda: setattr(store, "user", self)), name.removeprefix(SCHEME)
         )
 
     def outside(self, name: str) -> Any:
@@ -205,10 +208,13 @@ class SimulatedHost(BackupEnvironment):
         return f"{name} {self.cluster.store.moves}"
 
     def memory(self) -> MemoryPath:
-        return MemoryPath(self._machine.memory, "memory")
+        return MemoryPath(self.machine.memory, "memory")
 
     def home(self) -> str:
-        return f"{self._machine.name} {self._machine.boots}"
+        return f"{self.machine.name} {self.machine.boots}"
+
+    def place(self, config: Config) -> Place:
+        return place_of(config, self.machine.host, "data")
 
     def fellows(self) -> list[BackupStatus] | None:
         linked = self._linked()

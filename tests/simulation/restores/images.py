@@ -13,6 +13,8 @@ class _Volume(NamedTuple):
     node: SimulatedNode
     disk: DiskCopy
     memory: Store
+    host: str
+    trusted_us: int
 
 
 class Image:
@@ -23,12 +25,17 @@ class Image:
         self._taken_us = cluster.schedule.now_us
         self._log, self._configuration = cluster.log.copy(), cluster.configuration
         self._volumes = [
-            _Volume(node, _copy_of(node), cluster.machines[node.id].memory.copy()) for node in nodes
+            _Volume(node, _copy_of(node), machine.memory.copy(), machine.host, machine.trusted_us)
+            for node in nodes
+            for machine in [cluster.machines[node.id]]
         ]
         self.knew_backups = all(b'.backup"' in each.memory.files.get("memory", b"") for each in self._volumes)
 
-    def put_on(self, new: Cluster, *, in_place: bool) -> None:
-        """Give the volumes to a cluster that has not started. `in_place`: on the same machines."""
+    def put_on(self, new: Cluster, *, in_place: bool, host: str = "") -> None:
+        """Give the volumes to a cluster that has not started. `in_place`: on the same machines.
+
+        Without `host`, the machines have the names that the volumes know.
+        """
         source = self.source
         new.parent, new.parted_us = source, self._taken_us
         new.log, new.configuration = self._log.copy(), self._configuration
@@ -36,7 +43,7 @@ class Image:
         new.answered_history = source.answered_history
         for node in new.nodes.values():
             node.gone = True
-        for old, disk, memory in self._volumes:
+        for old, disk, memory, old_host, trusted_us in self._volumes:
             if old.id not in new.nodes:
                 new.nodes[old.id] = new._make_node(old.id, ())
                 new.network.add(old.id)
@@ -48,7 +55,8 @@ class Image:
             if in_place:
                 new.machines[old.id] = source.machines[old.id]
                 new.machines[old.id].root_disk = Store()
-            new.machines[old.id].memory = memory.copy()
+            machine = new.machines[old.id]
+            machine.memory, machine.host, machine.trusted_us = memory.copy(), host or old_host, trusted_us
 
 
 def _copy_of(node: SimulatedNode) -> DiskCopy:

@@ -16,6 +16,7 @@ class Written(NamedTuple):
     time_us: int
     file: File | None
     """None: it has no data, as a mark or a list of backups."""
+    host: str
 
     def is_of(self, cluster: Cluster) -> bool:
         """Tell whether a cluster has written it, or an ancestor before they parted."""
@@ -49,6 +50,8 @@ class Ledger:
         assert old.is_of(host.cluster) or is_heir, (
             f"a foreign file: {host} does {kind} {path} of {old.cluster.name}"
         )
+        is_trusted = old.host == host.machine.host or old.time_us <= host.machine.trusted_us
+        assert kind == "PUT" or is_trusted, f"an inherited file: {host} deletes {path} of host {old.host}"
         if old.file and (old.file.is_backup or old.file.after < old.file.last) and kind == "DELETE":
             status = host.backups.status()
             assert not (status.unanswered or status.missing), f"in a conflict, {host} deletes {path}"
@@ -56,7 +59,9 @@ class Ledger:
     def add(self, path: str) -> None:
         """A node has written a file."""
         cluster, file = self._store.user.cluster, file_of(path, self._store.files[path])
-        self.written[path] = new = Written(cluster, cluster.schedule.now_us, file)
+        self.written[path] = new = Written(
+            cluster, cluster.schedule.now_us, file, self._store.user.machine.host
+        )
         for old in self.present(file.history) if file else ():
             assert old.fits(cluster) or new.fits(old.cluster), (
                 f"a mixed history: {path} of {cluster.name} is beside {old.file.path} of {old.cluster.name}"

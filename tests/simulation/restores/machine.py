@@ -10,6 +10,10 @@ class Machine:
     def __init__(self, name: str) -> None:
         self.name = name
         self.boots = 0
+        self.host = "first"
+        """Its host name. That of a clone may be the same."""
+        self.trusted_us = 0
+        """When the operator has last answered that it may delete the files of other hosts."""
         self.memory = Store()
         """The other files of the data directory."""
         self.has_mount = True

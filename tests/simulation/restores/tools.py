@@ -31,7 +31,8 @@ def findings(site: Site) -> Iterator[str]:
         found = statuses(cluster)
         for each in found:
             is_late = (each.age_ms or 0) > each.age_ms_max
-            if each.unanswered or each.missing or each.failure or each.has_gap or each.empty_start or is_late:
+            is_asking = each.unanswered or each.missing or each.moved
+            if is_asking or each.failure or each.has_gap or each.empty_start or is_late:
                 yield f"{cluster.name} reports {each}"
         if all(each.age_ms is None for each in found):
             yield f"{cluster.name} knows no backup"

@@ -65,8 +65,8 @@ class Node:
             self.left(keep)
         return files
 
-    def left(self, keep):
-        self.own.prune(self.own.look(int), keep, int)
+    def left(self, keep, *since):
+        self.own.prune(self.own.look(int), keep, int, *since)
         return [each.point.last.entry for each in self.own.look(int)]
 
 

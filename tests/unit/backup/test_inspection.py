@@ -95,6 +95,44 @@ def test_deleted_oldest_backups_are_missing_until_they_would_have_been_pruned(tm
     assert problems(tmp_path) == []
 
 
+@pytest.mark.parametrize(("accepted", "later"), [(0, 1), (1, 0), (1, 2), (2, 1), (3, 2), (3, 4), (0, 4)])
+def test_the_answer_accepts_the_backups_that_are_lost_and_no_others(tmp_path, accepted, later):
+    node = Node(tmp_path)
+    files = node.run(100, 200, 300, 400, keep=9, archive=False)
+    files[accepted].delete()
+    node.own.accept_losses(int)
+    files += node.run(500, 600, keep=9, archive=False)
+    assert problems(tmp_path) == []
+    files[later].delete()
+    assert problems(tmp_path) == ["missing"]
+    node.own.accept_losses(int)
+    assert problems(tmp_path) == []
+
+
+def test_the_answer_accepts_the_lost_beginning_of_an_archive(node, tmp_path):
+    for file in node.run(100, 200, 300)[:2]:
+        file.delete()
+        assert problems(tmp_path) == ["missing"]
+        node.own.accept_losses(int)
+        assert problems(tmp_path) == []
+
+
+def test_the_answer_accepts_the_losses_of_a_node_that_is_down(tmp_path):
+    nodes = [Node(tmp_path, node_id=each) for each in (1, 2)]
+    for node in nodes:
+        node.run(100, 200, 300, archive=False)[1].delete()
+    assert problems(tmp_path) == ["missing"]
+    nodes[0].own.accept_losses(int)
+    assert problems(tmp_path) == []
+
+
+def test_an_answer_without_a_loss_writes_nothing(tmp_path):
+    node = Node(tmp_path)
+    files = node.run(100, 200, 300, keep=2, archive=False)
+    node.own.accept_losses(int)
+    assert set(tmp_path.iterdir()) == {each.path for each in files[1:]}
+
+
 def test_a_restarted_node_remembers_deleted_backups_from_its_list(node, tmp_path):
     node.run(100)[0].delete()
     Node(tmp_path, names_history=True).run(200)

@@ -92,6 +92,15 @@ def test_a_silent_original_loses_its_history_and_both_sides_report_that(running)
     assert not copy.next().ownership.is_in_conflict
 
 
+def test_a_backup_that_another_process_has_made_since_the_start_begins_a_branch(running):
+    running.ownership.arrive({}, stamp(12))
+    running.ownership.will_save(stamp(14))
+    running.names.add("14")
+    assert running.step() is Act.WRITE
+    running.names.add("13")
+    assert running.step() is Act.BRANCH
+
+
 def test_expired_marks_and_older_backups_are_no_conflict(running):
     running.names &= {"12"}
     assert running.step() is Act.MARK and not running.ownership.is_in_conflict

@@ -175,3 +175,25 @@ def test_names_have_the_history_once_another_cluster_with_the_same_name_goes_on(
     assert one.left(2) == [1] and one.own.is_shared
     assert one.save(2).name.endswith(f"Z.{one.own.history}.backup")
     assert (Node(tmp_path, 1).left(1), other.left(2)) == ([2], [1, 2])
+
+
+def test_a_copy_prunes_only_its_own_backups_and_leaves_the_archive_whole(tmp_path):
+    Node(tmp_path, names_history=True).run(100, 200, 300, 400, 500, keep=9)[0].write_bytes(b"damaged")
+    node = Node(tmp_path, names_history=True)
+    before = set(tmp_path.rglob("*"))
+    assert node.left(1, stamp(300)) == [200, 500]
+    assert [each.suffix for each in before - set(tmp_path.rglob("*"))] == [".backup"] * 2
+
+
+def test_a_copy_prunes_the_archive_in_a_directory_of_its_own(tmp_path):
+    node = Node(tmp_path, names_history=True)
+    node.run(300, 400, 500, keep=9)
+    assert node.left(1, stamp(300)) == [500]
+    assert min(segment.last for segment, _ in node.archive.segments()) == stamp(500)
+
+
+def test_a_restored_copy_leaves_a_damaged_backup_that_may_be_of_its_original(tmp_path):
+    damaged, _ = Node(tmp_path).run(100, 200, archive=False)
+    damaged.write_bytes(b"damaged")
+    Node(tmp_path, origin=2).run(300, 400, keep=1, archive=False)
+    assert damaged.is_file()

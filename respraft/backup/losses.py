@@ -1,0 +1,36 @@
+"""The lost backups that the operator has accepted, so that `verify` no longer fails for them.
+
+    .accepted-HISTORY-N.json    what node N has found lost at the last answer, of each node of its history
+
+A file names backups, not a period. So the later loss of any other backup counts, even of an older one.
+All functions block.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from respraft.backup.paths import BackupPath
+from respraft.backup.promises import Loss
+
+_NAME: Final = re.compile(r"\.accepted-([0-9a-f]{16})-[0-9]{1,20}\.json")
+
+
+def note_losses(directory: BackupPath, history: str, node_id: int, losses: list[Loss]) -> None:
+    """Raises OSError."""
+    (directory / f".accepted-{history}-{node_id}.json").write_bytes(msgspec.json.encode(losses))
+
+
+def accepted_losses(files: Iterable[BackupPath]) -> defaultdict[tuple[str, int], list[Loss]]:
+    """Return them by history and node. A file that cannot be read accepts nothing."""
+    accepted: defaultdict[tuple[str, int], list[Loss]] = defaultdict(list)
+    for file in files:
+        if found := _NAME.fullmatch(file.name):
+            with suppress(OSError, msgspec.DecodeError, UnicodeError):
+                for loss in msgspec.json.decode(file.read_bytes(), type=list[Loss]):
+                    accepted[found[1], loss.node_id].append(loss)
+    return accepted
