@@ -120,6 +120,10 @@ class OwnBackups:
         self.latest = max([*earlier, *[each.point for each in own]], key=order_of, default=None)
         return sorted(own, key=lambda each: (each.point.last, each.point.until_ms, each.file.name))
 
+    def read_anew(self) -> None:
+        """Forget the points, because a mount may have brought other files with the same names."""
+        self._points = {}
+
     def has_older(self, backups: Sequence[Saved], stamp: Stamp) -> bool:
         """Tell whether a backup, or the archive, is from before an entry."""
         if stamp == BEGINNING:

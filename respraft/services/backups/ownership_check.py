@@ -106,8 +106,10 @@ class OwnershipCheck:
             return None
 
         self._stored = await self._disk.call(read)
-        self._home = await self._disk.call(self._environment.home)
-        self._place = await self._disk.call(partial(self._environment.place, self._node.config))
+        environment, config = self._environment, self._node.config
+        self._home, self._place = await self._disk.call(
+            lambda: (environment.home(), environment.place(config))
+        )
 
     def begin(self) -> None:
         """Begin behind a read barrier, when the origin is certain."""
@@ -317,6 +319,8 @@ class OwnershipCheck:
         is_usual = mark is not None and mark.name in names and now_s - self._thorough_s < CHECK_S
         if before is not None and is_usual and not any(map(own.has_prefix, names ^ set(before.names))):
             return before._replace(began_s=now_s, names=names)
+        if mark is not None and mark.name not in names:
+            own.read_anew()
         backups, ends = own.among(names, self._outside.note_progress), []
         archives: list[NodeArchive] = []
         with suppress(PermissionError, NotADirectoryError):  # The archiver reports that. Backups go on.
@@ -328,6 +332,7 @@ class OwnershipCheck:
         self._thorough_s = now_s
         later = max(own.foreign_after(backups[-1], names), default="") if backups else ""
         namesake, arrived = later and self._namesake(later), self._deciding.memory.arrived or BEGINNING
+        older = [each for each in backups if each.point.last < arrived]
         return Sight(
             now_s,
             names,
@@ -338,8 +343,8 @@ class OwnershipCheck:
             namesake=namesake,
             began_empty=note_name(namesake) in names,
             other_peer=self._other_peer(backups),
-            has_older=own.has_older(backups, arrived),
-            older_peer=self._last_peer([each for each in backups if each.point.last < arrived]),
+            has_older=bool(older) or own.has_older(backups, self.prunes_since),
+            older_peer=self._last_peer(older),
         )
 
     def _last_peer(self, backups: list[Saved]) -> str:

@@ -69,6 +69,26 @@ def test_a_copy_with_a_directory_of_its_own_prunes_and_needs_no_answer(tmp_path)
         assert "backups_inherited" not in names(copy) and "accept-backups" not in copy.log_text(1)
 
 
+def test_a_copy_does_not_take_a_backup_for_its_own_because_a_mount_brings_the_same_name(tmp_path):
+    place, disk = tmp_path / "saved", tmp_path / "disk"
+    settings = archiving(place, archive=False)
+    with (
+        Cluster(tmp_path / "live", nodes=1, settings=settings).start() as live,
+        Cluster(tmp_path / "copy", nodes=1, settings=settings) as copy,
+    ):
+        wait_for(live, "restorable")
+        live.stop(1)
+        put_disks(copy, copy_disks(live, tmp_path / "image"))
+        place.rename(disk)
+        wait_for(copy.start(), "restorable")
+        copy.pause(1)
+        [own], [inherited] = backups(place), backups(disk)
+        inherited.rename(disk / own.name)
+        place.rename(tmp_path / "below"), disk.rename(place)
+        copy.resume(1)
+        wait_for(copy, "backups_inherited")
+
+
 def test_the_answer_ends_the_alarm_of_verify_although_no_node_misses_the_backup(tmp_path):
     place = tmp_path / "saved"
     settings = archiving(place, archive=False, interval_s=1, keep=1000)

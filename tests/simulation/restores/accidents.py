@@ -6,6 +6,7 @@
 """
 
 import errno
+import random
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -47,6 +48,7 @@ class AccidentSimulation(Course):
     def _prepare(self) -> None:
         rng = self.rng
         self._ledger = Ledger(self.store)
+        self._naming = random.Random(f"host names {self.seed}")
         self._sites: list[Site] = []
         self._cut_until_us: dict[Cluster, int] = {}
         self._backup = BackupConfig(
@@ -69,7 +71,6 @@ class AccidentSimulation(Course):
         harmless = [self._crash, self._reboot, self._upgrade, self._move_bucket, self._expire]
         harmless += [self._replace_disk]
         accidents = [*[self._clone] * 3, *[self._roll_back] * 2, *[self._unmount] * 2, self._delete]
-        accidents += [self._rename]
         acts = rng.choice((harmless, accidents, harmless + accidents, harmless + accidents))
         acts = [getattr(self, self.only)] if self.only else acts
         if rng.random() < self.sharded_share:
@@ -82,7 +83,9 @@ class AccidentSimulation(Course):
         self._idle()
         for left in reversed(range(rng.randint(1, 3))):
             self._has_faults = self._is_rough
-            rng.choice(acts)(rng.choice(self._sites))
+            act, site = rng.choice(acts), rng.choice(self._sites)
+            is_renamed = act == self._reboot and acts != harmless and self._naming.random() < 0.7
+            (self._rename if is_renamed else act)(site)
             self._idle()
             self._check_green()
             if not left or rng.random() < 0.25:
@@ -360,7 +363,7 @@ class AccidentSimulation(Course):
             self.rng.choice((self._crash, self._reboot, self._expire, self._delete, self._unmount))(site)
 
     def _start_from(self, images: list[Image], *, in_place: bool = False, may_be_blind: bool = True) -> None:
-        site, host = [], "" if in_place or self.rng.random() < 0.3 else self._new_host()
+        site, host = [], "" if in_place or self._naming.random() < 0.3 else self._new_host()
         for image in images:
             old = image.source
             site.append(new := self._add(old.cluster_id, old.faults.nodes, old.backup.directory))
@@ -379,7 +382,7 @@ class AccidentSimulation(Course):
                 node.world.machines[node.id].has_mount = False
 
     def _new_host(self) -> str:
-        return f"host-{next(self._tokens)}"
+        return f"host-{self._naming.getrandbits(32)}"
 
     def _rename(self, site: Site) -> None:
         """To a node, this is a copy whose original never returns."""
