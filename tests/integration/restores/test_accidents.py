@@ -62,8 +62,13 @@ def is_green(cluster):
 
 def answer(cluster):
     """Run the command that `status` names."""
-    text = " ".join(status(cluster, cluster.living()[0])["findings"])
-    words = re.search(r"`respraft (member accept-backups \S+)`", text)[1].split()
+
+    def command():
+        """It lacks the address while `status` cannot reach the announced one."""
+        text = " ".join(status(cluster, cluster.living()[0])["findings"])
+        return re.search(r"`respraft (member accept-backups 127.0.0.1:\d+)`", text)
+
+    words = eventually(command)[1].split()
 
     def is_accepted():
         """A node that has just started shows its stored conflict before it takes an answer."""
@@ -266,7 +271,7 @@ def test_an_upgrade_and_moves_keep_the_history_and_only_new_ports_need_an_answer
         cluster.move(1)
         assert save(cluster.start(), place, "rescheduled") == history
         wait_for(cluster, "backups_inherited")
-        answer(cluster)
+        run("member", "accept-backups", address(cluster, 1))
         cluster.stop(1)
         shutil.copytree(place, moved, ignore=shutil.ignore_patterns(".*"))
         for old, new in ((place, moved), (moved, bucket)):

@@ -56,7 +56,9 @@ class Image:
                 new.machines[old.id] = source.machines[old.id]
                 new.machines[old.id].root_disk = Store()
             machine = new.machines[old.id]
-            machine.memory, machine.host, machine.trusted_us = memory.copy(), host or old_host, trusted_us
+            knows_host = b'"place"' in memory.files.get("memory", b"")  # An older release has not noted it.
+            machine.host = host if host and knows_host else old_host
+            machine.memory, machine.trusted_us = memory.copy(), trusted_us
 
 
 def _copy_of(node: SimulatedNode) -> DiskCopy:
