@@ -112,7 +112,8 @@ class Overrides(Service):
             if config.client.announce not in ("", own.client):
                 yield "client.announce"
             listed = {each.peer for each in config.cluster.members}
-            if listed and not config.cluster.join and listed != {each.peer for each in stored.members}:
+            present = {each.peer for each in stored.members if each.voter or each.peer in listed}
+            if listed and not config.cluster.join and listed != present:
                 yield "cluster.members"
 
     def _has_users_of(self, path: Path, content: bytes) -> bool:
