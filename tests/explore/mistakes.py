@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from respraft.raft import election, vouching
+from respraft.raft import election, leader, vouching
 from respraft.raft.log import RaftLog
 from respraft.raft.state import RaftState
 from respraft.replica.membership.membership import Membership
@@ -36,6 +36,11 @@ _EDITS: Final = {
     ),
     "an uncommitted removal keeps a node from campaigning": _edit(
         RaftState.may_campaign, ".known()", ".known()[-1:]"
+    ),
+    "a demoted node still counts": _edit(
+        leader.advance_commit,
+        "state.quorum.committed_index(match)",
+        "state.quorum.committed_index(match) if not state.quorum.settled else sorted(match.values())[1]",
     ),
     "nobody compares data directories": lambda: [
         (Membership, "check_peer", lambda *_: None),

@@ -28,6 +28,7 @@ class OrderScene:
     bounds: Bounds  # The smallest ones, which the tests search.
     growth: tuple[Event, ...]  # What `make explore` adds to the budget first, one by one.
     wanted: tuple[NodeId, ...] = ()  # The voters after `Event.CHANGE`.
+    demoted: tuple[NodeId, ...] = ()  # The learners after it.
     client_at: NodeId = 2  # Writes come through this node, so the leader vouches to it.
 
     def growing_bounds(self) -> Iterator[Bounds]:
@@ -116,6 +117,15 @@ ORDER_SCENES: Final = {
         _calm, _changing((CHANGE, WRITE), instant=_THREE), (ELECTION,), wanted=(2, 3)
     ),
     "three-to-one": OrderScene(_calm, _changing((CHANGE, ELECTION), instant=_THREE), (READ,), wanted=(3,)),
+    "two-demoted": OrderScene(
+        _calm, _changing((CHANGE, WRITE), instant=_THREE), (CRASH, ELECTION), wanted=(3,), demoted=(1, 2)
+    ),
+    "leader-demoted": OrderScene(
+        _calm, _changing((CHANGE, WRITE), instant=_THREE), (ELECTION, READ), wanted=(2, 3), demoted=(1,)
+    ),
+    "switch": OrderScene(
+        partial(_calm, 1, (2,)), Bounds((CHANGE, ELECTION, WRITE)), (CRASH, READ), wanted=(2,), demoted=(1,)
+    ),
     "one-to-two": OrderScene(
         partial(_calm, 1, (2,)), Bounds((CHANGE, ELECTION, WRITE)), (CRASH, READ), wanted=(1, 2)
     ),

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from respraft.raft.configuration import Member
 from respraft.raft.message import NodeId
+from respraft.replica.membership.conf_change import Action, AddMember, DemoteMember
 
 Members: TypeAlias = tuple[Member, ...]
 
@@ -27,6 +28,7 @@ class QuorumScene:
     stale: Members = ()  # The wanted members of the stale change.
     stray: Member | None = None  # The node that the stale change adds, if it has got that entry and runs.
     loses_disk: bool = False  # Each node in turn returns with an empty data directory.
+    request: Action | None = None  # The only change is asked for in this way, and must give these members.
 
 
 def _voters(*ids: NodeId) -> Members:
@@ -78,7 +80,17 @@ QUORUM_SCENES: Final = {
     "3-add-learner": QuorumScene(_THREE, (_as_learner(_FOUR, 4),)),
     "3-remove-learner": QuorumScene(_as_learner(_FOUR, 4), (_THREE,)),
     "3-promote": QuorumScene(_as_learner(_FOUR, 4), (_FOUR,)),
-    "3-demote": QuorumScene(_THREE, (_as_learner(_THREE, 3),)),
+    "3-demote": QuorumScene(_THREE, (_as_learner(_THREE, 3),), request=DemoteMember(3)),
+    "3-demote-leader": QuorumScene(_THREE, (_as_learner(_THREE, 1),), request=DemoteMember(1)),
+    "1-switch": QuorumScene(_as_learner(_TWO, 2), (_TWO, _as_learner(_TWO, 1))),
+    "3-demote/lost-disk": QuorumScene(_THREE, (_as_learner(_THREE, 3),), loses_disk=True),
+    "3-promote/lost-disk": QuorumScene(_as_learner(_FOUR, 4), (_FOUR,), loses_disk=True),
+    "2-replace-learner/lost-disk": QuorumScene(
+        _as_learner(_THREE, 3),
+        (_as_learner(_REPLACED, 4),),
+        loses_disk=True,
+        request=AddMember(_REPLACED[-1], 3),
+    ),
     "3-replace-then-move": QuorumScene(_THREE, (_REPLACED, _moved(_REPLACED, 4))),
     **{
         f"3-{change}/stale-{name}": QuorumScene(_THREE, (wanted,), stale)

@@ -25,7 +25,7 @@ def check_cases(stages: Stages, cases: Sequence[Case], must_stop: Limit, seed: i
     """Run the cases. Each counts as one state.
 
     Raises:
-        Fault: A quorum commits nothing, a lost disk counts, or a node has raised an exception.
+        Fault: A quorum commits nothing, a lost disk or a learner counts, or a node has raised an exception.
     """
     for count, case in enumerate(cases):
         if must_stop(count):
@@ -36,6 +36,8 @@ def check_cases(stages: Stages, cases: Sequence[Case], must_stop: Limit, seed: i
                 assert _commits(network, TICKS_MAX), f"a quorum commits nothing in {TICKS_MAX} ticks"
             else:
                 _commits(network, TICKS_WITHOUT_QUORUM)  # `Server.receive` checks what is counted.
+            for server in network.servers:
+                assert stages.voters.issuperset(server.core.quorum.voters), "a learner has a vote"
         except Exception as error:
             lines = [f"{type(error).__name__}: {error}", "These nodes return:"]
             lines += map(_describe_start, _start(stages, case, seed))

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, TypeAlias
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, NOBODY, Entry, HardState, Index, NodeId
 from respraft.raft.quorum import Quorum
+from respraft.replica.membership.conf_change import wanted_members
 from tests.explore.quorum_scenes import Members, QuorumScene
 from tests.unit.raft.cluster import Cluster, Disk, entries_of, first_entry
 
@@ -51,8 +52,10 @@ class Stages:
         self.scene = scene
         self.members = {each.id: each for members in (scene.first, *scene.changes) for each in members}
         """Each node with its true address and incarnation."""
+        self.voters = {each.id for members in (scene.first, *scene.changes) for each in members if each.voter}
+        """The nodes that may ever have a vote."""
         first = Configuration(scene.first, origin=1)
-        steps = _steps_of(first, scene.changes)
+        steps = _steps_of(first, [wanted_members(first, scene.request)] if scene.request else scene.changes)
         self._stale = _steps_of(first, [scene.stale])[0] if scene.stale else None
         self._log = [first_entry(first), *entries_of([OLD_TERM, NEW_TERM], first=2)]
         self._in_effect = dict(enumerate([first] * len(self._log) + steps, 1))  # By index.
@@ -163,6 +166,9 @@ def _steps_of(first: Configuration, changes: Sequence[Members]) -> list[Configur
         for member in wanted:
             if member.id not in cluster.hosts:
                 cluster.spawn(member.id)
+        voters = cluster.leader().node.configuration.voters()
+        if any(member.id in voters and not member.voter for member in wanted):
+            cluster.pass_ticks(2)  # A demotion needs a leader that knows who keeps up.
         cluster.leader().node.change_membership(wanted)
         cluster.pass_ticks(cluster.config.election_ticks)
         assert cluster.leader().node.configuration.members == wanted, "the change is not complete"

@@ -167,7 +167,7 @@ class Steps:
                 transfer.tick(node)
             case Event.CHANGE:
                 with suppress(ChangeRefused):
-                    node.change_membership(configuration_of(self._scene.wanted).members)
+                    node.change_membership(configuration_of(self._scene.wanted, self._scene.demoted).members)
         host.turn()
 
     def _state_of(self, host: Host) -> NodeState:

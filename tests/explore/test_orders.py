@@ -49,6 +49,8 @@ def test_no_order_breaks_an_invariant(scene: str) -> None:
         ("a leader vouches to any voter", "five", (), LOST),
         ("two votes elect a leader", "five-rivals", (), TWO_LEADERS),
         ("voters change without a joint configuration", "three-to-one", (), "is committed"),
+        ("a demoted node still counts", "two-demoted", (), LOST),
+        ("voters change without a joint configuration", "switch", (), "is committed"),
         ("the leader and the asking node always count as a majority", "three-to-one", (READ,), STALE),
     ],
 )

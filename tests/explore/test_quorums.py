@@ -43,6 +43,7 @@ def test_a_quorum_that_returns_commits(scene: str) -> None:
         ("a node dials only the likeliest address", "5-move/stale-move", STUCK),
         ("an uncommitted removal keeps a node from campaigning", "2-remove", STUCK),
         ("nobody compares data directories", "3-remove/lost-disk", COUNTED),
+        ("a replacement gets the role that it asks for", "2-replace-learner/lost-disk", "learner has a vote"),
     ],
 )
 def test_the_search_finds_the_mistake(mistake: str, scene: str, shows: str) -> None:

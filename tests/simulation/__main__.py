@@ -178,6 +178,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     procedures: Counter[str] = Counter()
     belonging: Counter[str] = Counter()
     quorums: Counter[str] = Counter()
+    roles: Counter[str] = Counter()
     proxied: Counter[str] = Counter()
     restores: Counter[str] = Counter()
     full_disks: Counter[str] = Counter()
@@ -203,6 +204,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         procedures += result.procedures
         belonging += result.belonging
         quorums += result.quorums
+        roles += result.roles
         proxied += result.proxied
         restores += result.restores
         full_disks += result.full_disks
@@ -224,6 +226,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         ("procedures", procedures),
         ("clusters", belonging),
         ("members", quorums),
+        ("roles", roles),
         ("proxies", proxied),
         ("backups", restores),
         ("on nearly full disks", full_disks),

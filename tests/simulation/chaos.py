@@ -98,6 +98,7 @@ class Chaos:
             (faults.wrong_states, self._give_up_state),
             (faults.transfers, self._operator.transfer),
             (faults.changes, self._operator.change),
+            (faults.changes * faults.roles, self._change_role),
         ):
             if rate:
                 self._again(rate, fault, self._stream_of(fault))
@@ -393,6 +394,17 @@ class Chaos:
             node.die("with its disk")
             self.lose(node)
 
+    def _change_role(self) -> None:
+        """Let a learner lose its disk and rejoin, or ask for a demotion or a promotion."""
+        configuration = self._world.configuration
+        nodes = [node for node in self._live() if self.may_lose(node) and not configuration.is_voter(node.id)]
+        if nodes and self._rng.random() < 0.5:
+            node = self._rng.choice(nodes)
+            node.die("with its disk")
+            self.lose(node)
+        elif configuration is not None:
+            self._operator.change_role(configuration)
+
     def may_lose(self, node: SimulatedNode) -> bool:
         """Whether a running node may lose its disk and rejoin."""
         return not self._over and len(self._nodes) < NODES_MAX + REJOINS_MAX and node in self._dispensable()
@@ -413,8 +425,10 @@ class Chaos:
         everybody = [node for node in self._nodes.values() if not node.gone and node.id in ids]
         if any(not node.up or node.core.configuration != configuration for node in everybody):
             return []
-        voters = [member for member in configuration.members if member.voter]
-        return everybody if configuration.settled and len(voters) >= 3 else []
+        voters = configuration.voters()
+        if len(voters) < 3:
+            everybody = [node for node in everybody if self._world.faults.roles and node.id not in voters]
+        return everybody if configuration.settled else []
 
     def _jump(self) -> None:
         if self._rng.random() < 0.3:

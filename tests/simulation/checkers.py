@@ -5,6 +5,7 @@ what a node reports about itself, only what it does: what it writes to disk, sen
 """
 
 from bisect import bisect
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
@@ -40,6 +41,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import LogWrite, Role
 from respraft.replica.compaction import ENTRY_BYTES
+from respraft.replica.membership.conf_change import Action, AddMember, DemoteMember, PromoteMember, SetMembers
 from respraft.replica.membership.reconfiguration import ChangeDone
 from respraft.replica.payload import (
     KIND_LONG,
@@ -348,6 +350,57 @@ class ChangesHappenOnce:
                 f"change {change_id} has happened, but the answer is a refusal"
             )
             self._refused.add(change_id)
+
+
+class RolesAreAskedFor:
+    """No member gains or loses its vote unless a request says so. A replacement has the old member's role."""
+
+    def __init__(self) -> None:
+        self.asked: dict[ChangeId, Action] = {}
+        self.counts: Counter[str] = Counter()
+        self._votes: dict[NodeId, bool] = {}  # When the change under way is complete.
+        self._settled: dict[NodeId, bool] = {}
+
+    def committed(self, configuration: Configuration, leader: NodeId) -> None:
+        """The next configuration is committed."""
+        planned = configuration.planned_voters
+        before, self._votes = (
+            self._votes,
+            {
+                each.id: each.id in planned if planned else each.voter
+                for each in configuration.members
+                if each.id not in configuration.leaving
+            },
+        )
+        settled = self._settled
+        if configuration.settled:
+            self._settled = self._votes
+        action = self.asked.get(configuration.changes[-1].id) if configuration.changes else None
+        for node_id, votes in self._votes.items() if action is not None else ():
+            if before.get(node_id) == votes:
+                continue
+            if node_id not in before and isinstance(action, AddMember) and action.replaces in settled:
+                wanted = settled[action.replaces]
+                self.counts["replaced voters" if wanted else "replaced learners"] += 1
+            elif configuration.changes[-2:-1] and configuration.changes[-2].withdrawn:
+                wanted = _asked_role(action, node_id, settled.get(node_id))
+            else:
+                wanted = _asked_role(action, node_id, before.get(node_id))
+            assert votes == wanted, f"n{node_id} {'gains' if votes else 'loses'} a vote unasked, by {action}"
+            if node_id in before:
+                self.counts["promotions" if votes else "demotions"] += 1
+                self.counts["demotions of the leader"] += node_id == leader and not votes
+
+
+def _asked_role(action: Action, node_id: NodeId, otherwise: bool | None) -> bool | None:
+    match action:
+        case PromoteMember(each) | DemoteMember(each) if each == node_id:
+            return isinstance(action, PromoteMember)
+        case AddMember(member) if member.id == node_id:
+            return member.voter
+        case SetMembers(members):
+            return any(member.id == node_id and member.voter for member in members)
+    return otherwise
 
 
 class JointConsensus:

@@ -31,6 +31,7 @@ LARGE_STATE: Final = 100 << 30
 
 WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "rejoins": 0.0,
+    "roles": 0.0,
     "gathered": 0,
     "opening_crashes": 0.0,
     "pack_bytes_min": 1024,
@@ -134,6 +135,7 @@ class Faults:
     wipes: float
     # A disk is lost, and its host joins again with a new id. Any number per run, one at a time.
     rejoins: float
+    roles: float  # For each of the `changes`: demotions, promotions, and learners that lose their disks.
     copies: float  # An older copy of a disk is restored. Counts as a wipe.
 
     settings: float  # Share of starts with a shorter election timeout than in `raft`, and any read mode.
@@ -301,6 +303,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "full_disks": later.choice((0.0, 0.1, 0.5)),
         "slow_syncs": later.choice((*[0] * 10, 2, 7)),
         "automatic_timers": later.choice((0, 0, 2, 1000, 1000)),
+        "roles": later.choice((0.0, 1.0, 4.0)),
     }
 
 

@@ -1,9 +1,10 @@
-"""Deliberate errors that let a node trust an uncommitted configuration. See `mutations.py`."""
+"""Deliberate errors in changes of the members. See `mutations.py`."""
 
 from functools import partial
 from typing import Final
 
-from respraft.replica.membership import bootstrap
+from respraft.raft import membership
+from respraft.replica.membership import bootstrap, conf_change
 from respraft.replica.membership.addresses import PeerAddresses
 from respraft.replica.membership.membership import Membership
 from respraft.replica.replica import Replica
@@ -27,7 +28,22 @@ HIDES_AN_ADDRESS: Final = _mutation(
         "told.configured_at > history.index",
     ),
 )
+ROLES: Final = {"nodes": 3, "roles": 20.0, "changes": 0.2, "wipes": 0.0, "loss": 0.0}
+
 QUORUM_MUTATIONS: Final = (
+    Mutation(
+        "a replacement gets the role that it asks for",
+        30,
+        _edit(conf_change.wanted_members, "voter=any(votes)", "voter=member.voter"),
+        ROLES,
+        shows="gains a vote unasked",
+    ),
+    Mutation(
+        "a demotion may leave no quorum",
+        200,
+        lambda: [(membership, name, lambda *_: None) for name in ("_check_quorum", "_check_demotion")],
+        ROLES | {"wipes": 2.0},
+    ),
     REFUSES_A_MEMBER,
     HIDES_AN_ADDRESS,
     _mutation(

@@ -15,12 +15,13 @@ from respraft.replica.answer import Answer
 from respraft.replica.membership.conf_change import (
     Action,
     AddMember,
+    DemoteMember,
     MoveMember,
     PromoteMember,
     RemoveMember,
     SetMembers,
 )
-from tests.simulation.checkers import ChangesHappenOnce
+from tests.simulation.checkers import ChangesHappenOnce, RolesAreAskedFor
 from tests.simulation.node import SimulatedNode, World
 
 VOTERS_MAX: Final = 7
@@ -59,6 +60,7 @@ class Operator:
     def __init__(self, world: World, nodes: dict[NodeId, SimulatedNode]) -> None:
         self.waiting: list[Request] = []
         self.changes_happen_once = ChangesHappenOnce()
+        self.roles_are_asked_for = RolesAreAskedFor()
         # Number of change requests that each life of a node has accepted.
         self._asked: Counter[tuple[NodeId, int]] = Counter()
         self._world = world
@@ -106,6 +108,17 @@ class Operator:
             return
         self._ask(rng.choice(live), action)
 
+    def change_role(self, configuration: Configuration) -> None:
+        """Ask for a demotion or a promotion. The leader alone must see that a quorum remains."""
+        rng = self._world.rng
+        live = [node for node in self._members(configuration) if node.up]
+        if not live:
+            return
+        asked, member = rng.choice(live), rng.choice(configuration.members)
+        if rng.random() < 0.3:
+            member = configuration.member(asked.core.leader) or member
+        self._ask(asked, DemoteMember(member.id) if member.voter else PromoteMember(member.id))
+
     def remove_lost(self, node: SimulatedNode) -> None:
         """Ask a node to remove a member whose disk is lost, unless another change is under way."""
         configuration = self._world.configuration
@@ -137,7 +150,8 @@ class Operator:
         if node.id in configuration.removed_ids:
             return False  # An operator removed it, and it does not try again.
         member = configuration.member(node.id)
-        return member is None or not member.voter or configuration.member(node.replaces) is not None
+        is_planned = node.id in configuration.planned_voters and not configuration.is_voter(node.id)
+        return member is None or is_planned or configuration.member(node.replaces) is not None
 
     def _ask_to_rejoin(self, node: SimulatedNode) -> None:
         """Ask random members until its own log says that the node is a member, as `Joining` does."""
@@ -150,7 +164,8 @@ class Operator:
         if live and node.up and (applied is None or applied.member(node.id) is None):
             asked = world.rng.choice(live)
             place = NODE_PORTS + node.replaces
-            member = Member(node.id, f"127.0.0.1:{place}", f"127.0.0.1:{place}", node.incarnation, voter=True)
+            voter = not world.faults.roles or world.rng.random() < 0.7  # Its setting may be outdated.
+            member = Member(node.id, f"127.0.0.1:{place}", f"127.0.0.1:{place}", node.incarnation, voter)
             action, life = AddMember(member, node.replaces), asked.lives
             asked.give(lambda: self._change(asked, action) if asked.lives == life else None)
         retry_us = world.rng.randint(1, 2 * REJOIN_US)
@@ -174,6 +189,7 @@ class Operator:
             self._asked[node.id, node.lives] += 1
             start_counter = node.replica.identity.start_counter
             request.change_id = (node.id, start_counter, self._asked[node.id, node.lives])
+            self.roles_are_asked_for.asked[request.change_id] = action
             self.waiting.append(request)
 
     def _replace_nodes(self, configuration: Configuration) -> None:

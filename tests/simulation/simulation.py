@@ -133,6 +133,7 @@ class Result:
     full_disks: Counter[str] = field(default_factory=Counter)  # Operations during a shortage, by their end.
     library: Counter[str] = field(default_factory=Counter)  # Upgrades, stops, mistakes, heals and undos.
     belonging: Counter[str] = field(default_factory=Counter)  # Accidents with disks, and what nodes did.
+    roles: Counter[str] = field(default_factory=Counter)  # Promotions, demotions and replacements.
     quorums: Counter[str] = field(default_factory=Counter)  # Those that served alone, and cut changes.
 
     @property
@@ -302,6 +303,7 @@ class Simulation:
         """Add what the nodes have done."""
         result.installs += self.installs
         result.changes += self.changes
+        result.roles += self.operator.roles_are_asked_for.counts
         result.verdicts += self.long_commands.verdicts.values()
         result.long_faults |= set(self.long_commands.struck)
         result.entries += len(self.state_machine_safety.entries)
@@ -729,6 +731,7 @@ class Simulation:
                     self.changes += 1
                     self.joint_consensus.committed(self.configuration)
                     self.operator.changes_happen_once.committed(self.configuration)
+                    self.operator.roles_are_asked_for.committed(self.configuration, core.leader)
                     self.exactly_once.configured(self.configuration)
                     self.say(f"entry {entry.index}: {self.configuration}")
                 before = entry

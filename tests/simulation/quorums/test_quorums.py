@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.mutations_quorums import ROLES
 from tests.simulation.quorums.run import QuorumSimulation
 from tests.simulation.simulation import run_seed
 
@@ -16,3 +17,11 @@ def test_every_quorum_serves_wherever_a_change_was_cut_off():
     assert counts["quorums"] > 50 and counts["reused ids"]
     assert all(counts[f"cuts at a {stage} configuration"] for stage in ("planned", "joint", "settled"))
     assert run_seed(0, kind=QuorumSimulation).trace_digest == results[0].trace_digest
+
+
+@pytest.mark.slow
+def test_voters_are_demoted_and_learners_lose_their_disks():
+    results = [run_seed(seed, overrides=ROLES) for seed in range(6)]
+    assert [(each.seed, each.failure) for each in results if not each.passed] == []
+    counts = sum((each.roles for each in results), Counter())
+    assert counts.keys() >= {"promotions", "demotions", "demotions of the leader", "replaced learners"}
