@@ -168,7 +168,12 @@ class Coverage:
         firm_ms = max([archived_ms, *[spans[-1].until_ms - each.reach_ms for each in owed]])
         for before, after in pairwise(spans):
             saved = {label.node_id for label, stamp in backups if stamp <= before.last}
-            archiving = {node for node, (first, last) in ends.items() if first <= before.last < last}
+            # A node may be lost after a backup that its archive was just about to reach.
+            is_near = after.after == after.last and after.until_ms - before.until_ms <= PRESUMED_MS
+            reached = after.last if is_near else before.last
+            archiving = {
+                node for node, (first, last) in ends.items() if first <= before.last and reached < last
+            }
             goes_on = any(last >= after.after for _, last in ends.values())
             is_promised = saved and goes_on and after.after.time_ms > firm_ms
             if is_promised or (saved & archiving and not _is_last_copy(history, before, after, owed)):

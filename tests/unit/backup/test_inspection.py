@@ -59,6 +59,12 @@ def test_the_files_of_a_removed_node_leave_no_gap(node, tmp_path):
     assert problems(tmp_path) == []
 
 
+def test_a_node_that_was_lost_right_after_a_backup_leaves_no_gap(node, tmp_path):
+    other = Node(tmp_path, node_id=2, names_history=True)
+    node.save(1), node.log(1, 3), node.save(4), other.save(900), other.log(900, 910)
+    assert problems(tmp_path) == []
+
+
 @pytest.mark.parametrize(("last", "found"), [(5, []), (500, ["missing"] * 2)])
 def test_backups_may_be_a_little_ahead_of_the_archive(node, tmp_path, last, found):
     node.save(1), node.log(1, 3), node.save(4), node.save(last)
