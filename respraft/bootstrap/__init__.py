@@ -10,7 +10,7 @@
     succession.py       a server that starts asks whether one of its members was recovered
     arrival.py          a server joins by itself, as with `cluster.join`; `joining.py` has the steps
     running_cluster.py  `restore` and `recover` ask whether the old cluster runs
-    members.py          RAFT.CLUSTER and RAFT.NODE
+    members.py          RAFT.CLUSTER and RAFT.NODE; `roles.py` judges promotions and demotions
 
 Nodes ask each other on the peer port if they have a secret (`peer_port.py`), and otherwise on the client port
 (`client_port.py`). `empty_start.py` asks the backups, when no node is left that could answer.

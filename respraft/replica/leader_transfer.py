@@ -67,6 +67,10 @@ class LeaderTransfer:
     def start(self, core: RaftNode, to: NodeId, now_ms: float) -> None:
         """Do the same as `begin`, without a client."""
         core.transfer_leadership(to)
+        self.notice(core, now_ms)
+
+    def notice(self, core: RaftNode, now_ms: float) -> None:
+        """Follow a transfer that has just begun. A leader that has lost its vote begins one by itself."""
         if core.transfer is not None and self._term != core.term:
             self.begun_total += 1
             self._term = core.term

@@ -609,6 +609,8 @@ class Replica:
         for follower in self.leading.followers_with_readers:
             core.expect_commit(follower, core.last_index)
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
+        if core.transfer is not None:
+            self.leading.transfer.notice(core, self._now_ms)
         self._lookahead.show(ready.write)
         if ready.write is not None:
             self.suspects.note(ready.write.entries)

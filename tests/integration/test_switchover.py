@@ -14,7 +14,7 @@ from tests.integration.proxy.harness import ProxyProcess, addresses_of
 from tests.integration.transfers import connect_to, transfer
 
 
-@pytest.mark.parametrize("command", ["RAFT.TRANSFER_LEADER", "SHUTDOWN"])
+@pytest.mark.parametrize("command", ["RAFT.TRANSFER_LEADER", "SHUTDOWN", "RAFT.NODE DEMOTE {}"])
 def test_the_writes_that_are_unanswered_at_the_announcement_never_run(steady_cluster, command):
     cluster = steady_cluster.wait_for_features()
     leader, follower = cluster.leader(), cluster.followers()[0]
@@ -29,7 +29,7 @@ def test_the_writes_that_are_unanswered_at_the_announcement_never_run(steady_clu
         sentinel.send("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster | DBSIZE | SUBSCRIBE +switch-master")
         assert [sentinel.read() for _ in range(3)][-1][0] == b"subscribe"
         acknowledged, ready = 0, writers
-        operator.sendall(command.encode() + b"\r\n")
+        operator.sendall(command.format(leader).encode() + b"\r\n")
         while events not in ready:
             for each in ready:
                 each.sendall(b"INCR count\r\n")
