@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from respraft.raft.message import NodeId
 from respraft.replica.membership.conf_change import DemoteMember, PromoteMember
+from respraft.status.findings import Kind
 from respraft.status.node_view import NodeView
 
 
@@ -18,7 +19,7 @@ def objection(action: PromoteMember | DemoteMember, nodes: Sequence[NodeView], l
     if node is None or leader is None or node.voter == isinstance(action, PromoteMember):
         return ""
     if isinstance(action, PromoteMember):
-        if node.disk_full or "learner_disk_full" in dict(node.findings):
+        if node.disk_full or Kind.LEARNER_DISK_FULL.label in dict(node.findings):
             return (
                 f"the disk of node {node.id} is nearly full. As a voter, it would make the cluster refuse "
                 "all commands that add data. Make room there first"
