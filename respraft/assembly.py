@@ -129,7 +129,11 @@ def serving(
     node, server = services.node, Server(services, guard, table, standalone)
     ports = ClientPorts(server)
     farewell = Farewell(
-        node, services.bus.sender(Farewell), clients=ports.leavers, switchover=ports.await_switchover
+        node,
+        services.bus.sender(Farewell),
+        clients=ports.leavers,
+        switchover=ports.await_switchover,
+        redirect=ports.redirect_clients,
     )
     server.admin = admin = Admin(services, guard, Cluster(node, guard.is_young, farewell.prepare))
     server.groups = Groups(

@@ -97,11 +97,11 @@ class ClientPorts(Service):
         else:
             server.groups.accept(link)
 
-    def redirect_clients(self) -> None:
-        """Begin to send the clients of a sharded cluster to the leader, because this node will stop."""
+    def redirect_clients(self, is_on: bool = True) -> None:
+        """Send the clients of a sharded cluster to the leader, because this node will stop or be removed."""
         server = self._server
         if server.slots is not None:
-            server.draining.active = True
+            server.draining.active = is_on
             server.clients.renew_checks()
             server.blocked.redirect(server.draining.redirection)
 

@@ -1,4 +1,4 @@
-"""A node of a sharded cluster that is about to stop sends its clients to its leader, with MOVED.
+"""A node of a sharded cluster sends its clients to its leader, with MOVED, before it stops or is removed.
 
 Any node of a group serves its keys, so nothing else would make a Cluster driver leave before the node is
 gone. While one group has all slots, clients may not be in Cluster mode yet, and get no MOVED.

@@ -56,12 +56,17 @@ class Farewell(Service):
         *,
         clients: Callable[[], Sequence[Leaver]],
         switchover: Callable[[], Awaitable[None]],
+        redirect: Callable[[bool], None],
     ) -> None:
-        """`clients` returns those to close. `switchover` ends when all nodes name the new leader."""
+        """`clients` returns those to close. `switchover` ends when all nodes name the new leader.
+
+        `redirect` turns MOVED on and off (`draining.py`). A Cluster driver would connect here again.
+        """
         self._node = node
         self._send = send
         self._clients = clients
         self._switchover = switchover
+        self._redirect = redirect
         self._awaited: dict[NodeId, asyncio.Event] = {}
         self._askers: set[NodeId] = set()
         self._tasks = Tasks()
@@ -113,6 +118,7 @@ class Farewell(Service):
             if self._clients():
                 await self._node.hand_over()  # Otherwise the sentinels would send them back.
                 await self._switchover()
+                self._tasks.spawn(self._redirect_meanwhile())
                 clients = self._clients()
                 for client in clients:
                     client.is_leaving = True
@@ -122,6 +128,11 @@ class Farewell(Service):
             self._tell(asker, LEFT, self._node.node_id)
         finally:
             self._askers.remove(asker)
+
+    async def _redirect_meanwhile(self) -> None:
+        self._redirect(True)
+        await asyncio.sleep(WAIT_S)
+        self._redirect(self._node.replica.readiness.draining)  # The removal may have been refused after all.
 
     def _tell(self, to: NodeId, kind: bytes, removed: NodeId) -> None:
         deliver = self.on_bus_message if to == self._node.node_id else self._send

@@ -127,3 +127,5 @@ def test_a_driver_in_cluster_mode_leaves_the_removed_leader_of_a_group(tmp_path)
         leader = groups.start().create()[2].leader()
         with counting(redis.RedisCluster(LOOPBACK, groups.port(2, leader)), groups.key_of(2)):
             done("member", "remove", address(groups[2], leader), leader)
+        with groups[2].client(leader) as client:
+            assert "errorstat_MOVED" in client.info("errorstats")
