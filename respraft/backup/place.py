@@ -37,7 +37,8 @@ def announcing(section: str, address: str) -> Place:
         host, port = parse_address(address)
     except ConfigError:
         return {}
-    return {f"announced {section} host": _lasting(host), f"announced {section} port": str(port)}
+    name = "" if host == "localhost" else _lasting(host)
+    return {f"announced {section} host": name, f"announced {section} port": str(port)}
 
 
 def difference(before: Place, now: Place) -> str:
@@ -52,5 +53,5 @@ def _lasting(host: str) -> str:
     try:
         ipaddress.ip_address(host)
     except ValueError:
-        return "" if host == "localhost" else _MADE_UP.sub("", host.lower())
+        return _MADE_UP.sub("", host.lower())
     return ""

@@ -38,6 +38,7 @@ def after(*places):
     [
         (at(), at(), ""),
         (at(), at("DB-1"), ""),
+        (at(), at("localhost"), "host name was db-1"),
         (at(), at("db-2"), "host name was db-1"),
         (at(), at(directory="/staging"), "data directory was /data"),
         (at(), at(listen="127.0.0.1:7002"), "client port was 7001"),
