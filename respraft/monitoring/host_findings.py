@@ -109,8 +109,10 @@ def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[Finding]:
                 f"{(second.clock_ms - first.clock_ms) / 1000:.0f} s. {remedy} both hosts.",
             )
         return
+    voters = [node for node in answering if node.voter]
+    deciding = voters if len(voters) > 2 else answering
     for node in answering:
-        median = answering[len(answering) // 2]
+        median = deciding[len(deciding) // 2]
         difference_ms = node.clock_ms - median.clock_ms
         if abs(difference_ms) > CLOCK_DIFFERENCE_MS + _error_ms(node) + _error_ms(median):
             yield Finding(

@@ -341,3 +341,9 @@ def test_a_slow_learner_has_a_finding_and_the_cluster_works(changes: dict[str, A
 def test_slow_replies_of_most_nodes_do_not_blame_the_clock_of_the_near_one() -> None:
     far = [replace(node, clock_ms=1400, reply_ms=2800) for node in NODES]
     assert not judge([*far, replace(NODES[0], id=4, voter=False)]).findings
+
+
+def test_the_clocks_of_learners_are_compared_with_those_of_the_voters() -> None:
+    standby = [replace(NODES[0], id=each, voter=False, clock_ms=600_000) for each in (4, 5, 6)]
+    blamed = [each.about for each in judge([*NODES, *standby]).found if each.kind.label == "clock_skew"]
+    assert blamed == ["node 4", "node 5", "node 6"]
