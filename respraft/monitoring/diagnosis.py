@@ -217,8 +217,12 @@ def end_of_log(nodes: Sequence[NodeView]) -> int:
 
 
 def lag_ms(nodes: Sequence[NodeView], node_id: int) -> int | None:
-    """Return how old the data of a node is at most. Each node that knows has a bound, so the least counts."""
-    bounds = [ms + node.age_ms for node in nodes for each, ms in node.lags_ms if each == node_id]
+    """Return how old the data of a node is at most. Each node that knows has a bound, so the least counts.
+
+    Without a leader, its own counts: its disk may have been rolled back since the others have heard of it.
+    """
+    own = [node for node in nodes if node.id == node_id and not node.leader and node_id in dict(node.lags_ms)]
+    bounds = [ms + node.age_ms for node in own or nodes for each, ms in node.lags_ms if each == node_id]
     return min(bounds, default=None)
 
 

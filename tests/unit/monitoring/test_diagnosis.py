@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from respraft.monitoring.diagnosis import judge
+from respraft.monitoring.diagnosis import judge, lag_ms
 from respraft.monitoring.link_findings import LinkFindings
 from respraft.peer.failure import Cause
 from respraft.replica.status import SuspectStatus
@@ -347,3 +347,10 @@ def test_the_clocks_of_learners_are_compared_with_those_of_the_voters() -> None:
     standby = [replace(NODES[0], id=each, voter=False, clock_ms=600_000) for each in (4, 5, 6)]
     blamed = [each.about for each in judge([*NODES, *standby]).found if each.kind.label == "clock_skew"]
     assert blamed == ["node 4", "node 5", "node 6"]
+
+
+def test_a_node_without_a_leader_knows_best_how_old_its_data_is() -> None:
+    """The others remember what it had before its disk was rolled back."""
+    voter, learner = replace(NODES[0], lags_ms=((4, 2000),)), replace(NODES[0], id=4, lags_ms=((4, 19_000),))
+    assert lag_ms([voter, learner], 4) == 2000
+    assert lag_ms([voter, replace(learner, leader=0)], 4) == 19_000
