@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from respraft.bootstrap.client_port import CannotConnect, NoAnswer, ask, login_of
 from respraft.bootstrap.joining import Joining, client_addresses, found
-from respraft.bootstrap.roles import objection
+from respraft.bootstrap.roles import awaits_report, objection
 from respraft.config import is_wildcard
 from respraft.node.node import ConsensusNode
 from respraft.peer.identify import NodeNotFound
@@ -222,10 +222,19 @@ class Cluster:
     async def _change_role(
         self, action: PromoteMember | DemoteMember, reports: Callable[[], Sequence[NodeView]]
     ) -> Reply:
-        replica, end_s = self._node.replica, time.monotonic() + REPORTS_S
-        while reason := objection(action, reports(), replica.leader):
-            if time.monotonic() > end_s:
-                raise ReplyError("ERR", f"{reason}. Nothing was changed")
+        replica = self._node.replica
+        asked_s = led_s = time.monotonic()
+        while not replica.membership.closed:
+            now_s, nodes = time.monotonic(), reports()
+            if all(each.id != replica.leader for each in nodes):
+                if now_s > asked_s + self._node.config.client.park_ms / 1000:
+                    raise no_leader()
+                led_s = now_s
+            elif reason := objection(action, nodes, replica.leader):
+                if now_s > led_s + REPORTS_S:
+                    raise ReplyError("ERR", f"{reason}. Nothing was changed")
+            elif not awaits_report(action, nodes, 1000 * (now_s - asked_s)):
+                break
             await asyncio.sleep(5 * LOOK_S)
         reply = await reply_of(self._change(action, lambda _done: OK))
         if isinstance(action, DemoteMember) and not isinstance(reply, ReplyError):

@@ -36,6 +36,12 @@ def objection(action: PromoteMember | DemoteMember, nodes: Sequence[NodeView], l
     )
 
 
+def awaits_report(action: PromoteMember | DemoteMember, nodes: Sequence[NodeView], waited_ms: float) -> bool:
+    """Tell whether the report of the learner is older than its promotion. Its disk may have filled since."""
+    learners = [each for each in nodes if each.id == action.id and not each.voter]
+    return isinstance(action, PromoteMember) and any(each.age_ms > waited_ms for each in learners)
+
+
 def _lack(node: NodeView, leader: NodeView) -> str:
     """Return why a node is of no use as a voter, or ""."""
     if 0 < node.level_max < leader.level:

@@ -107,6 +107,14 @@ def test_a_learner_with_a_full_disk_or_that_is_down_is_not_promoted(tmp_path):
             assert "the disk of node 3 is nearly full" in failure(
                 "member", "promote", address(cluster, asked), 3
             )
+        cluster.kill(1, 2)
+        cluster.launch(1)
+        cluster.wait_listening(1)
+        with cluster.client(1) as client, client.client() as waiting:
+            waiting.connection.send_command("RAFT.NODE", "PROMOTE", 3)  # It knows no leader yet.
+            cluster.launch(2)
+            with pytest.raises(redis.ResponseError, match=r"nearly full|No raft leader"):
+                waiting.connection.read_response()
 
 
 def test_clients_notice_nothing_of_demotions_and_promotions(make_cluster):
