@@ -171,6 +171,7 @@ class ConsensusNode(Generic[M]):
             self._buffered = as_buffered(self.machine)
             self.replica = start_replica(config, self.log_store, self.machine)
             self.replica.membership.needs_names = self.needs_names
+            self.replica.membership.is_claimed = self._is_claimed
             stored = self.replica.status().applied_configuration
             self._known_ids = {each.id for each in config.cluster.members} | (
                 stored.ids() if stored else set()
@@ -545,6 +546,14 @@ class ConsensusNode(Generic[M]):
 
     def _take_group_link(self, link: GroupLink) -> None:
         self.serve_group(link)
+
+    def _is_claimed(self) -> bool:
+        """A listed caller does not count: it may just have formed the cluster that this node waits for."""
+        listed = [each.id for each in self.config.cluster.members]
+        return any(
+            (each.cluster_id, each.sought) == (self.cluster_id, self.node_id) and each.node_id not in listed
+            for each in self.callers.present()
+        )
 
     def _note_caller(self, caller: Caller) -> None:
         self.callers.note(caller if self.needs_names() else replace(caller, is_trusted=True))

@@ -8,7 +8,7 @@ when a majority has it, like any other entry.
 All members must be empty, because a node that lost its disk looks like a new one. If a majority of empty
 nodes could form a cluster, two nodes without their disks could start a second log while the third node still
 has the first. Members that were added later may have it as well. So with `cluster.join`, the node also waits
-until none of them answers there (`bootstrap/decision.py`).
+until none of them answers there (`bootstrap/decision.py`). And a node that one of them dials forms nothing.
 
 All members must list the same ids. Otherwise two nodes could each have the lowest id of their own lists, and
 each write its own entry 1. Handshakes compare the lists until the cluster has formed. If only the addresses
@@ -197,6 +197,10 @@ _NEVER_JOINED: Final = (
 _IN_DOUBT: Final = (
     "a change of the members gives node id {} to another data directory, but the peer does not know yet "
     "whether that change is committed. Wait until a leader has decided it"
+)
+CLAIMED: Final = (
+    "a running cluster has a node {} at this address, so cluster.members forms no second one. Run `respraft "
+    "repair --rejoin --contact ADDRESS` on each node without data, or stop that cluster"
 )
 WAS_REMOVED: Final = "was removed from this cluster"
 """`respraft status` knows a removed node by these words, also one of an earlier release."""

@@ -45,7 +45,14 @@ from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Client
 from respraft.replica.membership.addresses import PeerAddresses
-from respraft.replica.membership.bootstrap import WAS_REMOVED, Bootstrap, Objection, PeerIdentity, check_peer
+from respraft.replica.membership.bootstrap import (
+    CLAIMED,
+    WAS_REMOVED,
+    Bootstrap,
+    Objection,
+    PeerIdentity,
+    check_peer,
+)
 from respraft.replica.membership.conf_change import Action, RemoveMember, outcome_of, wanted_members
 from respraft.replica.membership.reconfiguration import Asker, Reconfigurator
 from respraft.replica.membership.relisted import Relisted
@@ -90,6 +97,8 @@ class Membership:
         """This node was removed from its cluster. `refused` has the text."""
         self.needs_names: Callable[[], bool] = lambda: False
         """See `bootstrap.check_peer`."""
+        self.is_claimed: Callable[[], bool] = lambda: False
+        """Tells whether a running cluster of the same name has lately sought this node."""
         self.on_role: Callable[[bool], None] = lambda _voter: None
         """Called for each applied configuration that keeps this node. A future voter counts as a voter."""
         self._applied: Configuration | None = None
@@ -252,7 +261,7 @@ class Membership:
             self.refused = None
             return
         configuration = self._bootstrap.configuration()
-        if configuration is not None and (none_answers or not self._looks_first):
+        if configuration is not None and (none_answers or not self._looks_first) and not self.is_claimed():
             _log.info("all %d members are connected: forming the cluster", len(configuration.members))
             core.bootstrap(configuration)
             core.campaign()
@@ -288,6 +297,8 @@ class Membership:
     def _objection(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
         if self.has_yielded:
             return Objection(f"node {self._node_id} serves nobody: {self.refused}")
+        if self.founders and peer.founders and self.is_claimed():
+            return Objection(CLAIMED.format(self._node_id))
         if self.joining or (peer.node_id == self._removed_leader and self._is_linked(peer)):
             return None
         invited = {member.id: member.incarnation for member in self._reconfigurator.invited.values()}

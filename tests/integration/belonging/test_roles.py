@@ -1,5 +1,7 @@
 """A member keeps its role when it loses its disk. Only `member promote` and `member demote` change it."""
 
+import re
+
 import pytest
 import redis
 
@@ -165,3 +167,35 @@ def test_beside_nodes_of_0_7_0(tmp_path):
         done("member", "demote", third, 4)
         assert cluster.status(3)["leader_id"] == 1 and cluster.ask(3, "INCR", "n") == 2
         assert cluster.status(3)["feature_level"] == 7
+
+
+def test_demoted_founders_that_have_lost_their_disks_form_no_second_cluster(make_cluster):
+    cluster = make_cluster(nodes=2).start()
+    cluster.newcomer(3)
+    done("member", "add", address(cluster, 1), address(cluster, 3))
+    for founder in (1, 2):
+        done("member", "demote", address(cluster, 3), founder)
+    cluster.kill(1, 2)
+    cluster.wipe(1), cluster.wipe(2)
+    cluster.launch(1)
+    eventually(lambda: "is not the one that the cluster knows" in cluster.log_text(1))
+    cluster.launch(2)
+    eventually(
+        lambda: re.search(
+            "forming the cluster|a running cluster has",
+            cluster.log_text(1).rpartition("serves clients on")[2],
+        )
+    )
+    for founder in (1, 2):
+        assert not cluster.status(founder)["last_index"]
+        cluster.stop(founder)
+        done(
+            "repair",
+            "--rejoin",
+            "--contact",
+            address(cluster, 3),
+            "--config",
+            cluster.nodes[founder].directory / "respraft.toml",
+        )
+        cluster.start(founder)
+    assert roles(cluster, 3) == {3: True, 4: False, 5: False}
