@@ -265,7 +265,9 @@ class Joining:
         replaced = [each for each in member.members if each.id == replaces or each.peer == self._peer]
         if replaces and replaced:
             self._voter = any(each.voter or each.is_catching_up for each in replaced)
-        elif self._learner is not None and member.origin in (0, self._learner.origin):
+        elif self._learner is not None and (
+            not self._learner.origin or member.origin in (0, self._learner.origin)
+        ):
             self._voter = False
 
     def _say(self, problem: str) -> None:

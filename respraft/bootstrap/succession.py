@@ -313,9 +313,15 @@ class Succession(Service):
             if successor is None:
                 YIELDED_NOTE.remove(data_dir)
             else:
-                unix_ms = round((time.time() - successor.age_s) * 1000)
+                voters = Quorum(self._node.replica.membership.newest).voters
                 note = Yielded(
-                    reason, 0, "", [successor.address], recovered=successor.member, recovered_ms=unix_ms
+                    reason,
+                    0,
+                    "",
+                    [successor.address],
+                    recovered=successor.member,
+                    recovered_ms=round((time.time() - successor.age_s) * 1000),
+                    as_learner=self._node.node_id in voters and successor.member not in voters,
                 )
                 YIELDED_NOTE.write(data_dir, note)
         except OSError as error:

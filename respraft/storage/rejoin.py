@@ -59,6 +59,8 @@ class Yielded(msgspec.Struct, frozen=True):
     """Not 0: this member was recovered into that cluster, and the node takes part in its own as before."""
     recovered_ms: int = 0
     """The Unix time of that."""
+    as_learner: bool = False
+    """That member was a learner, and this node a voter. So they are probably at different sites."""
 
     def place_of(self, announced: str) -> str:
         """Return the peer address with which the node joins. One that has moved since replaces nobody."""
@@ -69,7 +71,7 @@ class Learner(msgspec.Struct, frozen=True):
     """The content of `learner.json`."""
 
     origin: int
-    """Of the cluster in which the node has no vote."""
+    """Of the cluster in which the node has no vote. 0: the next one that it joins."""
 
 
 LEARNER_NOTE: Final = Note(

@@ -37,7 +37,16 @@ from respraft.storage.log import open_log
 from respraft.storage.log_check import check_log, is_new
 from respraft.storage.log_head import identity_at_start
 from respraft.storage.log_options import log_options
-from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Rejoin, Yielded, is_given_up, set_aside
+from respraft.storage.rejoin import (
+    LEARNER_NOTE,
+    REJOIN_NOTE,
+    YIELDED_NOTE,
+    Learner,
+    Rejoin,
+    Yielded,
+    is_given_up,
+    set_aside,
+)
 from respraft.storage.rocksdb import is_damaged
 from respraft.storage.state import RocksStateStore, state_options
 from respraft.storage.state_directory import StateDirectories
@@ -45,6 +54,8 @@ from respraft.storage.state_files import read_row, read_stopped
 
 _READ_BYTES: Final = 8 << 20
 """Memory for reading an old state."""
+
+_AS_LEARNER: Final = "\nIt joins as a learner, so that the new site does not depend on it. `respraft member promote` gives it a vote."
 
 
 class RepairRefused(ConfigError):
@@ -88,8 +99,10 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         directory.close()
     if not prepared:
         open_log(data_dir, 0, config.cluster.id, replaces=config.node.id).close()
+    if as_learner := yielded is not None and yielded.as_learner:
+        LEARNER_NOTE.write(data_dir, Learner(0))
     YIELDED_NOTE.remove(data_dir)
-    return _report(config, note)
+    return _report(config, note) + _AS_LEARNER * as_learner
 
 
 def _refuse_library(data_dir: Path) -> None:
