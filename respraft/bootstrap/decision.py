@@ -35,13 +35,13 @@ others may be pods that check their logs, or are cut off. `restore` and `recover
 """
 
 import enum
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
 
-from respraft.bootstrap.facts import Answer, Disk, Heard, Lack, Program, Recovery, Run, Settings, Successor
-from respraft.raft.configuration import Member
+from respraft.bootstrap.facts import Answer, Disk, Heard, Lack, Program, Run, Settings, Successor
+from respraft.raft.configuration import Member, Recovery
 from respraft.raft.message import NOBODY, NodeId
 from respraft.storage.files import File
 from respraft.storage.rejoin import Yielded
@@ -152,18 +152,12 @@ def _resume(disk: Disk, run: Run) -> Decision:
     return Decision(Act.REFUSE, reason, is_asking=is_asking)
 
 
-def successor_in(disk: Disk, member: Member, recovery: Recovery | None) -> Successor | None:
+def successor_in(disk: Disk, member: Member, recoveries: Iterable[Recovery]) -> Successor | None:
     """Return the successor that the node at the address of a member belongs to, if any."""
-    own = disk.configuration
-    if own is None or recovery is None or own.origin not in recovery.ancestors:
-        return None
-    if recovery.member != member.id and not recovery.is_at_home:
-        return None
-    # A successor that was recovered again names a member of its own.
-    is_known = recovery.member in own.ids() or recovery.member in own.removed_ids
-    return Successor(
-        recovery.member if is_known else member.id, member.client, max(0, recovery.age_ms) / 1000
-    )
+    for each in recoveries:
+        if each.origin == disk.origin and (each.member == member.id or each.is_at_home):
+            return Successor(each.member, member.client, max(0, each.time_ms) / 1000)
+    return None
 
 
 def _twin(disk: Disk, heard: Heard) -> str:

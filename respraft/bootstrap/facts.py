@@ -3,13 +3,13 @@
 import enum
 import math
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from respraft.backup.new_cluster import GAP_MIN
 from respraft.peer.interface import Caller
-from respraft.raft.configuration import Configuration, Member
+from respraft.raft.configuration import Configuration, Member, Recovery
 from respraft.raft.message import NOBODY, Index, NodeId
 from respraft.storage.rejoin import Yielded
 
@@ -103,18 +103,6 @@ class Listed(NamedTuple):
     is_connected: bool = False
 
 
-class Recovery(NamedTuple):
-    """What a node tells of the `respraft recover` that has made its cluster."""
-
-    member: NodeId
-    age_ms: int
-    is_at_home: bool
-    ancestors: tuple[int, ...]
-
-    def as_reply(self) -> list[Any]:
-        return [self.member, self.age_ms, self.is_at_home, [b"%016x" % origin for origin in self.ancestors]]
-
-
 class Answer(msgspec.Struct, frozen=True, kw_only=True):
     """A reply to RAFT.STATUS. Releases before 0.7.0 tell nothing from `origin` on."""
 
@@ -133,7 +121,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     """False: another leader may replace the configuration that has `members`."""
     seeks: tuple[int, ...] | None = None
     """See `Decision.seeks`."""
-    recovery: Recovery | None = None
+    recoveries: tuple[Recovery, ...] = ()
 
     @property
     def address(self) -> str:

@@ -17,7 +17,7 @@ from msgspec import msgpack
 
 from respraft.bootstrap import client_port
 from respraft.bootstrap.client_port import CannotConnect, LoginRefused, NoAnswer
-from respraft.bootstrap.facts import Answer, Contact, Heard, Lack, Listed, Recovery, Silence
+from respraft.bootstrap.facts import Answer, Contact, Heard, Lack, Listed, Silence
 from respraft.bootstrap.peer_port import ELSEWHERE, Request, digests_of
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.defaults import PEER_OFFSET
@@ -31,6 +31,7 @@ from respraft.peer.group_link import dial
 from respraft.peer.handshake import ANONYMOUS, FOR_INQUIRY, NONCE_BYTES, Dialing
 from respraft.peer.interface import Caller
 from respraft.peer.task_link import LinkLost
+from respraft.raft.configuration import Recovery
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError
 
@@ -120,8 +121,8 @@ class Inquiry:
         except (TypeError, ValueError, KeyError, AttributeError):
             return Silence(contact, Lack.UNREACHABLE, f"{address}: this is not a respraft node")
 
-    async def recovery(self, contact: Contact, timeout_s: float) -> Recovery | None:
-        """Return the recovery that has made a node's cluster, if any. Raises NoAnswer.
+    async def recoveries(self, contact: Contact, timeout_s: float) -> tuple[Recovery, ...]:
+        """Return those that have led to the cluster of a node. Raises NoAnswer.
 
         It needs no login, because the password may have changed since. With a secret, it needs that.
         """
@@ -130,9 +131,9 @@ class Inquiry:
             answer = await self.status(contact._replace(client=""), timeout_s)
             if isinstance(answer, Silence):
                 raise NoAnswer(answer.text)
-            return answer.recovery
+            return answer.recoveries
         told = await client_port.probe(contact.client, Outgoing(config.client.tls, certificates), timeout_s)
-        return Recovery(*told.recovery) if told is not None and told.recovery else None
+        return told.recoveries if told is not None else ()
 
     async def hear(
         self,
@@ -258,12 +259,11 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         is_lone_founder=bool(status.get("lone_founder")),
         is_committed=bool(status.get("members_committed", has_no_tail)),
         seeks=tuple(int(each, 16) for each in status["seeks"]) if "seeks" in status else None,
-        recovery=_recovery(*status["recovery"]) if "recovery" in status else None,
+        recoveries=tuple(
+            Recovery(int(origin, 16), int(member), bool(is_at_home), int(age_ms))
+            for origin, member, is_at_home, age_ms in status.get("recoveries", ())
+        ),
     )
-
-
-def _recovery(member: int, age_ms: int, is_at_home: int, ancestors: Iterable[bytes]) -> Recovery:
-    return Recovery(int(member), int(age_ms), bool(is_at_home), tuple([int(each, 16) for each in ancestors]))
 
 
 def usual_client(peer: str) -> str:

@@ -28,13 +28,13 @@ from msgspec.structs import replace
 
 from respraft.bootstrap.client_port import NoAnswer
 from respraft.bootstrap.decision import ASKING, ASKING_S, Act, decide, successor_in
-from respraft.bootstrap.facts import Contact, Heard, Program, Recovery, Run, Successor
+from respraft.bootstrap.facts import Contact, Heard, Program, Run, Successor
 from respraft.bootstrap.inquiry import Inquiry
 from respraft.bootstrap.own import disk_of, settings_of
 from respraft.compat import at_level
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import OF_STRANGERS
-from respraft.raft.configuration import Configuration, Member
+from respraft.raft.configuration import Configuration, Member, Recovery
 from respraft.raft.message import NodeId
 from respraft.raft.quorum import Quorum
 from respraft.runtime.bus import decoded
@@ -159,14 +159,14 @@ class Succession(Service):
             await asyncio.sleep(POLL_S if self.doubt else LOOK_S)
             self._waited_s += POLL_S  # A pause of this process does not count.
 
-    def own_recovery(self) -> Recovery | None:
-        """Return the recovery that has made the cluster of this node."""
-        newest = self._node.replica.membership.newest
-        if newest is None or newest.recovered is None:
-            return None
-        member, unix_ms, is_at_home = newest.recovered
-        age_s = max(time.time() - unix_ms / 1000, self._now_s() - self._started_s)
-        return Recovery(member, math.ceil(age_s * 1000), is_at_home, newest.ancestors)
+    def own_recoveries(self) -> tuple[Recovery, ...]:
+        """Return those that have led to the cluster of this node, with their ages."""
+        newest, now_ms = self._node.replica.membership.newest, time.time() * 1000
+        least_ms = (self._now_s() - self._started_s) * 1000
+        return tuple(
+            each._replace(time_ms=math.ceil(max(now_ms - each.time_ms, least_ms)))
+            for each in (newest.recoveries if newest is not None else ())
+        )
 
     # -- The members of this cluster -------------------------------------------------------------------
 
@@ -238,7 +238,7 @@ class Succession(Service):
         pause_s = LOOK_S
         try:
             with contextlib.suppress(NoAnswer):
-                found = await Inquiry.of(self._node).recovery(Contact(member.client, member.peer), ASKING_S)
+                found = await Inquiry.of(self._node).recoveries(Contact(member.client, member.peer), ASKING_S)
                 self._answered.add(member.id)
                 pause_s = ASK_AGAIN_S
                 self._learn(successor_in(disk_of(self._node), member, found))

@@ -15,7 +15,7 @@ have been carried out and forgotten (`may_be_forgotten`). Such a request is refu
 unknown.
 """
 
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -59,6 +59,15 @@ class Change(msgspec.Struct, array_like=True, frozen=True):
         return (self.node, self.start_counter, self.number)
 
 
+class Recovery(NamedTuple):
+    """One use of `respraft recover`."""
+
+    origin: int  # Of the cluster before.
+    member: NodeId
+    is_at_home: bool  # The settings had the addresses of that member.
+    time_ms: int  # Stored: the Unix time. Told to another node: the age.
+
+
 class Configuration(msgspec.Struct, array_like=True, frozen=True):
     """The members of the cluster as of one log entry. It never changes.
 
@@ -79,9 +88,8 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
     changes: tuple[Change, ...] = ()
     # The origin of the cluster that this one was restored or recovered from, and the ancestors of that.
     ancestors: tuple[int, ...] = ()
-    # If `respraft recover` has made this cluster: on which member, at which Unix time in ms, and whether
-    # its settings had the addresses of that member.
-    recovered: tuple[NodeId, int, bool] | None = None
+    # Each `respraft recover` that has led here since the last restore, the latest first.
+    recoveries: tuple[Recovery, ...] = ()
 
     def __post_init__(self) -> None:
         ids = [member.id for member in self.members]
@@ -157,7 +165,7 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
 
     def encode(self) -> bytes:
         """Return the payload of a configuration entry. Older releases ignore the fields that they lack."""
-        unset = 0 if self.recovered else 1 if self.ancestors else 2
+        unset = 0 if self.recoveries else 1 if self.ancestors else 2
         return msgspec.msgpack.encode(msgspec.structs.astuple(self)[: -unset or None])
 
     @staticmethod

@@ -211,7 +211,7 @@ def _first_step(state: RaftState, current: Configuration, members: tuple[Member,
         removed_ids=_united(current.removed_ids, removed_learners),
         origin=current.origin,
         ancestors=current.ancestors,
-        recovered=current.recovered,
+        recoveries=current.recoveries,
     )
     if voters == old_voters:
         return first

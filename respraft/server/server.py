@@ -205,7 +205,7 @@ class Server(Service):
             node_id=lambda: self.node.node_id,
             is_lone_founder=guard.is_lone_founder,
             is_in_doubt=guard.is_in_doubt,
-            own_recovery=guard.succession.own_recovery,
+            recoveries=guard.succession.own_recoveries,
             peer_port=parse_address(peer)[1] if peer and self.config.cluster.secret else 0,
             will_be_sharded=self.config.node.sharded or self.config.node.group > 0,
             has_automatic_timers=self.config.automatic_timers,

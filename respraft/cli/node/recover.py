@@ -29,7 +29,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
 from respraft.library.directory import is_of_library
 from respraft.node.rollback_note import ROLLBACK_NOTE
-from respraft.raft.configuration import Configuration, Member
+from respraft.raft.configuration import ANCESTORS_MAX, Configuration, Member, Recovery
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
@@ -142,12 +142,13 @@ def recover(config: Config) -> str:
             voter=True,
         )
         gone = before.ids() | set(before.old_voters) | set(before.removed_ids)
+        recovery = Recovery(before.origin, alone.id, survivor.is_at_home(config), int(time.time() * 1000))
         after = Configuration(
             members=(alone,),
             removed_ids=tuple(sorted(gone - {survivor.node_id})),
             origin=secrets.randbits(63) | 1,
             ancestors=before.lineage(),
-            recovered=(alone.id, int(time.time() * 1000), survivor.is_at_home(config)),
+            recoveries=(recovery, *before.recoveries)[:ANCESTORS_MAX],
         )
         term = max(log.hard_state().term, survivor.term) + 1
         entry = Entry(survivor.index + 1, term, survivor.time_ms, KIND_CONFIGURATION, after.encode())

@@ -4,10 +4,10 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from respraft.bootstrap.facts import Recovery
 from respraft.compat import HOW_TO_RAISE, at_level
 from respraft.engine.served_machine import ServedMachine
 from respraft.proxy.wire import VERSION, Hello, Status
+from respraft.raft.configuration import Recovery
 from respraft.replica.replica import Replica
 from respraft.server.pubsub.subscriptions import Subscriptions
 
@@ -54,7 +54,7 @@ class Proxies:
         node_id: Callable[[], int],
         is_lone_founder: Callable[[], bool],
         is_in_doubt: Callable[[], bool] = lambda: False,
-        own_recovery: Callable[[], Recovery | None] = lambda: None,
+        recoveries: Callable[[], tuple[Recovery, ...]] = tuple,
         peer_port: int,
         will_be_sharded: bool,
         has_automatic_timers: bool,
@@ -69,7 +69,7 @@ class Proxies:
         self._replica = replica
         self._is_lone_founder = is_lone_founder
         self._is_in_doubt = is_in_doubt
-        self._own_recovery = own_recovery
+        self._recoveries = recoveries
         self._peer_port = peer_port
         self._machine = machine
         self._obstacle = machine.proxy_obstacle()
@@ -149,7 +149,7 @@ class Proxies:
             is_quick=self._is_quick(),
             waits_for_disk=self._waits_for_disk(),
             starts=replica.identity.start_counter,
-            recovery=self._own_recovery(),
+            recoveries=self._recoveries(),
         )
 
     def _is_quick(self) -> bool:

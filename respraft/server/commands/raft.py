@@ -349,7 +349,9 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 def _status(server: ServerView) -> Reply:
     node, is_lone_founder = server.stats.raft_status(), server.admin.guard.is_lone_founder()
     seeks = server.admin.guard.seeks if is_lone_founder else None
-    recovery = server.admin.guard.succession.own_recovery()
+    recoveries = [
+        [b"%016x" % each.origin, *each[1:]] for each in server.admin.guard.succession.own_recoveries()
+    ]
     return {
         b"node_id": node.node_id,
         b"replaces": _node(node.replaces),
@@ -377,7 +379,7 @@ def _status(server: ServerView) -> Reply:
         b"lone_founder": is_lone_founder,
         b"members_committed": node.members_committed,
         **({} if seeks is None else {b"seeks": [b"%016x" % origin for origin in seeks]}),
-        **({} if recovery is None else {b"recovery": recovery.as_reply()}),
+        **({b"recoveries": recoveries} if recoveries else {}),
     }
 
 

@@ -244,3 +244,14 @@ def test_a_silent_member_has_not_kept_running_although_its_link_stays_open(sites
     eventually(lambda: json.loads(sites.http(survivor, "/status.json")[1])["nodes"][1]["state"] == SILENT)
     launch(sites, restarted)
     wait_for_refusal(sites, restarted, survivor)
+
+
+def test_the_first_recovery_counts_although_the_successor_was_recovered_again(make_cluster):
+    sites = with_standby(make_cluster(nodes=1), learners=(2, 3, STANDBY))
+    fail_over(sites)
+    sites.newcomer(5)
+    done("member", "add", address(sites, STANDBY), address(sites, 5))
+    sites.kill(STANDBY, 5)
+    sites.start(1)
+    done("recover", "--yes", *config(sites, STANDBY))
+    wait_for_refusal(sites.start(STANDBY), 1)

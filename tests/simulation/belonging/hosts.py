@@ -430,8 +430,9 @@ class Process:
         }
         if self.guard.seeks is not None and founded_alone(self):
             fields[b"seeks"] = [b"%x" % origin for origin in self.guard.seeks]
-        if (recovery := self.guard.succession.own_recovery()) is not None:
-            fields[b"recovery"] = recovery.as_reply()
+        fields[b"recoveries"] = [
+            [b"%x" % each[0], *each[1:]] for each in self.guard.succession.own_recoveries()
+        ]
         return flat(fields)
 
     def accepts_inquiry(self, secret: bytes | None) -> bool:

@@ -25,7 +25,7 @@ from respraft.config import Config
 from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.proxy import wire
-from respraft.raft.configuration import Configuration, Member
+from respraft.raft.configuration import Configuration, Member, Recovery
 from respraft.status.node_view import NodeView
 from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE
 from tests.simulation.belonging import hosts
@@ -183,8 +183,8 @@ class BelongingSimulation:
         async def probe(address: str, source: Host, _timeout_s: float) -> wire.Status:
             node = await world._connect(source, address)
             told = (node.node_id, node.disk.origin) if isinstance(node, Process) else (0, 0)
-            recovery = node.guard.succession.own_recovery() if isinstance(node, Process) else None
-            return wire.Status(*told, 0, 0, False, False, "", [], peer_port=6479, recovery=recovery)
+            recoveries = node.guard.succession.own_recoveries() if isinstance(node, Process) else ()
+            return wire.Status(*told, 0, 0, False, False, "", [], peer_port=6479, recoveries=recoveries)
 
         async def no_peer_port(*_arguments: object) -> bool:
             return False
@@ -630,9 +630,12 @@ class BelongingSimulation:
         self.note("recovered", f"h{host.number} recovers cluster {before.origin} as {origin}")
         self._parents[origin] = before.origin
         self.old_sites.recovered(origin, before.origin, disk.node_id)
-        recovered = disk.node_id, int(self.wall_s() * 1000), at_home
+        recoveries = (
+            Recovery(before.origin, disk.node_id, at_home, int(self.wall_s() * 1000)),
+            *before.recoveries,
+        )
         disk.configuration = Configuration(
-            tuple(own), removed_ids=gone, origin=origin, ancestors=before.lineage(), recovered=recovered
+            tuple(own), removed_ids=gone, origin=origin, ancestors=before.lineage(), recoveries=recoveries
         )
         disk.changes, disk.is_lone_founder = disk.changes + 1, False
         YIELDED_NOTE.remove(disk.path)

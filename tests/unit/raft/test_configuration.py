@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from respraft.raft.configuration import Change, Configuration, Member
+from respraft.raft.configuration import Change, Configuration, Member, Recovery
 from tests.unit.raft.cluster import configuration_of
 
 
@@ -68,6 +68,6 @@ def test_ancestors_are_stored_only_if_there_are_some_and_the_nearest_are_kept() 
 
 
 def test_a_recovery_is_stored_behind_the_fields_of_older_releases() -> None:
-    heir = Configuration((), origin=21, ancestors=(20,), recovered=(4, 1234, True))
+    heir = Configuration((), origin=21, ancestors=(20,), recoveries=(Recovery(20, 4, True, 1234),))
     assert Configuration.decode(heir.encode()) == heir
-    assert msgspec.msgpack.decode(heir.encode())[7:] == [[20], [4, 1234, True]]
+    assert msgspec.msgpack.decode(heir.encode())[7:] == [[20], [[20, 4, True, 1234]]]
