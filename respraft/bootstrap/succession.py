@@ -20,7 +20,7 @@ import dataclasses
 import logging
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -40,6 +40,7 @@ from respraft.raft.quorum import Quorum
 from respraft.runtime.bus import decoded
 from respraft.runtime.jobs import Jobs, Tasks
 from respraft.runtime.services import Service
+from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import FRESH_S, NodeView
 from respraft.storage.rejoin import YIELDED_NOTE, Yielded
 
@@ -138,6 +139,15 @@ class Succession(Service):
             if membership.is_superseded
             else view
         )
+
+    def findings(self) -> Iterator[Finding]:
+        if self._successor is not None and self._node.replica.leading.active:
+            yield Finding(
+                Kind.MEMBER_RECOVERED,
+                f"Node {self._successor[1].member} was recovered into another cluster. This one serves, because "
+                "a quorum has kept running, but it will refuse its clients after a loss of the quorum. Stop "
+                "that node. Then run `respraft member remove` for it, or `respraft repair --rejoin` on it.",
+            )
 
     async def watch(self) -> None:
         """Ask the members that refuse this node, and follow the decision."""

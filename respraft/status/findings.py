@@ -55,6 +55,12 @@ class Kind(Enum):
         "Another cluster runs with the same name or addresses.",
         "Stop one of the two: see docs/recovery.md.",
     )
+    MEMBER_RECOVERED = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "A member was recovered into another cluster. After a loss of the quorum, this one refuses its clients.",
+        "Stop that node, and remove the member or let it rejoin.",
+    )
     NODE_STUCK = (
         Weight.WARNING,
         Onset.TOOL,

@@ -182,6 +182,10 @@ def test_a_cluster_that_started_before_the_recovery_has_kept_running_without_eve
     done("recover", "--yes", "--even-if-running", *config(sites, STANDBY))
     restart_in_turn(sites.start(STANDBY))
     assert_keeps_serving(sites)
+    sites.kill(STANDBY)
+    assert "[member_recovered]" in respraft("status", address(sites, 1)).stdout
+    done("member", "remove", address(sites, 1), STANDBY)
+    eventually(lambda: "[member_recovered]" not in respraft("status", address(sites, 1)).stdout)
 
 
 def test_a_node_that_meets_the_successor_first_serves_once_it_meets_its_quorum(sites):
