@@ -148,6 +148,7 @@ def _resume(disk: Disk, run: Run) -> Decision:
         "this one has kept running since. So this node keeps its data, and serves no clients. To rejoin, "
         f"stop it, and run `respraft repair --rejoin` {_SAME_FLAGS}. To go on with this cluster instead, "
         f"stop the new one, and run `respraft member remove {own.client if own else ''} {successor.member}`"
+        ", or `respraft recover` if too few voters are left"
     )
     return Decision(Act.REFUSE, reason, is_asking=is_asking)
 

@@ -144,9 +144,10 @@ class Succession(Service):
         if self._successor is not None and self._node.replica.leading.active:
             yield Finding(
                 Kind.MEMBER_RECOVERED,
-                f"Node {self._successor[1].member} was recovered into another cluster. This one serves, because "
-                "a quorum has kept running, but it will refuse its clients after a loss of the quorum. Stop "
-                "that node. Then run `respraft member remove` for it, or `respraft repair --rejoin` on it.",
+                f"Node {self._successor[1].member} was recovered into another cluster. This one serves, "
+                "because a quorum has kept running, but it will refuse its clients after a loss of the "
+                "quorum. Stop that node. Then run `respraft member remove` for it, or `respraft repair "
+                "--rejoin --even-if-whole` on it.",
             )
 
     async def watch(self) -> None:

@@ -58,7 +58,7 @@ class Kind(Enum):
     MEMBER_RECOVERED = (
         Weight.WARNING,
         Onset.LASTING,
-        "A member was recovered into another cluster. After a loss of the quorum, this one refuses its clients.",
+        "A member was recovered into another cluster. This one stops at its next loss of the quorum.",
         "Stop that node, and remove the member or let it rejoin.",
     )
     NODE_STUCK = (

@@ -55,7 +55,10 @@ from respraft.storage.state_files import read_row, read_stopped
 _READ_BYTES: Final = 8 << 20
 """Memory for reading an old state."""
 
-_AS_LEARNER: Final = "\nIt joins as a learner, so that the new site does not depend on it. `respraft member promote` gives it a vote."
+_AS_LEARNER: Final = (
+    "\nIt joins as a learner, so that the new site does not depend on it. `respraft member promote` gives it "
+    "a vote."
+)
 
 
 class RepairRefused(ConfigError):
