@@ -1,6 +1,7 @@
 """The commands of docs/standby.md, with 80 ms between the sites, under load through a proxy at each site."""
 
 import json
+import re
 import shutil
 import subprocess
 import threading
@@ -57,6 +58,11 @@ class Hosts:
             names[section] = f'{section}\nannounce = "{public}:{port}"'
             self.sites.relay(number in MAIN, public, own, port)
         (home / "respraft.toml").write_text(replaced(settings, self.names | names))
+
+    def add_to_main_site(self, line, *numbers):
+        for number in numbers:
+            file = self.directory / f"host-{number}/respraft.toml"
+            file.write_text(file.read_text().replace("[cluster]", f"[cluster]\n{replaced(line, self.names)}"))
 
     def guide(self, part, names=None):
         console = Console("standby.md", self.directory, self.names | (names or {}), part)
@@ -167,6 +173,7 @@ def test_a_standby_takes_over_on_purpose_and_after_the_loss_of_the_main_site(tmp
         hosts.start(*MAIN)
         eventually(lambda: hosts.ask(1, "SET", "order:1", "paid"))
         hosts.start_in_turn(*STANDBY)
+        hosts.add_to_main_site(re.search(r"join = .*", blocks_of("standby.md", "toml")[0])[0], *MAIN)
         (main_proxy, main), (_, standby) = hosts.proxy(is_main=True), hosts.proxy(is_main=False)
         writers = load("switch", main, main, standby, standby)
         with hosts.guide(WATCH) as guide:
@@ -224,8 +231,7 @@ def come_back(hosts):
     for number in MAIN:
         assert hosts.ask(number, "GET", "order:1") is None
         hosts.stop(number)
-        file = hosts.directory / f"host-{number}/respraft.toml"
-        file.write_text(file.read_text().replace("[cluster]", "[cluster]\nlearner = true"))
+        hosts.add_to_main_site("learner = true", number)
         with hosts.guide(REJOIN, hosts.at(number)) as guide:
             guide.run("repair")
         hosts.start_in_turn(number)

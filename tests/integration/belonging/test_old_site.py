@@ -108,7 +108,7 @@ def test_the_old_site_answers_not_one_command_and_remembers_that_while_its_succe
 def test_it_goes_on_with_its_data_when_the_recovered_member_is_removed(sites):
     fail_over(sites)
     launch(sites, *MAIN)
-    remedy = ask(sites, 2, "GET", "before").split("`")[-2].split()
+    remedy = ask(sites, 2, "GET", "before").split("`")[-4].split()
     sites.stop(STANDBY)
     eventually(lambda: sites.status(2)["leader_id"])
     done(*remedy[1:])
