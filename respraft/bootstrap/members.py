@@ -226,7 +226,7 @@ class Cluster:
         asked_s = led_s = time.monotonic()
         while not replica.membership.closed:
             now_s, nodes = time.monotonic(), reports()
-            if all(each.id != replica.leader for each in nodes):
+            if replica.leader == NOBODY:
                 if now_s > asked_s + self._node.config.client.park_ms / 1000:
                     raise no_leader()
                 led_s = now_s

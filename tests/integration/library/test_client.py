@@ -8,10 +8,12 @@ import ssl
 import threading
 
 import pytest
+import redis
 import trustme
 
 import respraft
 from respraft.testing import Cluster
+from tests.integration.eventually import eventually
 from tests.integration.library.machines import Bank, Memo, Overdrawn
 from tests.integration.ports import LOOPBACK, free_ports
 
@@ -176,3 +178,20 @@ def test_many_tasks_share_a_client_and_a_cancelled_call_leaves_no_reply_behind()
 def test_addresses_without_a_port_are_refused(addresses):
     with pytest.raises(respraft.ConfigError):
         respraft.Client(Bank, addresses)
+
+
+def test_a_follower_takes_a_demotion_and_a_promotion_although_it_has_no_reports():
+    with Cluster(Bank) as cluster:
+        asked, changed = sorted({1, 2, 3} - {cluster.leader()})
+        with redis.Redis.from_url(f"redis://{cluster.addresses[asked - 1]}", protocol=3) as client:
+            for change, votes in (("DEMOTE", 2), ("PROMOTE", 3)):
+                eventually(lambda change=change: accepts(client, "RAFT.NODE", change, changed))
+                assert (
+                    sum(each[b"voter"] for each in client.execute_command("RAFT.STATUS")[b"members"]) == votes
+                )
+
+
+def accepts(client, *command):
+    with contextlib.suppress(redis.ResponseError):
+        return client.execute_command(*command)
+    return None
