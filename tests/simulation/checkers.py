@@ -383,7 +383,7 @@ class RolesAreAskedFor:
                 wanted = settled[action.replaces]
                 self.counts["replaced voters" if wanted else "replaced learners"] += 1
             elif configuration.changes[-2:-1] and configuration.changes[-2].withdrawn:
-                wanted = _asked_role(action, node_id, settled.get(node_id))
+                wanted = _asked_role(action, node_id, settled.get(node_id, False))  # A new one never voted.
             else:
                 wanted = _asked_role(action, node_id, before.get(node_id))
             assert votes == wanted, f"n{node_id} {'gains' if votes else 'loses'} a vote unasked, by {action}"
