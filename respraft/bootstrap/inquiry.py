@@ -133,7 +133,7 @@ class Inquiry:
                 raise NoAnswer(answer.text)
             return answer.recoveries
         told = await client_port.probe(contact.client, Outgoing(config.client.tls, certificates), timeout_s)
-        return told.recoveries if told is not None else ()
+        return tuple(map(Recovery._make, told.recoveries)) if told is not None else ()
 
     async def hear(
         self,
