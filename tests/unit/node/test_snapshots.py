@@ -34,6 +34,8 @@ class Surroundings:
         self.arrived: dict[NodeId, asyncio.Event] = {}
         self.events: list[str] = []
         retention = Retention(RaftConfig(), 0)
+        self.learners: list[int] = []
+        self.lag = SimpleNamespace(learners=lambda: self.learners)
         self.snapshots = SimpleNamespace(retention=retention, obstacle=retention.obstacle)
         self._store = store
         self._changed = asyncio.Event()
@@ -113,6 +115,19 @@ async def with_states(path: Path, test: Callable[[StateThread, Surroundings], An
     await states.close()
     store.close()
     assert checkpoints(path) == []
+
+
+def test_a_voter_does_not_get_the_old_snapshot_that_a_learner_is_copying(tmp_path: Path) -> None:
+    async def test(states: StateThread, surroundings: Surroundings) -> None:
+        surroundings.learners.append(2)
+        states.send(2)
+        await surroundings.until(lambda: 2 in surroundings.offers)
+        surroundings.applied_index = 150
+        states.send(3)
+        await surroundings.until(lambda: 3 in surroundings.offers)
+        assert surroundings.begun == [(2, 100), (3, 150)]
+
+    asyncio.run(with_states(tmp_path, test))
 
 
 def test_all_peers_that_need_a_snapshot_get_the_same_one(tmp_path: Path) -> None:
