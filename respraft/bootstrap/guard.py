@@ -39,7 +39,7 @@ from respraft.status.node_view import NodeView
 from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
 from respraft.storage.interface import StartRefused
-from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Yielded, mark_removed
+from respraft.storage.rejoin import REJOIN_NOTE, YIELDED_NOTE, Recovered, Yielded, mark_removed
 
 START_S: Final = 2.0
 """How long addresses that do not answer may delay a start."""
@@ -86,7 +86,7 @@ class ClusterGuard(Service):
         node.replica.snapshots.before_compaction = partial(note_compaction, node)
         note = YIELDED_NOTE.read(node.config.node.data_dir)
         self.succession.before_start(note)
-        self._yielded = None if note is None or note.recovered else note
+        self._yielded = None if note is None or isinstance(note.recovered, Recovered) else note
         if self._yielded is None and node.log_store.last_index():
             heard = await self._inquiry.hear(node.config.cluster.join, within_s=START_S)
             decision = self._decide(Heard(heard.answers, is_starting=True))

@@ -42,7 +42,7 @@ from respraft.runtime.jobs import Jobs, Tasks
 from respraft.runtime.services import Service
 from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import FRESH_S, NodeView
-from respraft.storage.rejoin import YIELDED_NOTE, Yielded
+from respraft.storage.rejoin import YIELDED_NOTE, Recovered, Yielded
 
 POLL_S: Final = 0.02
 """Between two looks while clients wait."""
@@ -120,10 +120,10 @@ class Succession(Service):
         """Let clients wait, or refuse them because an earlier process has done so."""
         self._is_asking = bool(self._node.log_store.last_index())
         self._is_new = not self._is_asking
-        if note is not None and note.recovered:
+        if note is not None and isinstance(recovered := note.recovered, Recovered):
             self._is_noted = True
-            age_s = max(0.0, time.time() - note.recovered_ms / 1000)
-            self._successor = self._started_s - age_s, Successor(note.recovered, note.contacts[0], age_s)
+            age_s = max(0.0, time.time() - recovered.unix_ms / 1000)
+            self._successor = self._started_s - age_s, Successor(recovered.member, note.contacts[0], age_s)
         self._update()
 
     def start(self, jobs: Jobs) -> None:
@@ -325,15 +325,10 @@ class Succession(Service):
                 YIELDED_NOTE.remove(data_dir)
             else:
                 voters = Quorum(self._node.replica.membership.newest).voters
-                note = Yielded(
-                    reason,
-                    0,
-                    "",
-                    [successor.address],
-                    recovered=successor.member,
-                    recovered_ms=round((time.time() - successor.age_s) * 1000),
-                    as_learner=self._node.node_id in voters and successor.member not in voters,
+                is_standby = self._node.node_id in voters and successor.member not in voters
+                recovered = Recovered(
+                    successor.member, round((time.time() - successor.age_s) * 1000), is_standby
                 )
-                YIELDED_NOTE.write(data_dir, note)
+                YIELDED_NOTE.write(data_dir, Yielded(reason, 0, "", [successor.address], recovered=recovered))
         except OSError as error:
             _log.error("cannot note for the next start whether this cluster has a successor: %s", error)

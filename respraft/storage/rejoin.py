@@ -41,6 +41,15 @@ class Rejoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the old data is. Empty: there was none."""
 
 
+class Recovered(msgspec.Struct, frozen=True):
+    """The member that was recovered into the other cluster."""
+
+    member: int
+    unix_ms: int
+    is_standby: bool
+    """It was a learner, and this node a voter. So they are probably at different sites."""
+
+
 class Yielded(msgspec.Struct, frozen=True):
     """The content of `yielded.json`. `respraft repair` and `respraft recover` remove it."""
 
@@ -55,12 +64,8 @@ class Yielded(msgspec.Struct, frozen=True):
     """The node has taken no write, so its next start repairs it."""
     announced: str = ""
     """The peer address in the node's settings at that time."""
-    recovered: int = 0
-    """Not 0: this member was recovered into that cluster, and the node takes part in its own as before."""
-    recovered_ms: int = 0
-    """The Unix time of that."""
-    as_learner: bool = False
-    """That member was a learner, and this node a voter. So they are probably at different sites."""
+    recovered: Recovered | msgspec.UnsetType = msgspec.UNSET
+    """With this, the node takes part in its own cluster as before (`bootstrap/succession.py`)."""
 
     def place_of(self, announced: str) -> str:
         """Return the peer address with which the node joins. One that has moved since replaces nobody."""

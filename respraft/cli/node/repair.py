@@ -42,6 +42,7 @@ from respraft.storage.rejoin import (
     REJOIN_NOTE,
     YIELDED_NOTE,
     Learner,
+    Recovered,
     Rejoin,
     Yielded,
     is_given_up,
@@ -102,7 +103,8 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         directory.close()
     if not prepared:
         open_log(data_dir, 0, config.cluster.id, replaces=config.node.id).close()
-    if as_learner := yielded is not None and yielded.as_learner:
+    recovered = yielded and yielded.recovered
+    if as_learner := isinstance(recovered, Recovered) and recovered.is_standby:
         LEARNER_NOTE.write(data_dir, Learner(0))
     YIELDED_NOTE.remove(data_dir)
     return _report(config, note) + _AS_LEARNER * as_learner
