@@ -7,7 +7,7 @@ time in which a quorum of processes has been running without a break. This modul
   rolling restart. No age is stored, and a wall clock has no part in it.
 * A node at a member's address that refuses this one is asked whether it is a successor, and since when. Its
   wall clock may have jumped, so the age is kept between two exact bounds: its process began after the
-  recovery, and the last link with that member ended before it.
+  recovery, and the last word of that member came before it.
 
 Linked members tell each other both, so that one node that reaches the successor is enough. A node that
 refuses its clients still takes part in Raft. So it learns of a quorum that has kept running, and the operator
@@ -67,7 +67,7 @@ class _Told(msgspec.Struct, frozen=True):
     quorum_s: _Age | None = None
     """The run of a quorum that it is linked with now, and whose nodes have asked."""
     unlinked_s: dict[NodeId, _Age] = {}
-    """Since the last link with each member."""
+    """Since the last word of each member whose link has ended."""
     successor: Successor | None = None
     wants_answer: bool = False
 
@@ -104,9 +104,7 @@ class Succession(Service):
         self._is_new = False  # It has started empty, so it has not interrupted the run of its cluster.
         self._is_asking = False
         self._waited_s = 0.0
-        self._peers: dict[
-            NodeId, tuple[float, _Told] | None
-        ] = {}  # The linked ones, and when they have told.
+        self._peers: dict[NodeId, tuple[float, _Told] | None] = {}  # The linked ones: when they told what.
         self._traffic: dict[NodeId, tuple[int, float]] = {}  # Bytes from each peer, and since when.
         self._unlinked_s: dict[NodeId, float] = {}
         self._asked_s: dict[NodeId, float] = {}  # When each member may be asked again.
@@ -188,9 +186,8 @@ class Succession(Service):
         self._tell(peer, wants_answer=True)
 
     def link_down(self, peer: NodeId) -> None:
-        if peer in self._peers:
-            del self._peers[peer]
-            self._unlinked_s[peer] = self._now_s()
+        if (heard := self._peers.pop(peer, None)) is not None:
+            self._unlinked_s[peer] = self._last_word_s(peer, heard[0])
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         told, now_s = decoded(_decode, data), self._now_s()
@@ -225,8 +222,11 @@ class Succession(Service):
         return {
             peer: heard
             for peer, heard in self._peers.items()
-            if heard is not None and max(heard[0], self._traffic.get(peer, (0, recent_s))[1]) > recent_s
+            if heard is not None and self._last_word_s(peer, heard[0]) > recent_s
         }
+
+    def _last_word_s(self, peer: NodeId, told_s: float) -> float:
+        return max(told_s, self._traffic.get(peer, (0, told_s))[1])
 
     def _quorum_since(self, *, with_askers: bool) -> float | None:
         """Return when the run of the linked nodes began, with or without those that still ask."""
