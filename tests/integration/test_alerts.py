@@ -80,6 +80,8 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(
 ) -> None:
     (tmp_path / "backups").mkdir()
     cluster = make_cluster(settings={"backup": {"directory": str(tmp_path / "backups")}}).start()
+    cluster.newcomer(4, cluster={"learner": True, "join": f"{LOOPBACK}:{cluster.nodes[1].client_port}"})
+    cluster.wait_ready(4)
     of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         expressions = [*of_panels, *expressions_of_the_alerts()]
