@@ -252,8 +252,8 @@ class Health:
 
     def usual_us(self) -> int:
         """Return the median of those times. 0: unknown."""
-        speeds = self._speeds_us
-        return max(1, sorted(speeds)[len(speeds) // 2]) if speeds else 0
+        speeds = sorted(self._speeds_us)  # The thread of the probes may add one at any moment.
+        return max(1, speeds[len(speeds) // 2]) if speeds else 0
 
     # -- Private -------------------------------------------------------------------------------------
 

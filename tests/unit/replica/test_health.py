@@ -247,3 +247,14 @@ def test_a_follower_with_much_to_apply_lets_another_one_lead(place: int, monkeyp
     late.replica.peer_gone(leader.id)
     cluster.advance(1500)
     assert cluster.leader_id() == other.id
+
+
+def test_a_probe_may_end_on_its_thread_while_the_median_is_taken() -> None:
+    class Growing(list):
+        def __iter__(self):
+            yield from self.copy()
+            self.append(2000)
+
+    health = healthy().live()[0].replica.health
+    health._speeds_us = Growing([1000])
+    assert health.usual_us() == 1000
