@@ -71,7 +71,7 @@ def _leader_misses_members() -> Sequence[Replacement]:
 
 
 def _batches_are_not_read() -> Sequence[Replacement]:
-    def propose_foreign(self: Leader, payload: bytes) -> Index:
+    def propose_foreign(self: Leader, _sender: NodeId, payload: bytes) -> Index:
         return self._core.propose(payload)
 
     return [(Leader, "_propose_foreign", propose_foreign)]
