@@ -1,13 +1,13 @@
 # One respraft node.
 #
-#   docker build -t respraft .
+#   docker build -t respraft .   # compiles for about ten minutes; docs/install.md says how to skip that
 #   docker run -p 127.0.0.1:7001:7001 -e RESPRAFT_CLIENT_REQUIREPASS=PASSWORD -v respraft-1:/data respraft
 #
 # That is a cluster of one node (conf/containers/respraft.toml). With a configuration of your own:
 #
 #   docker run -v ./respraft.toml:/etc/respraft/respraft.toml:ro -v respraft-1:/data respraft
 #
-# Three of them: docker compose -f conf/compose.yaml up
+# Three of them, with a proxy and the dashboard: sh conf/compose.sh up
 #
 # In place of `image: redis` (docs/swap.md#in-a-container):
 #
@@ -15,15 +15,24 @@
 
 # In the official image, Python is built with --enable-optimizations. Without that, respraft is 17 % slower.
 FROM python:3.11-slim AS build
-# The C compiler is needed for the compiled modules.
-RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
+# With 0, nothing is compiled. build_backend.py has the other values.
+ARG RESPRAFT_COMPILE=release
+RUN [ "$RESPRAFT_COMPILE" = 0 ] || { apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev; }
+ENV PATH=/opt/respraft/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 WORKDIR /src
 RUN python -m venv /opt/respraft
-# .dockerignore lists the files.
-COPY . .
+# The compiler sees only the source, so that no other edit makes it run again. pyproject.toml names the empty files.
+COPY pyproject.toml setup.py build_backend.py ./
+COPY respraft respraft
+RUN mkdir docs && touch README.md docs/respraft.1 && pip wheel --no-deps --wheel-dir /wheel .
+COPY constraints.txt .
 # redis-py is for the script that copies keys back (docs/kubernetes.md).
-RUN RESPRAFT_COMPILE=release \
-    /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check -c constraints.txt ".[s3]" redis==8.2.1
+RUN pip install -c constraints.txt "$(ls /wheel/*.whl)[s3]" redis==8.2.1
+# Put the manual where a wheel has it. .dockerignore lists the files.
+COPY . .
+RUN cp --no-preserve=mode docs/respraft.1 /opt/respraft/share/man/man1/ \
+    && cp --no-preserve=mode --parents $(python -c "from respraft import manual; print(*manual.names())") \
+        /opt/respraft/lib/*/site-packages/respraft/share
 
 FROM python:3.11-slim AS redis
 # The base image has no bytecode, so each start and health check would compile the standard library's modules again.

@@ -45,8 +45,14 @@ def test_the_manual_has_each_path_that_code_files_and_pages_cite() -> None:
 
 
 def test_the_image_gets_the_manual_and_each_file_that_it_copies() -> None:
-    copied = re.findall(r"^COPY (\w\S+) ", (PROJECT / "Dockerfile").read_text(), re.MULTILINE)
-    assert {*manual.names(), *copied} - image_context() == set()
+    copied = " ".join(re.findall(r"(?m)^COPY (\w.+) ", (PROJECT / "Dockerfile").read_text())).split()
+    assert {*manual.names(), *copied} - image_context() == {"respraft"}  # A directory.
+
+
+def test_the_compiler_of_the_image_sees_only_the_source() -> None:
+    before, found, _ = (PROJECT / "Dockerfile").read_text().partition(" pip wheel ")
+    copied = " ".join(re.findall(r"(?m)^COPY (.+) ", before)).split()
+    assert found and copied == ["pyproject.toml", "setup.py", "build_backend.py", "respraft"]
 
 
 @pytest.mark.slow
@@ -93,7 +99,7 @@ def test_the_tests_of_cibuildwheel_pass_with_only_a_wheel_and_their_listed_sourc
 
 
 def test_the_build_of_the_image_fails_if_it_cannot_compile(tmp_path: Path) -> None:
-    [mode] = re.findall(r"RESPRAFT_COMPILE=(\w+)", (PROJECT / "Dockerfile").read_text())
+    [mode] = re.findall(r"(?m)^ARG RESPRAFT_COMPILE=(\w+)", (PROJECT / "Dockerfile").read_text())
     environment = {"PYTHONPATH": str(PROJECT), "RESPRAFT_COMPILE": mode, "CC": "missing-compiler"}
     words = [sys.executable, "-c", "import build_backend; build_backend.build_wheel('dist')"]
     done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True)
