@@ -1,8 +1,8 @@
-# An application with its own `respraft proxy`, in addition to the nodes of compose.yaml. Create the secrets as
-# described there. Then watch it count while you kill any one node:
+# An application with its own `respraft proxy`, in addition to the nodes of compose.yaml. compose.sh uses both files.
+# Watch it count while you kill any one node:
 #
-#   docker compose -f conf/compose.yaml -f conf/compose-proxy.yaml up --build
-#   docker compose -f conf/compose.yaml kill node-1
+#   sh conf/compose.sh up
+#   sh conf/compose.sh kill node-1
 #
 # The application reaches the proxy through a Unix socket in a volume. So they can start in any order, as they do after
 # a reboot, and each can restart alone. Only containers that mount the volume can connect, and they need the password.
@@ -15,8 +15,6 @@ services:
   proxy:
     image: respraft
     pull_policy: never
-    # Only because node-1 builds the image.
-    depends_on: [node-1]
     # It needs the names of all nodes, because these announce the ports that they publish on the host.
     command: >-
       proxy --unixsocket /run/respraft/proxy.sock --unixsocketperm 666 --http-listen 6579
@@ -26,8 +24,6 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    ulimits:
-      nofile: 65536
 
   # Replace the image and the command. Your application uses unix://:PASSWORD@/run/respraft/proxy.sock.
   application:

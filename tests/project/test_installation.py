@@ -120,6 +120,15 @@ def test_one_container_builds_the_image_and_each_announces_its_published_port() 
         assert f"{client['announce']}:{client['listen'].rpartition(':')[2]}" in each["ports"]
 
 
+@pytest.mark.parametrize("name", ["compose.yaml", "compose-proxy.yaml"])
+def test_up_for_one_service_of_compose_builds_no_image_anew_and_replaces_no_other_node(name: str) -> None:
+    for service in yaml.safe_load((CONF / name).read_text())["services"].values():
+        assert set(service.get("depends_on", ())) <= {"proxy"}
+        assert service.get("pull_policy") == ("never" if service["image"] == "respraft" else None)
+        assert service["restart"] == "unless-stopped"
+        assert "ulimits" not in service  # Under a lower hard limit, the container would not start.
+
+
 def test_the_unit_of_the_proxy_has_valid_arguments_and_waits_for_the_drain() -> None:
     text = (CONF / "respraft-proxy.service").read_text()
     settings = dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
