@@ -30,6 +30,7 @@ FILES: Final = {
     "conf/prometheus.yml": "scrape configuration for Prometheus",
     "grafana/dashboards/respraft.json": "Grafana dashboard",
     "grafana/provisioning/*/*.yml": "provisioning of Grafana",
+    "conf/compose.sh": "starts both Compose files, with new secrets",
     "conf/compose.yaml": "three nodes in Docker Compose",
     "conf/compose-proxy.yaml": "an application and its proxy in Compose",
     "conf/containers/node-[123].toml": "a node's configuration for compose.yaml",

@@ -65,6 +65,7 @@ def test_paths_that_documents_name_exist() -> None:
         for document in DOCUMENTS
         for name, directory in _PATH.findall(_text(document))
         if directory in directories and not any(any(root.glob(name)) for root in roots)
+        if not name.startswith(("conf/secrets", "conf/.env"))  # Users of Compose create these.
     ]
     assert missing == []
 
