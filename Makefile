@@ -44,7 +44,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile wheel release tools test test-all test-compiled lint format bench sim mutations explore chaos overload attack \
-	test-lowest test-wheels endurance costly soak large-data applications differential moving redis-suite systems fuzz fuzz-compiled generate docs clean
+	test-lowest test-wheels endurance costly soak large-data applications differential moving redis-suite systems containers fuzz fuzz-compiled generate docs clean
 
 help:
 	@awk -F ':.*## ' '/^## / { printf "%s%s\n", seen++ ? "\n" : "", substr($$0, 4) } \
@@ -155,6 +155,9 @@ fuzz-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Compare both builds o
 systems: $(INSTALLED_TEST) ## Run the Helm chart under a real Kubernetes controller, and the units under systemd
 	$(BIN)/python -m tests.systems.kubernetes
 	$(BIN)/python -m tests.systems.systemd
+
+containers: $(INSTALLED_TEST) ## Build both images, and run and upgrade the Compose files, in Docker or podman. ARGS="--compiled"
+	$(BIN)/python -u -m tests.systems.containers $(ARGS)
 
 ## Measure
 

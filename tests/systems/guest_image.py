@@ -48,25 +48,30 @@ def run(*words: str | Path) -> str:
     return subprocess.check_output(words, text=True)
 
 
-def bootstrap() -> None:
-    """Install the host's release of Debian in ROOT, unless it is there."""
-    if ROOT.exists():
-        return
+def install_debian(target: Path, packages: str, *options: str) -> None:
+    """Install the host's release of Debian in a new directory or tar file."""
     line = "deb $(REPO_URI) $(RELEASE) $(COMPONENT)"
     wanted = ("Created-By: Packages", "Origin: Debian", "Component: main")
     sources = sorted(set(run("apt-get", "indextargets", "--format", line, *wanted).splitlines()))
     if not sources:
         sys.exit("apt knows no packages of Debian. Run `apt-get update` on a host with Debian.")
-    partial = CACHE / "root.partial"
-    shutil.rmtree(partial, ignore_errors=True)
-    CACHE.mkdir(parents=True, exist_ok=True)
     proxies = run("apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::https").splitlines()
     run(
         *("unshare", "--mount"),  # No mount stays behind if it is interrupted.
-        *("mmdebstrap", "--variant=essential", f"--include={PACKAGES}", "--dpkgopt=force-unsafe-io"),
+        *("mmdebstrap", "--variant=essential", f"--include={packages}", "--dpkgopt=force-unsafe-io"),
         *(f"--aptopt={option}" for option in proxies),
-        *("", partial, *sources),
+        *(*options, "", target, *sources),
     )
+
+
+def bootstrap() -> None:
+    """Install Debian in ROOT, unless it is there."""
+    if ROOT.exists():
+        return
+    partial = CACHE / "root.partial"
+    shutil.rmtree(partial, ignore_errors=True)
+    CACHE.mkdir(parents=True, exist_ok=True)
+    install_debian(partial, PACKAGES)
     partial.rename(ROOT)
 
 
