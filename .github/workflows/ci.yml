@@ -43,5 +43,19 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run
-      - run: .ci/run release
+      - run: .ci/run rare
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+
+  # The rest of the stage `release`. It uses the runner's Docker, so it cannot run in a container.
+  containers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The upgrade starts from an earlier release.
+          persist-credentials: false
+      - run: make containers
+        if: github.event_name == 'push' || github.event_name == 'pull_request'
+      - run: make containers ARGS=--compiled
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
