@@ -30,6 +30,7 @@ from respraft.config.keys import KEYS, Key
 from respraft.config.printing import example, explanations
 from respraft.engine.catalog.documentation import PUBLISHED_PATH
 from tools.command_list import command_list
+from tools.dashboard import DASHBOARD_PATH, dashboard
 from tools.deployment import manifest, sharded_manifest, unit_template
 from tools.library_reference import library_reference
 from tools.man_page import man_page
@@ -54,6 +55,7 @@ FROM_CHART: Final = {
 }
 WHOLE: Final[dict[Path, Callable[[], str]]] = {
     CONFIG_PATH: example,
+    DASHBOARD_PATH: dashboard,
     MAN_PAGE_PATH: man_page,
     PROJECT / "conf/respraft@.service": unit_template,
     **FROM_CHART,

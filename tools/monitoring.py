@@ -2,7 +2,7 @@
 
 import ast
 import re
-from typing import Final
+from typing import Any, Final
 
 import yaml
 
@@ -89,7 +89,16 @@ def finding_table() -> str:
 
 def alert_table() -> str:
     """Return each alert with the advice that Prometheus shows."""
-    [group] = yaml.safe_load(ALERTS_PATH.read_text(encoding="utf-8"))["groups"]
-    alerts = [rule for rule in group["rules"] if "alert" in rule]
+    alerts = [rule for rule in _rules() if "alert" in rule]
     rows = [(rule["alert"], with_code(rule["annotations"]["description"])) for rule in alerts]
     return table(("alert", "what to do"), rows)
+
+
+def recorded(name: str) -> str:
+    """Return the expression of a recording rule."""
+    return next(rule["expr"] for rule in _rules() if rule.get("record") == name)
+
+
+def _rules() -> list[dict[str, Any]]:
+    [group] = yaml.safe_load(ALERTS_PATH.read_text(encoding="utf-8"))["groups"]
+    return group["rules"]

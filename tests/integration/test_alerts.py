@@ -12,7 +12,7 @@ from tests.integration.eventually import eventually
 from tests.integration.injection import hanging
 from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import Prometheus, prometheus
-from tests.project.test_grafana import expressions_of_the_alerts, panels
+from tests.project.test_grafana import chosen, expressions_of_the_alerts, panels, queries
 
 pytestmark = pytest.mark.requires_tool("prometheus")
 
@@ -82,9 +82,8 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(
     cluster = make_cluster(settings={"backup": {"directory": str(tmp_path / "backups")}}).start()
     cluster.newcomer(4, cluster={"learner": True, "join": f"{LOOPBACK}:{cluster.nodes[1].client_port}"})
     cluster.wait_ready(4)
-    of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
-        expressions = [*of_panels, *expressions_of_the_alerts()]
+        expressions = [*queries(panels("timeseries")), *expressions_of_the_alerts()]
         of_long_commands = [each for each in expressions if "long_command_age" in each]
         # See test_tls.py, test_move_monitoring.py, test_bad_entries.py and project/alerts_test.yml.
         optional = re.compile("certificate_expiry|_shard_|bad_entry|kube_statefulset")
@@ -102,9 +101,8 @@ def has_data(monitor: Prometheus, expression: str) -> bool:
 
     If it joins several conditions, each of its selectors must have series.
     """
+    expression = re.sub(r"^topk\(\d+, (.*)\)$", r"\1", chosen(expression))
     first = re.match(r".*?[<>=] [\d.]+ (or|unless) ", expression)
     if first and first[0].count("(") == first[0].count(")"):
         return all(map(monitor.query, re.findall(r"respraft_\w+(?:{.*?})?", expression)))
-    expression = CONDITION.sub("", expression).replace("$__rate_interval", "1m")
-    expression = re.sub(r"\$(job|group|instance)\b", ".*", expression)
-    return bool(monitor.query(expression))
+    return bool(monitor.query(CONDITION.sub("", expression)))

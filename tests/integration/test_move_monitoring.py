@@ -12,7 +12,7 @@ from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import prometheus
 from tests.integration.test_alerts import has_data
 from tests.integration.test_status_page import page_text
-from tests.project.test_grafana import expressions_of_the_alerts, panels
+from tests.project.test_grafana import expressions_of_the_alerts, panels, queries
 
 KEY, SLOT = "b", slot_of(b"b")
 PLAN = f'{{"ranges": [{{"first": {SLOT}, "last": {SLOT + 999}, "group": 2}}], "skipped": [77]}}'
@@ -21,7 +21,6 @@ PLAN = f'{{"ranges": [{{"first": {SLOT}, "last": {SLOT + 999}, "group": 2}}], "s
 @pytest.mark.requires_tool("prometheus")
 @pytest.mark.requires_tool("chromium")
 def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
-    of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
     with (
         Stoppable(tmp_path, settings={"client": {"park_ms": 200}}) as groups,
         prometheus(groups.start().create(), tmp_path / "prometheus") as monitor,
@@ -41,7 +40,7 @@ def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
         groups[2].kill(1)
         labels = f'group="1", source="1", target="2", phase="cancelled", slots="{SLOT}-{SLOT}"'
         eventually(lambda: monitor.query(f"respraft_shard_move_age_seconds{{{labels}}}"))
-        for expression in [*of_panels, *expressions_of_the_alerts()]:
+        for expression in [*queries(panels("timeseries")), *expressions_of_the_alerts()]:
             if "_shard_" in expression:
                 eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
         eventually(lambda: monitor.firing("RespraftQuorumLost", group="2"))

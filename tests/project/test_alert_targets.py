@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.project.test_grafana import ALERTS, panels
+from tests.project.test_grafana import ALERTS, chosen, panels
 
 pytestmark = pytest.mark.requires_tool("promtool")
 
@@ -42,27 +42,27 @@ DOWN, LOST, ALONE = "RespraftNodeDown", "RespraftQuorumLost", "RespraftNodeWitho
 ALL_DOWN: Final = [LOST, f"{DOWN} a", f"{DOWN} b", f"{DOWN} c"]
 
 SITUATIONS: Final = (
-    # The job, the histories of the targets a, b, c..., the alerts at the end, and the panel "Nodes up".
-    ("kv", "33 33 33", [], 3),
-    ("kv", "33 33 3x", [f"{DOWN} c"], 2),
-    ("kv", "33 33 3-", [f"{DOWN} c"], 2),
-    ("kv", "3x 3x 3x", ALL_DOWN, 0),
-    ("kv", "3- 3- 3-", ALL_DOWN, 0),
-    ("kv", "3n 3- 3-", [LOST, "RespraftNoLeader", f"{ALONE} a", f"{DOWN} b", f"{DOWN} c"], 1),
-    ("pods", "33 33 FF ox oo xx", ["RespraftFileDescriptorsLow c"], 3),
-    ("pods", "3- 3- 3- oo oo oo oo", ALL_DOWN, 0),
+    # The job, the histories of the targets a, b, c..., the alerts at the end, and the tile "Nodes down".
+    ("kv", "33 33 33", [], 0),
+    ("kv", "33 33 3x", [f"{DOWN} c"], 1),
+    ("kv", "33 33 3-", [f"{DOWN} c"], 1),
+    ("kv", "3x 3x 3x", ALL_DOWN, 3),
+    ("kv", "3- 3- 3-", ALL_DOWN, 3),
+    ("kv", "3n 3- 3-", [LOST, "RespraftNoLeader", f"{ALONE} a", f"{DOWN} b", f"{DOWN} c"], 2),
+    ("pods", "33 33 FF ox oo xx", ["RespraftFileDescriptorsLow c"], 0),
+    ("pods", "3- 3- 3- oo oo oo oo", ALL_DOWN, 3),
     ("web", "ox ox xx", [], 0),
     ("respraft-proxy", "ox ox", [], 0),
-    ("respraft", "xx xx xx", ALL_DOWN, 0),
-    ("kv", "43 43 43 4r", [], 3),
-    ("kv", "43 43 43 4x", [], 3),
-    ("kv", "43 43 43 4-", [], 3),
-    ("kv", "443 443 443 4xx", [], 3),
-    ("kv", "433 433 43x 4xx", [f"{DOWN} c"], 2),
-    ("kv", "43x 43x 43x 4xx", ALL_DOWN, 0),
-    ("kv", "4334 4334 4334 4x4x", [f"{DOWN} d"], 3),  # A new member has the address of a removed one.
-    ("pods", "33 33 3- -3", [], 3),  # A pod comes back at another address.
-    ("kv", "33 33 33 -w", [f"{ALONE} d"], 4),
+    ("respraft", "xx xx xx", ALL_DOWN, 3),
+    ("kv", "43 43 43 4r", [], 0),
+    ("kv", "43 43 43 4x", [], 0),
+    ("kv", "43 43 43 4-", [], 0),
+    ("kv", "443 443 443 4xx", [], 0),
+    ("kv", "433 433 43x 4xx", [f"{DOWN} c"], 1),
+    ("kv", "43x 43x 43x 4xx", ALL_DOWN, 3),
+    ("kv", "4334 4334 4334 4x4x", [f"{DOWN} d"], 1),  # A new member has the address of a removed one.
+    ("pods", "33 33 3- -3", [], 0),  # A pod comes back at another address.
+    ("kv", "33 33 33 -w", [f"{ALONE} d"], 0),
 )
 
 
@@ -76,9 +76,9 @@ def series_of(job: str, histories: str, labels: str, instances: str) -> Iterator
             }
 
 
-def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int, label: str) -> dict[str, Any]:
+def promtool_test(job: str, histories: str, alerts: list[str], down: int, label: str) -> dict[str, Any]:
     end = f"{len(histories.partition(' ')[0]) * MINUTES - 1}m"
-    [panel] = [each["targets"][0]["expr"] for each in panels() if each["title"] == "Nodes up"]
+    [panel] = [each["targets"][0]["expr"] for each in panels() if each["title"] == "Nodes down"]
     firing = [
         f'{{alertname="{name}", instance="{node}"}}' for name, _, node in (a.partition(" ") for a in alerts)
     ]
@@ -86,7 +86,7 @@ def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int, la
         'count by (alertname, instance) (ALERTS{alertstate="firing"})': [
             {"labels": re.sub(r', instance=""', "", labels), "value": 1} for labels in firing
         ],
-        panel.replace("$job", job).replace("$group", ".*"): [{"labels": "{}", "value": nodes_up + 3}],
+        chosen(panel, job=job): [{"labels": "{}", "value": down}],
     }
     return {
         "name": f"{job}: {histories}",

@@ -3,7 +3,6 @@
 import json
 import re
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -55,19 +54,37 @@ def exposed_labels() -> set[str]:
     }
 
 
-def panels() -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = json.loads(DASHBOARD.read_text(encoding="utf-8"))["panels"]
-    return [panel for panel in found if panel["type"] != "row"]
+BOARD: Final[dict[str, Any]] = json.loads(DASHBOARD.read_text(encoding="utf-8"))
+ROWS: Final = [each for each in BOARD["panels"] if each["type"] == "row"]
+VARIABLES: Final = {each["name"]: each for each in BOARD["templating"]["list"] if each["type"] == "query"}
 
 
-def expressions_of_the_dashboard() -> Iterator[str]:
-    dashboard = json.loads(DASHBOARD.read_text(encoding="utf-8"))
-    for panel in panels():
-        yield from (target["expr"] for target in panel["targets"])
-    yield from (annotation["expr"] for annotation in dashboard["annotations"]["list"])
-    yield from (
-        variable["definition"] for variable in dashboard["templating"]["list"] if variable["type"] == "query"
-    )
+def panels(kind: str = "") -> list[dict[str, Any]]:
+    """Return the panels of a type, or all. A collapsed row contains its panels."""
+    found = [panel for each in BOARD["panels"] for panel in each.get("panels", [each])]
+    return [panel for panel in found if kind in ("", panel["type"])]
+
+
+def queries(found: list[dict[str, Any]]) -> list[str]:
+    return [target["expr"] for panel in found for target in panel["targets"]]
+
+
+def chosen(expression: str, **variables: str) -> str:
+    """Return the query that Grafana sends. The other variables are set to "All"."""
+    values = {name: each["allValue"] for name, each in VARIABLES.items()} | {"__rate_interval": "1m"}
+    return re.sub(r"\$(\w+)", lambda name: (values | variables)[name[1]], expression)
+
+
+def display(tile: dict[str, Any], value: float | None) -> tuple[str | float | None, str]:
+    """Return the word or the number that a tile shows, and its colour. No data gets the first colour."""
+    defaults = tile["fieldConfig"]["defaults"]
+    base, *steps = defaults["thresholds"]["steps"]
+    reached = [base, *(step for step in steps if value is not None and value >= step["value"])]
+    words = {float(key): to["text"] for each in defaults["mappings"] for key, to in each["options"].items()}
+    return words.get(value, value), reached[-1]["color"]
+
+
+OF_PANELS_AND_MARKS: Final = [*queries(panels()), *(each["expr"] for each in BOARD["annotations"]["list"])]
 
 
 RULES: Final[list[dict[str, Any]]] = yaml.safe_load(ALERTS.read_text(encoding="utf-8"))["groups"][0]["rules"]
@@ -78,7 +95,11 @@ def expressions_of_the_alerts() -> list[str]:
     return [rule["expr"] for rule in RULES if "alert" in rule]
 
 
-EXPRESSIONS: Final = [*expressions_of_the_dashboard(), *(rule["expr"] for rule in RULES)]
+EXPRESSIONS: Final = [
+    *OF_PANELS_AND_MARKS,
+    *(variable["query"] for variable in VARIABLES.values()),
+    *(rule["expr"] for rule in RULES),
+]
 
 
 def names_in(expression: str) -> set[str]:
@@ -90,10 +111,10 @@ def names_in(expression: str) -> set[str]:
 def labels_in(expression: str) -> set[str]:
     selected = re.findall(r"(\w+)\s*(?:=~|!~|!=|=)\s*\"", expression)
     grouped = re.findall(r"\bby \(([^)]*)\)", expression)
-    return {*selected, *(label.strip() for group in grouped for label in group.split(","))}
+    return {*selected, *(label.strip() for group in grouped for label in group.split(",") if label)}
 
 
-@pytest.mark.parametrize("expression", EXPRESSIONS)
+@pytest.mark.parametrize("expression", EXPRESSIONS, ids=lambda expression: expression[:80])
 def test_metrics_and_labels_in_expressions_exist(expression: str) -> None:
     names = names_in(expression)
 
@@ -136,8 +157,70 @@ def test_panels_without_a_time_axis_show_only_the_present() -> None:
 
 
 def test_ids_of_panels_differ() -> None:
-    ids = [panel["id"] for panel in json.loads(DASHBOARD.read_text(encoding="utf-8"))["panels"]]
+    ids = [panel["id"] for panel in (*ROWS, *panels())]
     assert len(ids) == len(set(ids))
+
+
+def test_only_the_first_two_rows_are_open() -> None:
+    assert BOARD["uid"] == "respraft"
+    assert [row["collapsed"] for row in ROWS] == [False, False] + [True] * (len(ROWS) - 2)
+    assert len(BOARD["panels"]) - len(ROWS) <= 13
+
+
+def test_a_tile_without_data_is_neutral() -> None:
+    assert {display(tile, None) for tile in panels("stat")} == {(None, "gray")}
+
+
+def test_every_metric_is_filtered_by_the_namespace() -> None:
+    assert next(iter(VARIABLES)) == "namespace"
+    later = [each["query"] for name, each in VARIABLES.items() if name != "namespace"]
+    for expression in (*OF_PANELS_AND_MARKS, *later):
+        assert not names_in(re.sub(r'[\w:]+\{namespace=~"\$namespace"', "{", expression)), expression
+
+
+def test_nodes_of_two_namespaces_are_never_matched_or_merged_by_their_names() -> None:
+    for expression in OF_PANELS_AND_MARKS:
+        for labels in re.findall(r"\b(?:by|on) \(([^)]*\b(?:job|group|instance)\b[^)]*)\)", expression):
+            assert "namespace" in labels, expression
+
+
+def test_the_choice_of_a_node_does_not_change_the_first_row() -> None:
+    assert not [each for each in queries(panels("stat") + panels("table")) if "$instance" in each]
+
+
+def test_the_marks_of_leader_changes_look_back_further_than_their_step() -> None:
+    [marks] = BOARD["annotations"]["list"]
+    assert (marks["step"], re.findall(r"\[(.*?)\]", marks["expr"])) == ("15s", ["$__rate_interval"])
+
+
+def units_of(expression: str) -> set[str]:
+    """Return the units that fit a query, by the name of its first metric."""
+    name = re.search(r"(respraft|process)_\w+", expression)[0]
+    if "rate(" not in expression or "histogram_quantile(" in expression or " / " in expression:
+        return (
+            {"s"}
+            if "_seconds" in name
+            else {"bytes"}
+            if "_bytes" in name
+            else {"short", "none", "percentunit"}
+        )
+    if name.endswith(("_seconds_sum", "_seconds_total")):
+        return {"percentunit"}
+    return {"Bps"} if "_bytes" in name else {"ops"}
+
+
+def test_each_line_has_the_unit_of_its_query() -> None:
+    for panel in panels("timeseries"):
+        config = panel["fieldConfig"]
+        own = {
+            rule["matcher"]["options"]: each["value"]
+            for rule in config["overrides"]
+            for each in rule["properties"]
+            if each["id"] == "unit"
+        }
+        for target in panel["targets"]:
+            unit = own.get(target["refId"], config["defaults"]["unit"])
+            assert unit in units_of(target["expr"]), panel["title"]
 
 
 @pytest.mark.requires_tool("promtool")
@@ -162,7 +245,7 @@ def test_every_expression_of_the_dashboard_parses(tmp_path: Path) -> None:
     lines = ["groups:", "  - name: dashboard", "    rules:"]
     for panel in panels():
         for target in panel["targets"]:
-            expression = target["expr"].replace("$__rate_interval", "1m")
+            expression = chosen(target["expr"])
             lines.append(f"      - {{record: panel:{panel['id']}, expr: {json.dumps(expression)}, ")
             lines.append(f"         labels: {{target: {target['refId']}}}}}")
     rules.write_text("\n".join(lines) + "\n")
