@@ -68,9 +68,9 @@ class Project:
         self._write_override()
         undo.callback(self._remove)
 
-    def tag(self, version: str) -> str:
+    def tag(self, version: str = "") -> str:
         """Return a tag that is removed at the end."""
-        tag = f"{self.name}:{version}"
+        tag = f"{self.name}:{version or secrets.token_hex(4)}"
         self._undo.callback(self.engine, "rmi", "--no-prune", tag, check=False)
         return tag
 
@@ -84,6 +84,9 @@ class Project:
 
     def compose(self, words: str, **options) -> str:
         return self.shell(f"sh conf/compose.sh {words}", **options)
+
+    def build(self, tag: str, *options: str) -> None:
+        self.engine.build(self.directory, f"--build-arg=RESPRAFT_COMPILE={self.mode}", "--tag", tag, *options)
 
     def prepare_build(self) -> None:
         self.engine.before_compose_builds(self.directory, f"--build-arg=RESPRAFT_COMPILE={self.mode}")
@@ -137,9 +140,10 @@ class Project:
         # The application counts fifty times as fast, so that a command is under way at each fault.
         services = yaml.safe_load((self.directory / "conf/compose-proxy.yaml").read_text())["services"]
         command = [word.replace("-i 1 ", "-i 0.02 ") for word in services["application"]["command"]]
+        # A tmpfs takes the place of the anonymous volumes, which Compose would lose track of.
         lines = [
-            f"proxy: {{image: '{self.image}'}}",
-            f"application: {{command: {json.dumps(command)}}}",
+            f"proxy: {{image: '{self.image}', tmpfs: [/data]}}",
+            f"application: {{command: {json.dumps(command)}, tmpfs: [/data]}}",
             f"prometheus: {{ports: {published((self.prometheus_port, 9090))}}}",
             f"grafana: {{ports: {published((self.grafana_port, 3000))}}}"
             if self.engine.has_registry

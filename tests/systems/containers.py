@@ -2,7 +2,6 @@
 
 import argparse
 import itertools
-import json
 import os
 import re
 import shutil
@@ -47,9 +46,8 @@ def step(text: str) -> None:
 def images(it: Project) -> None:
     """Each image alone, with a read-only root and little memory."""
     step("build both images")
-    mode, stand_in = f"--build-arg=RESPRAFT_COMPILE={it.mode}", it.tag("redis")
-    it.engine.build(it.directory, mode, "--tag", it.image)
-    it.engine.build(it.directory, mode, "--tag", stand_in, "--target", "redis")
+    it.build(it.image)
+    it.build(stand_in := it.tag(), "--target=redis")
     version = it.engine("run", "--rm", it.image, "--version")
     assert ("interpreted" if it.mode == "0" else "compiled") in version, version
     step(version.strip())
@@ -62,9 +60,10 @@ def images(it: Project) -> None:
     _alone(it, 6379, stand_in, "redis-server", "--appendonly", "yes", "--requirepass", PASSWORD)
 
     step("an edit outside the source does not compile again")
+    before = _time_of_compiling(it)
     _edit(it)
-    it.engine.build(it.directory, mode, "--tag", edited := it.tag("edited"))
-    assert _wheel_of(it, edited) == _wheel_of(it, it.image)
+    assert _time_of_compiling(it) == before
+    it.build(edited := it.tag())
     assert it.engine("run", "--rm", edited, "docs", "conf/alerts.yml") == page + "# edited\n"
 
 
@@ -89,7 +88,7 @@ def _alone(it: Project, inner: int, *arguments: str) -> None:
             eventually(lambda: ask(port, PASSWORD, "SET", "a", "1"), PATIENCE_S)
             assert "The cluster works" in engine("exec", name, "respraft", "status")
             if inner == 7001:
-                assert "respraft_is_leader 1" in fetch(http_port, "/metrics")
+                assert "\nrespraft_is_leader 1" in fetch(http_port, "/metrics")
                 eventually(lambda: engine.inspect(name)["State"]["Health"]["Status"] == "healthy")
                 _assert_no_warning(it.log("alone"))
         with container():
@@ -106,12 +105,10 @@ def _edit(it: Project) -> None:
             file.write("# edited\n")
 
 
-def _wheel_of(it: Project, image: str) -> str:
-    """Return the checksum of the wheel that pip has installed. The wheel has the time of its build."""
-    show = "cat /opt/respraft/lib/*/site-packages/respraft-*.dist-info/direct_url.json"
-    return json.loads(it.engine("run", "--rm", "--entrypoint", "sh", image, "-c", show))["archive_info"][
-        "hash"
-    ]
+def _time_of_compiling(it: Project) -> str:
+    """Build the first stage, and return when its wheel was made."""
+    it.build(tag := it.tag(), "--target=build")
+    return it.engine("run", "--rm", tag, "sh", "-c", "stat -c %y /wheel/*.whl")
 
 
 def _assert_no_warning(lines: list[str]) -> None:
@@ -126,9 +123,7 @@ def _provide_other_images(it: Project) -> None:
         [redis], [prometheus] = (
             re.findall(rf"image: ({each}:\S+)", files) for each in ("redis", "prom/\\w+")
         )
-        it.engine.build(
-            it.directory, f"--build-arg=RESPRAFT_COMPILE={it.mode}", "--target=redis", "--tag", redis
-        )
+        it.build(redis, "--target=redis")
         it.engine("tag", "prometheus", prometheus)
 
 
@@ -155,7 +150,7 @@ def compose(it: Project) -> None:
         _assert_no_warning(it.log(service))
 
     step("kill the leader, and start it")
-    [leader] = [node for node in NODES if "respraft_is_leader 1" in fetch(it.http_ports[node], "/metrics")]
+    [leader] = [node for node in NODES if "\nrespraft_is_leader 1" in fetch(it.http_ports[node], "/metrics")]
     other = next(node for node in NODES if node != leader)
     it.compose(f"kill {leader}")
     it.wait_until_it_counts()
@@ -289,7 +284,7 @@ def upgrade(it: Project) -> None:
         step("upgrade a node, and go back")
         roll("node-2")
         assert versions() == ["0.7.0", VERSION, "0.7.0"]
-        it.engine("tag", it.image, new := it.tag("new"))
+        it.engine("tag", it.image, new := it.tag())
         follow("docker tag respraft:0.7.0 respraft")
         roll("node-2")
         assert versions() == ["0.7.0"] * 3
@@ -313,7 +308,8 @@ def _start_release(it: Project, commit: str) -> None:
     (old := it.directory.with_name("release")).mkdir()
     run("git", "archive", "-o", old / "all.tar", commit, cwd=REPOSITORY)
     run("tar", "-xf", "all.tar", cwd=old)
-    (file := old / "Dockerfile").write_text(file.read_text().replace("COMPILE=release", "COMPILE=0"))
+    steps = re.sub(r"RUN .* gcc .*", "", (old / "Dockerfile").read_text())
+    (old / "Dockerfile").write_text(steps.replace("COMPILE=release", "COMPILE=0"))
     it.engine.build(old, "--tag", it.image)
     for path in (*old.glob("conf/compose*.yaml"), *old.glob("conf/containers/node-*.toml")):
         text = re.sub(r" +ulimits:\n.*\n", "", path.read_text())

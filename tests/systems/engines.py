@@ -53,7 +53,7 @@ class Docker:
         return json.loads(self("inspect", name))[0]
 
     def build(self, context: Path, *options: str) -> None:
-        self("build", *options, context)
+        self("build", "--force-rm", *options, context)
 
     def before_compose_builds(self, context: Path, *options: str) -> None:
         """Docker's builds reach the network."""
