@@ -7,13 +7,18 @@ Each request looks the name up again, so a changed address is noticed. If the an
 or is an error, the last good addresses stay in use. They are kept in memory only.
 
 A proxy dials thousands of times in a failover. It uses `resolve_cached`, which never waits for a known name.
+
+A failed lookup does not show that DNS is at fault. A container has a name only while it runs, and its engine
+passes an unknown name on to other name servers, so any error or a timeout may follow. `NameCheck` therefore
+judges only by the names of those that run.
 """
 
 import logging
+import math
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -21,7 +26,7 @@ from typing import Final
 
 from respraft.config.outside import until_done
 from respraft.config.values import ALL_HOSTS
-from respraft.net.limited_log import LimitedLog
+from respraft.net.limited_log import Grace, LimitedLog
 from respraft.net.url import is_ip_address
 
 LOOKUP_S: Final = 12.0
@@ -43,10 +48,15 @@ SLOW_S: Final = 2.0
 REPORTED_S: Final = 60.0
 """How long a problem is reported after its lookup. A name is not looked up while its connection works."""
 
+CHECK_S: Final = 5.0
+"""While any lookup has a problem, `NameCheck` looks up the names of those that run this often."""
+
 LOOKUPS_MAX: Final = 3
 """Lookups of one name at a time. A further one begins only if the others have reached their timeout."""
 
 NAMES_MAX: Final = 256
+
+_NO_ANSWER: Final = "gets no answer in time"
 
 _log: Final = logging.getLogger("respraft.dns")
 
@@ -61,10 +71,12 @@ class _Name:
     """The last good answer, in the order in which to try them."""
     running: dict[Future[None], float] = field(default_factory=dict)
     """The lookups with their start times, the oldest first."""
-    asked_s: float = 0.0
+    asked_s: float = -math.inf
     """When the last lookup began."""
     problem: str = ""
     problem_s: float = 0.0
+    problem_began_s: float = 0.0
+    """When the lookup with the problem began."""
 
 
 def ask_system(host: str) -> list[str]:
@@ -137,13 +149,28 @@ class Resolver:
             if (name := self._names.get(host)) is not None:
                 name.addresses.sort(key=address.__eq__)
 
-    def problems(self) -> list[str]:
-        """Return a sentence for each name whose last lookup has failed or was slow, a short time ago."""
+    def problems(self, since_s: Mapping[str, float] | None = None) -> list[str]:
+        """Return a sentence for each name whose last lookup has failed or was slow, a short time ago.
+
+        With `since_s`, only its names count, each with the lookups that began at its time or later.
+        """
         with self._lock:
-            since_s = self._clock() - REPORTED_S
+            oldest_s = self._clock() - REPORTED_S
             return sorted(
-                each.problem for each in self._names.values() if each.problem and each.problem_s > since_s
+                each.problem
+                for host, each in self._names.items()
+                if each.problem and each.problem_s > oldest_s
+                if since_s is None or each.problem_began_s >= since_s.get(host, math.inf)
             )
+
+    def check(self, host: str) -> None:
+        """Look a name up in the background, at most every `CHECK_S`. `problems` has the outcome."""
+        with self._lock, suppress(LookupFailed):
+            name, now_s = self._name(host), self._clock()
+            if now_s - (began_s := max(name.running.values(), default=now_s)) > SLOW_S:
+                self._report(host, name, _NO_ANSWER, began_s)
+            if now_s - name.asked_s >= CHECK_S:
+                self._begin(host, name)
 
     def _name(self, host: str) -> _Name:
         name = self._names[host] = self._names.pop(host, _Name())
@@ -177,35 +204,68 @@ class Resolver:
         except (OSError, ValueError) as error:  # ValueError: the name is not valid.
             problem = f"has failed: {getattr(error, 'strerror', None) or error}"
         with self._lock:
-            if self._clock() - name.running.pop(lookup) > SLOW_S:
+            if self._clock() - (began_s := name.running.pop(lookup)) > SLOW_S:
                 problem = problem or f"takes more than {SLOW_S:g} s"
             if found and set(found) != set(name.addresses):
                 if name.addresses:
                     _log.info("DNS has a new address for %s: %s", host, ", ".join(found))
                 name.addresses = found
-            self._report(host, name, problem)
+            self._report(host, name, problem, began_s)
         lookup.set_result(None)
 
     def _result(self, host: str, name: _Name, lookup: Future[None]) -> list[str]:
         with self._lock:
             began_s = name.running.get(lookup)
             if began_s is not None and (not name.addresses or self._clock() - began_s > SLOW_S):
-                self._report(host, name, "gets no answer in time")
+                self._report(host, name, _NO_ANSWER, began_s)
             if not name.addresses:
                 raise LookupFailed(name.problem)
             return list(name.addresses)
 
-    def _report(self, host: str, name: _Name, problem: str) -> None:
+    def _report(self, host: str, name: _Name, problem: str, began_s: float) -> None:
         name.problem, name.problem_s = problem and f"the DNS lookup of {host} {problem}", self._clock()
-        if problem:
-            in_use = f" The node uses {', '.join(name.addresses)}." if name.addresses else ""
-            self._limited_log.warn(
-                f"{name.problem}.{in_use} Check the name, and the name servers in /etc/resolv.conf"
-            )
+        name.problem_began_s = began_s
+        if problem and name.addresses:  # Otherwise the caller gets an error.
+            self._limited_log.log(logging.INFO, f"{name.problem}. {', '.join(name.addresses)} stays in use")
 
 
 RESOLVER: Final = Resolver()
 """For all nodes of this process."""
+
+
+class NameCheck:
+    """Tells whether DNS fails for a node or a proxy, and logs that."""
+
+    def __init__(self, resolver: Resolver = RESOLVER, clock: Callable[[], float] = time.monotonic) -> None:
+        self._resolver = resolver
+        self._clock = clock
+        self._grace = Grace(clock)  # A new name may take a while to reach all name servers.
+        self._limited_log = LimitedLog(clock, _log)
+        self._since_s: dict[str, float] = {}  # The names that must resolve, and since when.
+
+    def look(self, answering: Iterable[str], own: Iterable[str] = ()) -> None:
+        """Call it about every second.
+
+        Args:
+            answering: The addresses (host:port) of the nodes that answer now.
+            own: Those of this node. They count only without another name, as it need not know them itself.
+        """
+        hosts = _names_in(answering) or _names_in(own)
+        self._since_s = {host: self._since_s.get(host, self._clock()) for host in hosts}
+        for host in hosts if self._resolver.problems() else ():
+            self._resolver.check(host)
+        for problem in self.problems():
+            text = f"{problem}, although that host runs. Check the name servers in /etc/resolv.conf"
+            self._limited_log.log(self._grace.level(), text)
+
+    def problems(self) -> list[str]:
+        """Return a sentence for each host that runs, and whose lookup fails or is slow."""
+        return self._resolver.problems(self._since_s)
+
+
+def _names_in(addresses: Iterable[str]) -> list[str]:
+    hosts = [address.rpartition(":")[0].strip("[]") for address in addresses]
+    return [host for host in hosts if host and not _numeric(host)]
 
 
 def _numeric(host: str) -> list[str]:

@@ -32,6 +32,7 @@ from respraft.config.memory import index_bytes
 from respraft.config.open_files import shares
 from respraft.config.secrets import SecretFile
 from respraft.net.certificates import certificates_of
+from respraft.net.resolver import NameCheck
 from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
@@ -142,6 +143,7 @@ class ConsensusNode(Generic[M]):
         self.needs_login: Callable[[], bool] = lambda: False
         """Tells whether clients need a password."""
         self._announcer = StatusLog(config, clock=time.monotonic)
+        self.names: Final = NameCheck()
         self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
         self._retention_log = RetentionLog(config.raft)
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
@@ -242,6 +244,7 @@ class ConsensusNode(Generic[M]):
         return [
             self.read_credentials,
             lambda: self._announcer.log_changes(self.replica.status(), self._connected()),
+            self._check_names,
             self._observe_disk,
             lambda: self._keep_house(self.replica.status(), self._connected()),
             self._follow_level,
@@ -485,6 +488,12 @@ class ConsensusNode(Generic[M]):
         store.reclaimer.report_defect = self._defects.append
         store.reclaimer.start()
         return ThreadedStateStore(store, ahead=ReadAhead(store.get_many), waits=DiskWaits(self._keep_alive))
+
+    def _check_names(self) -> None:
+        answering = [
+            each.address for each in self.network.status().values() if each.connected or each.accepted
+        ]
+        self.names.look(answering, own=[self.config.announced[0], self.config.peer.listen])
 
     def _keep_alive(self) -> None:
         if self._has_driver:

@@ -16,7 +16,6 @@ from typing import Any, Final
 from respraft.compat import FEATURE_LEVEL
 from respraft.config.memory import shortage
 from respraft.engine.long.commands import READ, WRITE, name_of
-from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
@@ -231,7 +230,7 @@ def node_status(node: ConsensusNode[Any], host_bytes: int) -> NodeStatus:
     leader = next((member.client for member in members if member.id == leader_id), None)
     is_ready, reason = replica.readiness.check()
     problems = (
-        (DNS, RESOLVER.problems()),
+        (DNS, node.names.problems()),
         (MEMORY, shortage(node.config, host_bytes)),
         (HARD_LINKS, node.lacks_hard_links),
     )

@@ -35,6 +35,7 @@ from respraft.logs import log_to_stderr, plural
 from respraft.net.client import Server, server_at
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener, bound_sockets
+from respraft.net.resolver import NameCheck
 from respraft.net.url import DEFAULT_PORT, parse_urls
 from respraft.node.preflight import naming_address
 from respraft.proxy.arrivals import Arrivals
@@ -243,9 +244,11 @@ async def _serve_http(proxy: Proxy, limits: Limits, address: str, undo: contextl
 async def _watch(proxy: Proxy, tls: Tls | None, signals: asyncio.Queue[int]) -> str:
     """Wait for a signal, and return "". Or return why the proxy cannot serve this cluster."""
     hopeful_s, warn = time.monotonic(), LimitedLog(time.monotonic, _log).warn
+    names = NameCheck()
     while not await _is_signalled(signals, _WATCH_S):
         if tls is not None:
             tls.poll.begin()
+        names.look(node.address for node in proxy.nodes if node.status is not None)
         if not (proxy.nodes.has_served or proxy.nodes.refusal or any(node.is_usable for node in proxy.nodes)):
             warn(f"waiting for the cluster: {_with_advice(proxy.nodes.problems(), tls)}")
         if proxy.nodes.has_served or not proxy.nodes.refusal:

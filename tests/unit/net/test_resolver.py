@@ -8,7 +8,17 @@ from collections.abc import Iterator
 
 import pytest
 
-from respraft.net.resolver import CACHED_S, LOOKUP_S, LOOKUPS_MAX, REPORTED_S, LookupFailed, Resolver
+from respraft.net.limited_log import GRACE_S
+from respraft.net.resolver import (
+    CACHED_S,
+    CHECK_S,
+    LOOKUP_S,
+    LOOKUPS_MAX,
+    REPORTED_S,
+    LookupFailed,
+    NameCheck,
+    Resolver,
+)
 
 NAME = "node.test"
 PATIENT_S = 60.0
@@ -92,11 +102,10 @@ def test_a_changed_address_is_noticed(server):
 
 
 @pytest.mark.parametrize("error", [FAILURE, UnicodeError("label too long")])
-def test_a_failure_names_dns(server, caplog, error):
+def test_a_failure_names_dns(server, error):
     server.will_answer(error)
     with pytest.raises(LookupFailed, match=f"the DNS lookup of {NAME} has failed: (Temporary|label)"):
         resolve(server.resolver())
-    assert f"the DNS lookup of {NAME} has failed" in caplog.text
 
 
 def test_the_last_good_address_outlasts_a_failure(server):
@@ -145,3 +154,45 @@ def test_a_start_looks_a_name_up_once_and_leaves_no_thread(server):
     assert not server.lookups()
     with pytest.raises(LookupFailed, match="gets no answer in time"):
         resolver.resolve_at_start("other.test", timeout_s=0.001)
+
+
+class Checked:
+    """A `NameCheck` whose lookup of the name of a silent node has failed."""
+
+    def __init__(self, server: NameServer) -> None:
+        self._server, resolver = server, server.resolver()
+        self._check = NameCheck(resolver, lambda: server.now_s)
+        server.will_answer(FAILURE)
+        with pytest.raises(LookupFailed):
+            resolve(resolver, "silent.test")
+        server.answer_all(FAILURE)
+
+    def look(self, answering: list[str], answer: list[str] | Exception | None) -> list[str]:
+        """Return the problems after its lookups have got an answer. None: they get none."""
+        self._server.now_s += CHECK_S
+        self._check.look(answering, ["own.test:1"])
+        if answer is not None:
+            self._server.answer_all(answer)
+        return self._check.problems()
+
+
+@pytest.mark.parametrize(("answering", "asked"), [([f"{NAME}:1"], NAME), (["[::1]:1"], "own.test")])
+def test_dns_is_blamed_only_if_the_name_of_a_running_host_fails(server, caplog, answering, asked):
+    checked = Checked(server)
+    server.now_s += GRACE_S
+    assert checked.look(answering, ["127.0.0.1"]) == checked.look(answering, ["127.0.0.1"]) == []
+    assert checked.look(answering, FAILURE) == [f"the DNS lookup of {asked} has failed: {FAILURE.strerror}"]
+    assert "name servers" not in caplog.text
+    assert checked.look(answering, FAILURE)
+    assert [each.levelname for each in caplog.records if "name servers" in each.message] == ["WARNING"]
+    assert checked.look(answering, ["127.0.0.1"]) == []
+
+
+def test_a_name_server_that_does_not_answer_is_blamed(server):
+    checked = Checked(server)
+    assert checked.look([f"{NAME}:1"], None) == []
+    assert checked.look([f"{NAME}:1"], None) == [f"the DNS lookup of {NAME} gets no answer in time"]
+
+
+def test_a_failure_from_before_the_return_of_a_node_does_not_count(server):
+    assert Checked(server).look(["silent.test:1"], None) == []
