@@ -16,6 +16,7 @@ from respraft.bootstrap.joining import Dropped, Joining, NotYet, SelfJoining
 from respraft.bootstrap.members import Cluster, reply_of
 from respraft.bootstrap.own import is_listed
 from respraft.config import Config, is_exposed
+from respraft.net.limited_log import Grace
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY
@@ -57,6 +58,8 @@ class AutoJoin(Service):
         self._is_new = not raft.last_index and not raft.term
         self._problem = ""
         self._logged_s = 0.0
+        self._level = logging.NOTSET
+        self._grace = Grace(time.monotonic)
         self._joins = self._is_new
 
     @property
@@ -140,9 +143,10 @@ class AutoJoin(Service):
         is_away = error.code == "CLUSTERDOWN"
         if is_away and state.raft.configuration is not None and not state.removed:
             return  # It is probably a member, and `StatusLog` says why it has no leader.
-        if text != self._problem or time.monotonic() - self._logged_s > REMIND_S:
-            self._problem, self._logged_s = text, time.monotonic()
-            _log.warning("cannot join the cluster yet, and keeps trying: %s", text)
+        level = self._grace.level(is_fault=not isinstance(error, NotYet) or error.is_fault)
+        if (text, level) != (self._problem, self._level) or time.monotonic() - self._logged_s > REMIND_S:
+            self._problem, self._level, self._logged_s = text, level, time.monotonic()
+            _log.log(level, "cannot join the cluster yet, and keeps trying: %s", text)
 
 
 # -- Learners --------------------------------------------------------------------------------------

@@ -146,6 +146,8 @@ class Silence(msgspec.Struct, frozen=True):
     text: str
     is_among_others: bool = False
     """Other addresses of the same name answer, as with the pods of a headless service."""
+    is_absent: bool = False
+    """Nothing has answered at all, as when the node has not started yet."""
 
 
 class Successor(msgspec.Struct, frozen=True):

@@ -27,6 +27,7 @@ from respraft.net.client import fields_of
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Outgoing
 from respraft.node.node import ConsensusNode
+from respraft.peer.failure import OF_ABSENT, cause_of_error
 from respraft.peer.group_link import dial
 from respraft.peer.handshake import ANONYMOUS, FOR_INQUIRY, NONCE_BYTES, Dialing
 from respraft.peer.interface import Caller
@@ -117,7 +118,8 @@ class Inquiry:
                 lack = Lack.STOPPED
             elif isinstance(cause, TimeoutError) and not isinstance(error, CannotConnect):
                 lack = Lack.HUNG
-            return Silence(contact, lack, str(error))
+            is_absent = isinstance(cause, OSError) and cause_of_error(cause) in OF_ABSENT
+            return Silence(contact, lack, str(error), is_absent=is_absent)
         except (TypeError, ValueError, KeyError, AttributeError):
             return Silence(contact, Lack.UNREACHABLE, f"{address}: this is not a respraft node")
 
@@ -161,7 +163,7 @@ class Inquiry:
             try:
                 addresses = await addresses_of(name)
             except LookupFailed as error:
-                found.append(Silence(Contact(name), Lack.UNREACHABLE, str(error)))
+                found.append(Silence(Contact(name), Lack.UNREACHABLE, str(error), is_absent=True))
                 return
             peer = listed.get(name, "") if len(addresses) == 1 else ""
             results = await asyncio.gather(*[at(Contact(each, peer)) for each in addresses])

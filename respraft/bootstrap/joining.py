@@ -74,9 +74,11 @@ _log: Final = logging.getLogger("respraft.server")
 class NotYet(ReplyError):
     """No member can add this node now."""
 
-    def __init__(self, decision: Decision) -> None:
+    def __init__(self, decision: Decision, heard: Heard) -> None:
         super().__init__("CLUSTERDOWN", decision.reason)
         self.act = decision.act
+        self.is_fault = not all(each.is_absent for each in heard.silences)
+        """Something refuses this node, or is no node."""
 
 
 class Dropped(Exception):
@@ -386,7 +388,7 @@ class SelfJoining(Joining):
             self._note_cluster()
         decision = self._decide(heard, can_form=can_form, has_seen=self._has_seen)
         if decision.member is None and decision.act is not Act.RUN:
-            raise NotYet(decision)
+            raise NotYet(decision, heard)
         return decision.member
 
     def _note_cluster(self) -> None:

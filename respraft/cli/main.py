@@ -51,6 +51,7 @@ from respraft.node.preflight import (
     check_listeners,
     exposures,
     foreign_addresses,
+    http_exposure,
     socket_warning,
 )
 
@@ -436,8 +437,8 @@ def _server(arguments: argparse.Namespace) -> int:
         log_to_stderr()
         for warning in _warnings(config):
             _LOG.warning("%s", warning)
-        if config.redis.idle:
-            _LOG.info("%s", _idle(config))
+        for note in _notes(config):
+            _LOG.info("%s", note)
         _warn_of_slow_python()
         _LOG.info("the data directory is %s", config.node.data_dir.absolute())
         from respraft.status.memory import collect_rarely
@@ -471,8 +472,8 @@ def _check(config: Config, of_certificates: list[str]) -> int:
     ]
     for warning in filter(None, (*warnings, *of_certificates, socket_warning(config))):
         print(f"respraft: warning: {warning}", file=sys.stderr)
-    if config.redis.idle:
-        print(f"respraft: {_idle(config)}", file=sys.stderr)
+    for note in _notes(config):
+        print(f"respraft: {note}", file=sys.stderr)
     with printing():
         print(effective(config), end="")
     from respraft.migration.redis_files import decide, is_first_start
@@ -492,8 +493,10 @@ def _check(config: Config, of_certificates: list[str]) -> int:
     return 0
 
 
-def _idle(config: Config) -> str:
-    return f"these directives need no action from you: {', '.join(config.redis.idle)}"
+def _notes(config: Config) -> list[str]:
+    idle = ", ".join(config.redis.idle)
+    notes = http_exposure(config), idle and f"these directives need no action from you: {idle}"
+    return [each for each in notes if each]
 
 
 def _proxy(arguments: argparse.Namespace) -> int:

@@ -44,6 +44,7 @@ class Lifecycle:
             asyncio.get_running_loop().add_signal_handler(number, self._signalled, number.name)
 
     def end(self, status: int = EXIT_OK) -> None:
+        self._node.is_stopping = True
         self.statuses.add(status)
         self._stop.set()
 

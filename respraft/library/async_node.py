@@ -53,7 +53,7 @@ from respraft.library.methods import COMMAND_BYTES_MAX, DEFINITIONS, Method, Met
 from respraft.library.variables import M, P, R
 from respraft.library.waiting import Changes, Interruption, Lead, Watch
 from respraft.node.node import ConsensusNode
-from respraft.node.preflight import exposures
+from respraft.node.preflight import exposures, http_exposure
 from respraft.raft import ready as raft
 from respraft.raft.configuration import Member as RaftMember
 from respraft.raft.message import NOBODY, Index, NodeId
@@ -191,6 +191,8 @@ class AsyncNode(Generic[M]):
             ) from None
         for exposure in exposures(self._config):
             _log.warning("%s", exposure)
+        if note := http_exposure(self._config):
+            _log.info("%s", note)
         self._services = services = Services(node)
         try:
             await node.listen()

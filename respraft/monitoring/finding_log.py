@@ -7,13 +7,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from respraft.monitoring.diagnosis import judge_on_node
+from respraft.net.limited_log import Grace
 from respraft.runtime.jobs import TICK_S, Jobs
 from respraft.runtime.services import Service, Services
 from respraft.services.node_reports import Views
 from respraft.status.findings import Finding, Kind, Onset
 
 PASSING_S: Final = 15.0
-"""A finding that a restart or an election also causes is logged when it has lasted so long."""
+"""A finding that a restart or an election also causes is logged when it has lasted so long. After the
+start of this node, such a problem also waits until the `Grace` is over."""
 
 QUIET_S: Final = 2.0
 QUIET_S_MAX: Final = 600.0
@@ -55,6 +57,7 @@ class FindingLog(Service):
         self._find = find
         self._is_leaving = is_leaving
         self._monotonic_s = monotonic_s
+        self._grace = Grace(monotonic_s)
         self._courses: dict[tuple[Kind, str], _Course] = {}
 
     def start(self, jobs: Jobs) -> None:
@@ -64,6 +67,8 @@ class FindingLog(Service):
         """Log what has changed, and return the present findings."""
         found, now_s = self._find(), self._monotonic_s()
         if not self._is_leaving():
+            if not any(_may_pass(each.kind) for each in found):
+                self._grace.end()
             for finding in found:
                 self._note_present(finding, now_s)
             present = {(each.kind, each.about) for each in found}
@@ -77,6 +82,8 @@ class FindingLog(Service):
         course.seen_s = now_s
         if course.since_s is None:
             course.since_s = now_s
+        if _may_pass(kind) and not self._grace.is_over:
+            return
         if not course.is_logged and (kind.onset is Onset.LASTING or now_s - course.since_s >= PASSING_S):
             course.is_logged = True
             _log.log(logging.WARNING if kind.is_problem else logging.INFO, "%s", str(finding))
@@ -89,6 +96,10 @@ class FindingLog(Service):
             _log.info("no longer reported%s: [%s]", about and f" for {about}", kind.label)
         elif now_s - course.seen_s >= FORGET_S:
             del self._courses[kind, about]
+
+
+def _may_pass(kind: Kind) -> bool:
+    return kind.is_problem and kind.onset is Onset.PASSING
 
 
 def findings_of(services: Services, views: Views) -> FindingLog:

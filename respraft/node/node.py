@@ -142,6 +142,8 @@ class ConsensusNode(Generic[M]):
         """Is called whenever the node at a peer's address refuses this one."""
         self.needs_login: Callable[[], bool] = lambda: False
         """Tells whether clients need a password."""
+        self.is_stopping = False
+        """The owner sets it when the node is told to stop. Lost peers are no warning from then on."""
         self._announcer = StatusLog(config, clock=time.monotonic)
         self.names: Final = NameCheck()
         self._housekeeping = Housekeeping(margin_bytes(config.raft), time.monotonic())
@@ -505,6 +507,7 @@ class ConsensusNode(Generic[M]):
             codec=Codec(ReplicaMessage),
             config=self.config.peer,
             gatekeeper=self,
+            is_stopping=lambda: self.is_stopping,
             receiver=self,
             rng=random.Random(secrets.randbits(64)),
             snapshots=self.states,

@@ -222,9 +222,14 @@ def exposures(config: Config) -> list[str]:
             f"peer.listen = {config.peer.listen}: the password does not guard this port from other users of "
             "this host. Set --cluster-secret-file"
         )
-    if is_exposed(config.http.listen):
-        found.append(
-            f"http.listen = {config.http.listen}: anybody who can reach this port can read metrics, health "
-            "and the state of the cluster"
-        )
     return found
+
+
+def http_exposure(config: Config) -> str:
+    """Return a note if other hosts can reach the HTTP port. It is no warning: probes and Prometheus must."""
+    if not is_exposed(config.http.listen):
+        return ""
+    return (
+        f"http.listen = {config.http.listen}: anybody who can reach this port can read metrics, health and "
+        "the state of the cluster"
+    )

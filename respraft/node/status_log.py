@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from respraft.config import Config
+from respraft.net.limited_log import Grace
 from respraft.node.preflight import SECRET_OPTIONAL
 from respraft.peer.interface import Introduction
 from respraft.raft.configuration import Configuration
@@ -41,7 +42,8 @@ class StatusLog:
         self._clock = clock
         self._leader: tuple[NodeId, Term] = (NOBODY, 0)
         self._leader_seen_at = clock()  # Last time with a known leader; at first the start time.
-        self._problem_logged_at: float | None = None
+        self._problem_logged_at: dict[int, float] = {}  # By log level.
+        self._grace = Grace(clock)
         self._members: Configuration | None = None
         self._stall = ""
         self._secret_warned_at = clock()
@@ -66,7 +68,8 @@ class StatusLog:
             self._level = status.level
         if raft.leader != NOBODY:
             self._leader_seen_at = now
-            self._problem_logged_at = None
+            self._problem_logged_at.clear()
+            self._grace.end()
             if (raft.leader, raft.term) != self._leader:
                 self._leader = (raft.leader, raft.term)
                 who = "this node leads" if raft.role is Role.LEADER else f"node {raft.leader} leads"
@@ -74,12 +77,13 @@ class StatusLog:
             return
         self._leader = (NOBODY, raft.term)
         patience_s = 2 * self._config.raft.election_timeout_ms / 1000
-        logged_at = self._problem_logged_at
+        level = self._grace.level(is_fault=bool(status.refused))
+        logged_at = self._problem_logged_at.get(level)
         if now - self._leader_seen_at >= patience_s and (logged_at is None or now - logged_at >= REMIND_S):
-            self._problem_logged_at = now
+            self._problem_logged_at[level] = now
             # All reminders of one problem are one event (`status/events.py`).
             about = {"about": f"no leader since {self._leader_seen_at}"}
-            _log.warning("%s", self._problem(status, connected, now), extra=about)
+            _log.log(level, "%s", self._problem(status, connected, now), extra=about)
 
     def compare_arithmetic(self, own: int, peer: Introduction) -> None:
         """Warn if floating point functions give other results on a peer. There is one line for each peer.

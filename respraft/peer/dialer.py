@@ -17,10 +17,10 @@ from collections.abc import Callable
 from itertools import product
 from typing import Final, Generic
 
-from respraft.net.limited_log import LimitedLog
+from respraft.net.limited_log import Grace, LimitedLog
 from respraft.net.resolver import RESOLVER, Resolver
 from respraft.net.tls import Outgoing
-from respraft.peer.failure import Cause, cause_of_end, cause_of_error
+from respraft.peer.failure import OF_ABSENT, Cause, cause_of_end, cause_of_error
 from respraft.peer.handshake import Refusal, objection_of
 from respraft.peer.interface import Introduction, M, Receiver
 from respraft.peer.link import SendingLink
@@ -76,8 +76,13 @@ class Dialer(Generic[M]):
         connect_timeout_ms: int,
         tls: Outgoing,
         resolver: Resolver = RESOLVER,
+        is_stopping: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Prepare to dial `peer` at `address`. `new_link` creates a link, whose owner is this dialer."""
+        """Prepare to dial `peer` at `address`.
+
+        `new_link` creates a link, whose owner is this dialer. While this node `is_stopping`, the loss of the
+        peer is no warning: the whole cluster may be stopping.
+        """
         self.up: SendingLink[M] | None = None
         """The link, while it is up."""
         self.ended_by_peer = False
@@ -97,6 +102,8 @@ class Dialer(Generic[M]):
         self._new_link = new_link
         self._receiver = receiver
         self._limited_log = limited_log
+        self._grace = Grace(asyncio.get_running_loop().time)
+        self._is_stopping = is_stopping
         self._backoff = backoff
         self._connect_timeout_ms = connect_timeout_ms
         self._tls = tls
@@ -160,6 +167,7 @@ class Dialer(Generic[M]):
         """The peer has accepted this node."""
         assert link.peer is not None
         self.oks += 1
+        self._grace.end()
         self.up = link
         self.up_at = asyncio.get_running_loop().time()
         self.refusal = ""
@@ -181,7 +189,7 @@ class Dialer(Generic[M]):
         self.refusal = link.refusal.text if link.refusal is not None else ""
         if was_up:
             self.ended_by_peer = link.ended_by_peer
-            level = logging.INFO if outdated else logging.WARNING
+            level = logging.INFO if outdated or self._is_stopping() else logging.WARNING
             _LOG.log(level, f"the link to {self._name} is down: {link.reason}")
             up_s = asyncio.get_running_loop().time() - self.up_at
             self._dial_after(0.0 if outdated else self._backoff.after_loss(up_s))
@@ -236,7 +244,10 @@ class Dialer(Generic[M]):
     def _attempt_failed(self, reason: str, refusal: Refusal | None) -> None:
         self.errors += 1
         if refusal is None:
-            self._limited_log.warn(f"cannot connect to {self._name}: {reason}")
+            level = self._grace.level(is_fault=self.cause not in OF_ABSENT)
+            self._limited_log.log(
+                logging.INFO if self._is_stopping() else level, f"cannot connect to {self._name}: {reason}"
+            )
         elif refusal.by_peer:
             self._limited_log.warn(f"{self._name} refuses this node: {reason}")
         else:

@@ -35,6 +35,9 @@ class Cause(StrEnum):
 OF_STRANGERS: Final = (Cause.CLUSTER_ID, Cause.NODE_ID, Cause.REFUSED)
 """A node of another cluster may be at the address of a member."""
 
+OF_ABSENT: Final = (Cause.DNS, Cause.NO_ANSWER, Cause.PORT_CLOSED)
+"""The peer may not have started yet. A container has no name until then."""
+
 _CAUSE_OF_CODE: Final = {
     WRONG_SECRET: Cause.SECRET,
     WRONG_CLUSTER: Cause.CLUSTER_ID,

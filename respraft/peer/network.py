@@ -99,6 +99,7 @@ class PeerNetwork(Generic[M]):
         secret: bytes | None = None,
         secret_optional: bool = False,
         certificates: Certificates | None = None,
+        is_stopping: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create a network without peers.
 
@@ -115,6 +116,7 @@ class PeerNetwork(Generic[M]):
             secret: The cluster secret; None if the cluster has none.
             secret_optional: Whether to accept peers that have no secret.
             certificates: Needed if `config.tls` is not OFF.
+            is_stopping: Tells whether this node was told to stop.
         """
         self._certificates = certificates
         self._tls = Outgoing(config.tls, certificates)
@@ -126,6 +128,7 @@ class PeerNetwork(Generic[M]):
         self._rng = rng
         self.secret = secret
         """For new connections."""
+        self._is_stopping = is_stopping
         self._secret_optional = secret_optional
         self._limited_log = LimitedLog(lambda: asyncio.get_running_loop().time())
         self._snapshots = (
@@ -380,6 +383,7 @@ class PeerNetwork(Generic[M]):
             backoff=Backoff(rng=self._rng, pause_ms_max=self._config.reconnect_ms_max),
             connect_timeout_ms=self._config.handshake_timeout_ms,
             tls=self._tls,
+            is_stopping=self._is_stopping,
         )
         peer.dialer.dial()
 

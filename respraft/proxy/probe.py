@@ -71,6 +71,8 @@ class Node:
         self.owed_s = math.inf
         """Since when it owes an answer."""
         self.problem = ""
+        self.has_hung_up = False
+        """The last connection was accepted, and closed without an answer."""
         """Why not; "" before the first result."""
         self.failures = 0
         """How often it has stopped answering, other than for a moment."""
@@ -198,10 +200,12 @@ class Node:
             self._failures_before = self._failures_heard
         self.failures = self._failures_heard = self._failures_before  # It was only busy.
         self.status = self.last_status = status
+        self.has_hung_up = False
         self.heard_s = self._environment.now_s()
 
     def on_lost(self, reason: str) -> None:
         has_worked = self.answers >= FIRST_ANSWERS
+        self.has_hung_up = self._stream is not None and self._stream.has_opened and not self.answers
         self.close()
         if has_worked:  # Perhaps only this connection has ended, as after CLIENT KILL.
             self._ask()

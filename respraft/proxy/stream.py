@@ -27,6 +27,7 @@ class Stream(asyncio.Protocol):
     def __init__(self, listener: Listener) -> None:
         self.reader: Final = FrameReader(TO_PROXY)
         self.transport: asyncio.Transport | None = None
+        self.has_opened = False
         self.end_dial: Callable[[], object] | None = None
         """The environment may set this. It is called if the stream is closed before it is open."""
         self._listener: Listener | None = listener
@@ -44,6 +45,7 @@ class Stream(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport, self.end_dial = cast(asyncio.Transport, transport), None
+        self.has_opened = True
         if self._listener is None:
             self.close()
         else:

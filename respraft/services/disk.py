@@ -23,6 +23,7 @@ from respraft.compat import Compat
 from respraft.config import StorageConfig
 from respraft.engine.disk_full import LASTS_MS
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.net.limited_log import Grace
 from respraft.node.node import ConsensusNode
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
@@ -69,6 +70,7 @@ class DiskWatch(Service):
         write_ms: Callable[[], float],
         make_room: Callable[[int], None] = lambda _room: None,
         free_bytes: Callable[[Path], int] | None = None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Begin with enough room.
 
@@ -84,6 +86,7 @@ class DiskWatch(Service):
             write_ms: Returns how long most of the last writes to the log have taken.
             make_room: Gets the free space above `storage.free_bytes_min`.
             free_bytes: Returns the free space of the disk with a path.
+            clock: Monotonic, in seconds.
         """
         self._path = path
         self._config = config
@@ -97,7 +100,8 @@ class DiskWatch(Service):
         self._write_ms = write_ms
         self._free_bytes = free_bytes or free_bytes_of
         self._make_room = make_room
-        self._slow = False
+        self._slow_level = logging.NOTSET  # At which the slow disk was logged.
+        self._grace = Grace(clock)  # Neighbours that start on the same host keep the disk busy.
         self._waits = False  # For the answer to a command.
         self._was_refused = False
         self._warned = False
@@ -197,16 +201,17 @@ class DiskWatch(Service):
 
     def _check_speed(self) -> None:
         took_ms = self._write_ms()
-        if took_ms > SLOW_FSYNC_MS and not self._slow:
-            self._slow = True
-            _log.warning(
+        if took_ms > SLOW_FSYNC_MS and self._slow_level < self._grace.level():
+            self._slow_level = self._grace.level()
+            _log.log(
+                self._slow_level,
                 "the disk of %s is slow: a write to the log takes %.0f ms. Look for programs that use the "
                 "disk",
                 self._path,
                 took_ms,
             )
-        elif 0 < took_ms < SLOW_FSYNC_MS / 2 and self._slow:
-            self._slow = False
+        elif 0 < took_ms < SLOW_FSYNC_MS / 2 and self._slow_level:
+            self._slow_level = logging.NOTSET
             _log.info("the disk of %s is fast again: a write to the log takes %.0f ms", self._path, took_ms)
 
     def _tell(self, subcommand: bytes, node_id: int) -> None:

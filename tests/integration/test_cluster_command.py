@@ -18,6 +18,7 @@ from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import refused
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
+from tests.integration.test_first_start import warnings_in
 
 STOP_TIMEOUT_S: Final = 60.0
 
@@ -147,3 +148,11 @@ def _status(port: int, path: str) -> int:
         return connection.getresponse().status
     finally:
         connection.close()
+
+
+def test_a_start_a_restart_and_ctrl_c_log_no_warning(tmp_path: Path) -> None:
+    port = free_base(hundred + place for hundred in (0, 100, 200) for place in (0, 1, 2, 9))
+    for _ in range(2):
+        with launched(tmp_path / "data", port, "--with-proxy") as launcher:
+            assert launcher.interrupt() == 0
+    assert warnings_in(launcher.printed()) == []

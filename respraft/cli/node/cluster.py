@@ -321,10 +321,19 @@ class _Cluster:
             time.sleep(_POLL_SECONDS)
 
     def stop(self) -> None:
-        """Stop all nodes: SIGTERM first, and SIGKILL after STOP_SECONDS_MAX."""
+        """Stop the proxy, which would miss its nodes, and then the nodes."""
         running = [node for node in self._nodes if node.process.poll() is None]
         if running:
             _say("respraft: stopping")
+        self._stop([node for node in running if node.node_id == PROXY])
+        self._stop([node for node in running if node.node_id != PROXY])
+        self._show_logs()
+        self._report_ends(stopping=True)
+        if running:
+            _say("respraft: all nodes have stopped")
+
+    def _stop(self, running: Sequence[_Node]) -> None:
+        """Send SIGTERM, and SIGKILL after STOP_SECONDS_MAX."""
         for node in running:
             node.process.terminate()
             node.process.send_signal(signal.SIGCONT)  # A process that was paused handles no other signal.
@@ -337,10 +346,6 @@ class _Cluster:
                 _say(f"respraft: {node.name} has not stopped within {STOP_SECONDS_MAX:.0f} s; killing it")
                 node.process.kill()
             node.process.wait()
-        self._show_logs()
-        self._report_ends(stopping=True)
-        if running:
-            _say("respraft: all nodes have stopped")
 
     def _show_logs(self) -> None:
         for node in self._nodes:

@@ -143,7 +143,9 @@ def _fit_to_host(config: Config) -> Config:
     """Return the configuration within the limits of this process. Raises ConfigError."""
     host = host_bytes()
     config, few_files = with_room_for_clients(fitted(config, host), shares())
-    for warning in filter(None, (few_files, shortage(config, host))):
+    if few_files:
+        _log.log(logging.WARNING if "client.max_clients" in config.origins else logging.INFO, "%s", few_files)
+    if warning := shortage(config, host):
         _log.warning("%s", warning)
     if is_small(config.node.memory_bytes):
         _log.info(

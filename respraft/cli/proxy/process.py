@@ -33,7 +33,7 @@ from respraft.daemon import systemd
 from respraft.exit_codes import EXIT_OK, EXIT_WRONG
 from respraft.logs import log_to_stderr, plural
 from respraft.net.client import Server, server_at
-from respraft.net.limited_log import LimitedLog
+from respraft.net.limited_log import Grace, LimitedLog
 from respraft.net.listener import HANDLES, Listener, bound_sockets
 from respraft.net.resolver import NameCheck
 from respraft.net.url import DEFAULT_PORT, parse_urls
@@ -158,7 +158,10 @@ def _clients_that_fit(wanted: int) -> int:
     if room < 1:
         raise ConfigError(f"{cause}, too few for a proxy. {REMEDY}")
     if room < wanted:
-        _log.warning("--max-clients is lowered from %d to %d, because %s. %s", wanted, room, cause, REMEDY)
+        level = (
+            logging.INFO if wanted == Limits().clients_max else logging.WARNING
+        )  # Nobody has asked for it.
+        _log.log(level, "--max-clients is lowered from %d to %d, because %s. %s", wanted, room, cause, REMEDY)
     return min(wanted, room)
 
 
@@ -243,14 +246,15 @@ async def _serve_http(proxy: Proxy, limits: Limits, address: str, undo: contextl
 
 async def _watch(proxy: Proxy, tls: Tls | None, signals: asyncio.Queue[int]) -> str:
     """Wait for a signal, and return "". Or return why the proxy cannot serve this cluster."""
-    hopeful_s, warn = time.monotonic(), LimitedLog(time.monotonic, _log).warn
+    hopeful_s, log, grace = time.monotonic(), LimitedLog(time.monotonic, _log).log, Grace(time.monotonic)
     names = NameCheck()
     while not await _is_signalled(signals, _WATCH_S):
         if tls is not None:
             tls.poll.begin()
         names.look(node.address for node in proxy.nodes if node.status is not None)
         if not (proxy.nodes.has_served or proxy.nodes.refusal or any(node.is_usable for node in proxy.nodes)):
-            warn(f"waiting for the cluster: {_with_advice(proxy.nodes.problems(), tls)}")
+            level = grace.level(is_fault=any(node.has_hung_up for node in proxy.nodes))
+            log(level, f"waiting for the cluster: {_with_advice(proxy.nodes.problems(), tls)}")
         if proxy.nodes.has_served or not proxy.nodes.refusal:
             hopeful_s = time.monotonic()
         elif time.monotonic() - hopeful_s >= REFUSAL_S:

@@ -20,7 +20,7 @@ from respraft.config import (
     parse_address,
 )
 from respraft.config.loader import load, parse
-from respraft.node.preflight import check_data_dir, exposures
+from respraft.node.preflight import check_data_dir, exposures, http_exposure
 
 CONTAINERS = Path(__file__).parents[3] / "conf/containers"
 
@@ -212,12 +212,14 @@ def test_which_hosts_are_loopback() -> None:
 def test_there_is_a_warning_for_ports_that_other_hosts_can_reach() -> None:
     assert exposures(parse(MINIMAL)) == []
     text = MINIMAL.replace("127.0.0.1", "0.0.0.0").replace("[peer]", "[peer]\ntrust_network = true")
-    client, peer, http = exposures(parse(text))
+    client, peer = exposures(parse(text))
     assert client.startswith("client.listen = 0.0.0.0:7001: without a password, the node serves only ")
     assert peer.startswith(
         "peer.listen = 0.0.0.0:7101: peer.trust_network is true, so anybody who can reach "
     )
-    assert http.startswith("http.listen = 0.0.0.0:7201: anybody who can reach this port can read metrics")
+    assert http_exposure(parse(text)).startswith(
+        "http.listen = 0.0.0.0:7201: anybody who can reach this port can read metrics"
+    )
 
 
 def test_without_a_secret_other_hosts_cannot_reach_the_peer_port() -> None:

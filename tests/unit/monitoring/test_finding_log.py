@@ -5,6 +5,7 @@ import logging
 import pytest
 
 from respraft.monitoring.finding_log import FORGET_S, PASSING_S, QUIET_S, FindingLog
+from respraft.net.limited_log import GRACE_S
 from respraft.status.findings import Finding, Kind
 
 FAILING = Finding(Kind.BACKUPS_FAILING, "It fails.", "node 2")
@@ -52,9 +53,16 @@ def test_a_note_is_no_warning(node: Node) -> None:
 
 def test_a_stopped_node_is_logged_only_if_it_stays_away(node: Node) -> None:
     first, second = (Finding(Kind.NODE_STOPPED, "Start it.", f"node {number}") for number in (1, 2))
+    node.sees()
     for restarted in (first, second, first):
         assert node.sees(restarted, seconds=PASSING_S) == []
     assert node.sees(first) == ["WARNING Start it. [node_stopped]"]
+
+
+def test_after_the_start_only_what_no_late_node_explains_is_logged_early(node: Node) -> None:
+    late = Finding(Kind.NODE_STOPPED, "Start it.", "node 3")
+    assert node.sees(late, FAILING, seconds=GRACE_S - 1) == [BEGIN]
+    assert node.sees(late, FAILING) == ["WARNING Start it. [node_stopped]"]
 
 
 @pytest.mark.parametrize("pause_s", [1, 5, 60, 500])

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from respraft.config import ClusterConfig
+from respraft.net.limited_log import GRACE_S
 from respraft.node.status_log import REMIND_S, SECRET_REMIND_S, StatusLog
 from respraft.raft.configuration import Member
 from respraft.replica.membership.conf_change import RemoveMember
@@ -52,7 +53,7 @@ def test_each_leader_is_logged_once(logged: Callable[[], list[str]]) -> None:
 
 
 def test_without_a_leader_the_reason_is_logged_once_a_minute(
-    logged: Callable[[], list[str]],
+    logged: Callable[[], list[str]], caplog: pytest.LogCaptureFixture
 ) -> None:
     cluster = Cluster()
     survivor = cluster.followers()[0]
@@ -61,11 +62,15 @@ def test_without_a_leader_the_reason_is_logged_once_a_minute(
             cluster.crash(node.id)
     cluster.until(lambda: survivor.core.leader == 0)
     watched = Watched(cluster, survivor.id)
-    for second in range(int(REMIND_S) + 5):
+    for second in range(int(GRACE_S + REMIND_S) + 5):
         watched.now = float(second)
         watched.status_log.log_changes(status_of(cluster, survivor.id), [])
+    assert [each.levelname for each in caplog.records if "no leader" in each.message] == [
+        "INFO",
+        "WARNING",
+        "WARNING",
+    ]
     lines = logged()
-    assert len(lines) == 2
     assert lines[0] == (
         "no leader for 1 s. This node reaches 1 of 3 voters, itself included. An election needs 2"
     )

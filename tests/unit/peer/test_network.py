@@ -233,6 +233,8 @@ def test_a_refused_connection_is_reported() -> None:
 
 
 def test_an_unknown_host_name_is_a_failed_attempt(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+
     async def whole(nodes: Nodes) -> None:
         one, first = await nodes.start(1)
         one.set_peers({2: "no-such-host.invalid:7101", 3: f"127.0.0.1:{free_ports(1)[0]}"})

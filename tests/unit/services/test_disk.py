@@ -6,6 +6,7 @@ import pytest
 
 from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
+from respraft.net.limited_log import GRACE_S
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bundle import Bundle
 from respraft.services.disk import GONE_S, RENEW_S, DiskWatch
@@ -17,6 +18,7 @@ class Node:
     def __init__(self) -> None:
         self.free = 10 * LEAST
         self.write_ms = 1.0
+        self.now_s = 0.0
         self.level = FEATURE_LEVEL
         self.said: list[bytes] = []
         self.refusal: Refusal | None = None
@@ -34,6 +36,7 @@ class Node:
             submit=self.submit,
             write_ms=lambda: self.write_ms,
             free_bytes=lambda _: self.free,
+            clock=lambda: self.now_s,
         )
 
     def submit(self, bundle: Bundle) -> Refusal | None:
@@ -120,6 +123,17 @@ def test_a_slow_disk_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
         "the disk of /data is slow: a write to the log takes 80 ms. Look for programs that use the disk",
         "the disk of /data is fast again: a write to the log takes 20 ms",
     ]
+
+
+def test_a_disk_that_is_slow_at_the_start_is_warned_of_if_it_stays_so(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    caplog.set_level("INFO")
+    node = Node()
+    node.write_ms = 80
+    for node.now_s in (0, 1, GRACE_S, GRACE_S + 1):
+        node.watch.check(100)
+    assert [each.levelname for each in caplog.records] == ["INFO", "WARNING"]
 
 
 def test_a_report_that_was_refused_is_repeated_at_once() -> None:
