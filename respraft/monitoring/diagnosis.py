@@ -71,6 +71,11 @@ _WITHOUT_LOG: Final = ("joining", "refused")
 
 _CHANGE: Final = " An interrupted change of the members can also need a voter that is down, so start those."
 
+_NAMELESS: Final = (
+    " Its name does not resolve, which is usual while a container is stopped. If the node runs, check its "
+    "name in DNS."
+)
+
 _RECOVER: Final = (
     " Only if they are lost for ever, see `respraft recover`. It is dangerous: it can lose acknowledged "
     "writes, and if these nodes still run behind a broken network, it splits the cluster in two."
@@ -262,6 +267,10 @@ def _no_quorum(cluster: Cluster) -> Iterator[Finding]:
         missing = [node for node in voters if node.state in (SILENT, STOPPED) and node.id not in links.nodes]
         reporters = [node for node in cluster.nodes if node.answers]
         gone = [node for node in missing if all(node.id in each.peers_down for each in reporters)]
+        undialled = {
+            each.peer for node in reporters for each in node.link_failures if each.cause == Cause.DNS
+        }
+        gone = [node for node in gone if node.id not in undialled]  # They may run under another name.
         majority_is_gone = reporters and len(voters) - len(gone) < cluster.majority
         yield Finding(
             Kind.NO_QUORUM,
@@ -538,6 +547,7 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[Finding
     cut_off = node.state == UP and cluster.has_quorum and not node.leader
     if node.awaits_entry and not cut_off:
         return
+    nameless = _NAMELESS if node.id in cluster.links.unresolved else ""
     if node.id in cluster.links.heirs:
         yield Finding(
             Kind.NODE_REPLACED,
@@ -548,7 +558,7 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[Finding
         yield Finding(
             Kind.NODE_STOPPED,
             f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it stops "
-            "again, the last line of its log says why.",
+            f"again, the last line of its log says why.{nameless}",
             node.name,
         )
     elif not cluster.has_formed and all(each.cause != Cause.REFUSED for each in node.link_failures):
@@ -566,7 +576,7 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[Finding
         yield Finding(
             Kind.NODE_SILENT,
             f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
-            "that the network reaches it. If so, the process or its disk hangs: restart it.",
+            f"that the network reaches it. If so, the process or its disk hangs: restart it.{nameless}",
             node.name,
         )
     elif node.state not in (UP, CONNECTED, STUCK):

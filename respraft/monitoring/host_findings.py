@@ -4,10 +4,11 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from respraft.config.values import MIB
+from respraft.monitoring.link_findings import without_dns
 from respraft.net.certificates import expiry_text
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.status.findings import Finding, Kind
-from respraft.status.node_view import DNS, HARD_LINKS, MEMORY, SLOW_FSYNC_MS, UNKNOWN_MS, UP, NodeView
+from respraft.status.node_view import HARD_LINKS, MEMORY, SLOW_FSYNC_MS, UNKNOWN_MS, UP, NodeView
 
 CLOCK_DIFFERENCE_MS: Final = TOLERANCE_MS
 """Clocks that differ by more than this are wrong."""
@@ -27,8 +28,9 @@ def host_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
 
 
 def _hosts(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    blind = without_dns(nodes)
     for node in nodes:
-        if DNS in node.host_problems:
+        if node.id in blind:
             yield Finding(
                 Kind.DNS_FAILING,
                 f"DNS lookups of node {node.id} fail or are slow, so it may not find a node that moves or "

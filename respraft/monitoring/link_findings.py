@@ -7,7 +7,7 @@ from typing import Final, TypeAlias
 from respraft.config import OFF, REQUIRED
 from respraft.peer.failure import Cause
 from respraft.status.findings import Finding, Kind
-from respraft.status.node_view import STOPPED, NodeView
+from respraft.status.node_view import DNS, SILENT, STOPPED, NodeView
 
 Pair: TypeAlias = tuple[int, int]
 """The ids of two nodes, the lower one first."""
@@ -54,6 +54,9 @@ _OF_THE_PEER: Final[dict[str, str]] = {
 _VAGUE: Final = (Cause.CLOSED, Cause.CERTIFICATE_REFUSED, Cause.REFUSED)
 """These count only if the other node knows no better."""
 
+_CHECKS_NAMES_LEVEL: Final = 8
+"""A node that supports only lower feature levels reports DNS for the name of a stopped member, too."""
+
 
 class LinkFindings:
     """The failures of links that the nodes report, without those that the network causes."""
@@ -73,6 +76,8 @@ class LinkFindings:
         }
         """For a member that is being replaced: the new one at its addresses."""
         stopped = {node.id for node in nodes if node.state == STOPPED or node.id in self.heirs}
+        self.unresolved: Final = unresolved(nodes)
+        blind = without_dns(nodes)
         failures = [
             (node.id, each.peer, each.cause, each.detail)
             if {node.peer_tls, modes.get(each.peer)} != {OFF, REQUIRED}
@@ -80,6 +85,7 @@ class LinkFindings:
             for node in nodes
             for each in node.link_failures
             if (each.cause in _OF_BOTH or each.cause in _OF_THE_PEER) and each.peer not in stopped
+            if each.cause != Cause.DNS or each.peer not in self.unresolved or node.id in blind
         ]
         clear = {pair_of(node, peer) for node, peer, cause, _ in failures if cause not in _VAGUE}
         self._failures = [
@@ -109,6 +115,19 @@ class LinkFindings:
         for cause, between in pairs.items():
             detail = f" One of them says: {details[cause]}." if details[cause] else ""
             yield Finding(Kind.LINK_FAILING, _OF_BOTH[cause].format(nodes=_sides(between)) + detail, cause)
+
+
+def unresolved(nodes: Sequence[NodeView]) -> set[int]:
+    """Return the absent members whose names do not resolve. That is usual for a stopped container."""
+    failures = [each for node in nodes for each in node.link_failures]
+    nameless = {each.peer for each in failures if each.unresolved or each.cause == Cause.DNS}
+    return {node.id for node in nodes if node.state in (SILENT, STOPPED) and node.id in nameless}
+
+
+def without_dns(nodes: Sequence[NodeView]) -> set[int]:
+    """Return the nodes whose lookups fail also for hosts that run."""
+    least = _CHECKS_NAMES_LEVEL if unresolved(nodes) else 0
+    return {node.id for node in nodes if DNS in node.host_problems and node.level_max >= least}
 
 
 def pair_of(node: int, peer: int) -> Pair:

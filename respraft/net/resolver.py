@@ -163,6 +163,10 @@ class Resolver:
                 if since_s is None or each.problem_began_s >= since_s.get(host, math.inf)
             )
 
+    def fails(self, address: str) -> bool:
+        """Tell whether the last lookup for host:port has a problem."""
+        return bool(self.problems(dict.fromkeys(_names_in([address]), -math.inf)))
+
     def check(self, host: str) -> None:
         """Look a name up in the background, at most every `CHECK_S`. `problems` has the outcome."""
         with self._lock, suppress(LookupFailed):

@@ -16,6 +16,7 @@ from typing import Any, Final
 from respraft.compat import FEATURE_LEVEL
 from respraft.config.memory import shortage
 from respraft.engine.long.commands import READ, WRITE, name_of
+from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
@@ -371,7 +372,7 @@ def _problem_of(node_id: NodeId, replica: Replica) -> str:
 
 def _link_failure(peer: PeerStatus) -> LinkFailure:
     detail = peer.refusal[:DETAIL_CHARACTERS_MAX] if peer.cause == Cause.REFUSED else ""
-    return LinkFailure(peer.peer, peer.cause, detail)
+    return LinkFailure(peer.peer, peer.cause, detail, unresolved=RESOLVER.fails(peer.address))
 
 
 def _node_state(node: ConsensusNode[Any], state: ReplicaStatus) -> NodeState:

@@ -70,6 +70,8 @@ class LinkFailure:
     """A value of `peer.failure.Cause`."""
     detail: str = ""
     """The text of a refusal that has no cause of its own. Only for users who may see events."""
+    unresolved: bool = False
+    """The lookup of the peer's name fails, also if an earlier address is still in use."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.certificates import Files
 from tests.integration.cluster import Cluster, ClusterFactory
+from tests.integration.commands import respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess
@@ -138,3 +139,33 @@ def test_what_is_certainly_wrong_is_warned_of_at_once(
             assert (
                 eventually(lambda: re.search(r"(\w+) \S+ waiting .* needs TLS", proxy.log()))[1] == "WARNING"
             )
+
+
+def test_stopped_containers_are_not_blamed_on_dns_but_an_outage_is(containers: Containers) -> None:
+    cluster = containers.cluster
+
+    def problems() -> list[bytes]:
+        with cluster.client(1, password="pa55", protocol=3) as client:
+            return list(client.execute_command("RAFT.STATUS")[b"host_problems"])
+
+    def findings() -> str:
+        return respraft("status", f"redis://:pa55@{LOOPBACK}:{cluster.nodes[1].client_port}").stdout
+
+    containers.launch(1, 2, 3)
+    cluster.wait_ready()
+    with containers.proxy() as proxy:
+        proxy.wait_usable(3)
+        for stopped, node_id in enumerate((3, 2), 1):
+            containers.name(node_id).unlink()
+            cluster.kill(node_id)
+            eventually(
+                lambda count=stopped: " ".join(findings().split()).count("name does not resolve") == count
+            )
+            assert problems() == []
+        eventually(lambda: "the DNS lookup of node-2.test has failed" in proxy.log())
+        assert "name servers" not in findings() + cluster.log_text(1) + proxy.log()
+
+        containers.name(1).unlink()
+        eventually(lambda: problems() == [b"dns"])
+        assert "[dns_failing]" in findings()
+        eventually(lambda: "name servers" in cluster.log_text(1) and "name servers" in proxy.log())

@@ -130,7 +130,9 @@ def test_a_known_cause_is_blamed_neither_on_the_network_nor_on_lost_nodes(cause:
     silent = [NodeView(node.id, node.address) for node in NODES]
     leaderless = [failing(replace(node, leader=0), cause, *{1, 2, 3} - {node.id}) for node in NODES]
     views = [[*majority, alone], [*majority, silent[2]], [*silent[:2], alone], leaderless]
-    for nodes, works in zip(views, (True, True, False, False), strict=True):
+    for view, works in zip(views, (True, True, False, False), strict=True):
+        outage = ("dns",) if cause is Cause.DNS else ()
+        nodes = [replace(each, host_problems=outage, level_max=8) if each.answers else each for each in view]
         verdict = judge(nodes)
         assert verdict.works == works
         assert next(iter(LinkFindings(nodes))) in verdict.found
@@ -354,3 +356,31 @@ def test_a_node_without_a_leader_knows_best_how_old_its_data_is() -> None:
     voter, learner = replace(NODES[0], lags_ms=((4, 2000),)), replace(NODES[0], id=4, lags_ms=((4, 19_000),))
     assert lag_ms([voter, learner], 4) == 2000
     assert lag_ms([voter, replace(learner, leader=0)], 4) == 19_000
+
+
+def kinds_of(nodes: list[NodeView]) -> list[str]:
+    return [each.kind.label for each in judge(nodes).found if each.kind.is_problem]
+
+
+@pytest.mark.parametrize(
+    "failure", [LinkFailure(3, Cause.DNS), LinkFailure(3, Cause.NO_ANSWER, unresolved=True)]
+)
+def test_the_name_of_an_absent_member_is_part_of_its_finding(failure: LinkFailure) -> None:
+    nodes = [replace(NODES[0], link_failures=(failure,)), NODES[1], replace(NODES[2], state=SILENT)]
+    assert kinds_of(nodes) == ["node_silent"]
+    assert "Its name does not resolve" in judge(nodes).findings[0]
+    for level_max, kinds in ((7, ["node_silent"]), (8, ["dns_failing", "node_silent"])):
+        nodes[1] = replace(NODES[1], host_problems=("dns",), level_max=level_max)
+        assert kinds_of(nodes) == kinds
+
+
+def test_members_without_an_address_are_to_be_started_and_not_given_up() -> None:
+    alone = failing(replace(NODES[0], leader=0), Cause.DNS, 2, 3)
+    first = judge([alone, *[NodeView(node.id, node.address) for node in NODES[1:]]]).findings[0]
+    assert first.endswith("Start the missing nodes.")
+
+
+def test_the_name_of_a_member_that_answers_is_a_failing_link() -> None:
+    assert kinds_of([replace(NODES[0], link_failures=(LinkFailure(3, Cause.DNS),)), *NODES[1:]]) == [
+        "link_failing"
+    ]
