@@ -250,7 +250,8 @@ def _no_quorum(cluster: Cluster) -> Iterator[Finding]:
     if cluster.has_quorum or cluster.is_cut_off:
         return
     voters, links = cluster.voters, cluster.links
-    up = sum(node.state in (UP, CONNECTED) for node in voters)
+    loading = [node.id for node in voters if node.state == "loading"]  # They vote.
+    up = len(loading) + sum(node.state in (UP, CONNECTED) for node in voters)
     broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(cluster, voters))
     if not cluster.has_formed:
         [node] = cluster.nodes
@@ -278,6 +279,13 @@ def _no_quorum(cluster: Cluster) -> Iterator[Finding]:
             f"Reads and writes wait.{' Start the missing nodes.' if missing else ''}"
             f"{_RECOVER if majority_is_gone else ''}",
         )
+    elif len(voters) == 1 or up - len(loading) < cluster.majority:
+        cause = (
+            f"It waits for the start of {named(loading)}"
+            if loading
+            else "Look for a slow disk or an overloaded host"
+        )
+        yield Finding(Kind.NO_LEADER, f"A majority of the nodes is up, but has no leader. {cause}.")
     elif links.pairs and not broken:
         yield Finding(
             Kind.NO_LEADER,

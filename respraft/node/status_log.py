@@ -162,9 +162,19 @@ class StatusLog:
                 f"majorities of both the old voters ({_list(configuration.old_voters)}) and the new ones "
                 f"({_list(configuration.new_voters())}), because a change of the members was interrupted"
             )
+        text = f"no leader for {now - self._leader_seen_at:.0f} s"
+        groups = (
+            (configuration.old_voters, configuration.new_voters()) if configuration.old_voters else [voters]
+        )
+        if all(2 * len({*reached} & {*group}) > len(group) for group in groups):
+            links = ", or broken links between the other nodes" if len(voters) > 1 else ""
+            return (
+                f"{text}, although enough voters are connected ({len(reached)} of {len(voters)}). If this "
+                f"lasts, look for a slow disk or an overloaded host{links}"
+            )
         return (
-            f"no leader for {now - self._leader_seen_at:.0f} s. This node reaches {len(reached)} of "
-            f"{len(voters)} voters, itself included. An election needs {needed}"
+            f"{text}. This node reaches {len(reached)} of {len(voters)} voters, itself included. An election "
+            f"needs {needed}"
         )
 
 

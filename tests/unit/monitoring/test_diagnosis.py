@@ -384,3 +384,12 @@ def test_the_name_of_a_member_that_answers_is_a_failing_link() -> None:
     assert kinds_of([replace(NODES[0], link_failures=(LinkFailure(3, Cause.DNS),)), *NODES[1:]]) == [
         "link_failing"
     ]
+
+
+@pytest.mark.parametrize("states", [[UP], ["loading"], [UP, "loading", STOPPED], ["loading"] * 3])
+def test_a_quorum_that_runs_is_not_called_missing_or_cut_off(states: list[str]) -> None:
+    first = judge(
+        [replace(node, state=state, leader=0) for node, state in zip(NODES, states, strict=False)]
+    ).found[0]
+    assert first.kind.label == "no_leader"
+    assert "network" not in first.text

@@ -87,6 +87,24 @@ def test_in_a_joint_configuration_both_majorities_are_named(logged: Callable[[],
     assert "majorities of both the old voters (1, 2, 3) and the new ones (1, 2)" in logged()[-1]
 
 
+@pytest.mark.parametrize(("voters", "connected"), [((1,), []), ((1, 2, 3), [2]), ((1, 2, 3), [2, 3])])
+def test_a_quorum_that_is_reached_is_not_called_missing(
+    logged: Callable[[], list[str]], voters: tuple[int, ...], connected: list[int]
+) -> None:
+    cluster = Cluster()
+    watched, status, change = Watched(cluster, 1), status_of(cluster, 1), msgspec.structs.replace
+    known = status.raft.configuration
+    assert known is not None
+    configuration = change(known, members=known.members[: len(voters)])
+    watched.now = 2.0
+    watched.status_log.log_changes(
+        change(status, raft=replace(status.raft, leader=0, configuration=configuration)), connected
+    )
+    assert logged()[-1].startswith(
+        f"no leader for 2 s, although enough voters are connected ({len(connected) + 1} of {len(voters)})"
+    )
+
+
 def test_missing_members_of_a_new_cluster_are_logged(logged: Callable[[], list[str]]) -> None:
     cluster = Cluster(form=False)
     watched = Watched(cluster, 1)
