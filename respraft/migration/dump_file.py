@@ -20,7 +20,7 @@ from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import RedisDirectory, hand_over, keep, locked, redis_in
 from respraft.migration.redis_files import INSTANCE_NOTE, Instance, RedisFiles, foreign_files
 from respraft.rdb.versions import REDIS_8_8
-from respraft.storage.directory import new_file, sync_directory
+from respraft.storage.directory import new_file, replacing, sync_directory
 from respraft.storage.files import File
 from respraft.storage.state_interface import StateStore
 
@@ -190,7 +190,8 @@ class DumpFile:
                 if not self.is_own():
                     kept.append(keep(self.path, partial(check_room, new, self.storage.free_bytes_min)))
                     undo.callback(kept[0].unlink)
-            new.rename(self.path)
+            with replacing(self.path):
+                new.rename(self.path)
             undo.pop_all()
         sync_directory(self._directory)
         return kept

@@ -79,6 +79,26 @@ class _SteadyFile(io.FileIO):
         return written
 
 
+class MountedFile(OSError):
+    """A file cannot be replaced, because it is a mount point. The text has the remedy."""
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[None]:
+    """Explain the failure of a step that replaces a file, if that is mounted into a container."""
+    try:
+        yield
+    except OSError as error:
+        # The directory around a mounted file is often not writable, so that the rename is never reached.
+        is_shut = error.errno in (errno.EROFS, errno.EACCES)
+        if error.errno == errno.EBUSY or (is_shut and os.path.ismount(path)):
+            text = (
+                f"{path.name} is a mount point, so it cannot be replaced. Mount the directory, not the file"
+            )
+            raise MountedFile(error.errno, text) from error
+        raise
+
+
 @contextmanager
 def new_file(path: Path, mode: int = 0o600) -> Iterator[BinaryIO]:
     """Write a file that gets its name when it is complete and durable. By default, it is private.
@@ -86,13 +106,15 @@ def new_file(path: Path, mode: int = 0o600) -> Iterator[BinaryIO]:
     If the caller raises an exception, nothing is left. An existing file is replaced. Raises OSError.
     """
     unnamed = path.with_name(path.name + PARTIAL)
-    descriptor = os.open(unnamed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
+    with replacing(path):
+        descriptor = os.open(unnamed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
     try:
         with io.BufferedWriter(_SteadyFile(descriptor, "wb")) as file:
             yield file
             file.flush()
             os.fsync(file.fileno())
-        unnamed.rename(path)
+        with replacing(path):
+            unnamed.rename(path)
     except BaseException:
         unnamed.unlink(missing_ok=True)
         raise

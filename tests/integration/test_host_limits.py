@@ -5,6 +5,7 @@ import os
 import resource
 import socket
 import ssl
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -137,3 +138,37 @@ def test_a_high_maxclients_is_accepted_and_leaves_the_state_its_descriptors(make
             opened.enter_context(socket.create_connection((LOOPBACK, cluster.nodes[1].client_port), 60))
         eventually(lambda: "the files of the state leave descriptors" in cluster.log_text(1))
         assert 300 < client.info("clients")["connected_clients"] < 400
+
+
+@pytest.mark.requires_tool("unshare")
+def test_a_mounted_file_that_cannot_be_replaced_gets_its_remedy(make_cluster, tmp_path):
+    if subprocess.run(["unshare", "-rm", "true"], check=False).returncode:
+        pytest.skip("this host allows no mount namespace")
+    users = tmp_path / "shut" / "users.acl"
+    users.parent.mkdir()
+    settings = {"client": {"acl_file": str(users)}, "storage": {"dbfilename": "dump.rdb"}}
+    cluster = make_cluster(nodes=1, settings=settings).start()
+    node = cluster.nodes[1]
+    with cluster.client(1) as client:
+        assert client.save()
+    assert cluster.stop(1) == 0
+    (tmp_path / "users").touch()
+    mounts = [
+        f"mount --bind {each} {each}" for each in (node.directory / "respraft.toml", node.data / "dump.rdb")
+    ]
+    mounts += [
+        f"mount -t tmpfs none {users.parent}",
+        f"touch {users}",
+        f"mount --bind {tmp_path}/users {users}",
+    ]
+    mounts += [f"mount -o remount,bind,ro {users.parent}"]
+    node.wrapper = ("unshare", "-rm", "sh", "-c", " && ".join([*mounts, 'exec "$@"']), "sh")
+    remedy = "is a mount point, so it cannot be replaced. Mount the directory, not the file"
+    with cluster.start().client(1) as client:
+        client.config_set("maxclients", 99)
+        for command, name in ((client.config_rewrite, "respraft.toml"), (client.save, "dump.rdb")):
+            with pytest.raises(redis.ResponseError, match=f"{name} {remedy}"):
+                command()
+        with pytest.raises(redis.ResponseError, match="check the server logs"):
+            client.acl_save()
+    eventually(lambda: f"users.acl {remedy}\n" in cluster.log_text(1))

@@ -37,7 +37,7 @@ from respraft.resp.replies import OK, Reply, SetReply
 from respraft.server.clients.auth import LogEntry
 from respraft.server.commands.acl_file import UserLines
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
-from respraft.storage.directory import new_file
+from respraft.storage.directory import MountedFile, new_file
 
 PASSWORD_BITS_MAX: Final = 4096
 
@@ -239,11 +239,15 @@ async def _write(server: ServerView, path: Path, text: bytes) -> Reply:
     except Hangs as error:
         raise ReplyError("ERR", f"cannot write {path}: {error.strerror}") from None
     except OSError as error:
+        advice = (
+            ". The node must be able to create files in this directory. With systemd, ReadWritePaths must "
+            "list it"
+        )
         _log.error(
-            "ACL SAVE cannot write %s: %s. The node must be able to create files in this directory. With "
-            "systemd, ReadWritePaths must list it",
+            "ACL SAVE cannot write %s: %s%s",
             path,
             error.strerror,
+            "" if isinstance(error, MountedFile) else advice,
         )
         raise ReplyError(
             "ERR",
