@@ -245,7 +245,9 @@ class ConsensusNode(Generic[M]):
         """Return what the owner must call regularly. Each works even if the others fail."""
         return [
             self.read_credentials,
-            lambda: self._announcer.log_changes(self.replica.status(), self._connected()),
+            lambda: self._announcer.log_changes(
+                self.replica.status(), self._connected(), is_stopping=self.is_stopping
+            ),
             self._check_names,
             self._observe_disk,
             lambda: self._keep_house(self.replica.status(), self._connected()),

@@ -50,12 +50,15 @@ class StatusLog:
         self._level = 0  # The feature level; 0: not known yet.
         self._different: set[NodeId] = set()  # Peers with other floating point functions.
 
-    def log_changes(self, status: ReplicaStatus, connected: Sequence[NodeId]) -> None:
+    def log_changes(
+        self, status: ReplicaStatus, connected: Sequence[NodeId], *, is_stopping: bool = False
+    ) -> None:
         """Log what has changed since the last call.
 
         Args:
             status: The node's current status.
             connected: The peers to which this node has a connection.
+            is_stopping: A missing leader is not logged then: the whole cluster may be stopping.
         """
         now = self._clock()
         raft = status.raft
@@ -76,6 +79,8 @@ class StatusLog:
                 _log.info("%s in term %d", who, raft.term)
             return
         self._leader = (NOBODY, raft.term)
+        if is_stopping:
+            return
         patience_s = 2 * self._config.raft.election_timeout_ms / 1000
         level = self._grace.level(is_fault=bool(status.refused))
         logged_at = self._problem_logged_at.get(level)

@@ -76,6 +76,14 @@ def test_without_a_leader_the_reason_is_logged_once_a_minute(
     )
 
 
+def test_a_node_that_stops_misses_no_leader(logged: Callable[[], list[str]]) -> None:
+    cluster = Cluster(form=False)
+    watched = Watched(cluster, 1)
+    watched.now = GRACE_S
+    watched.status_log.log_changes(status_of(cluster, 1), [], is_stopping=True)
+    assert logged() == []
+
+
 def test_in_a_joint_configuration_both_majorities_are_named(logged: Callable[[], list[str]]) -> None:
     cluster = Cluster()
     cluster.lose = lambda sent: True
