@@ -165,7 +165,8 @@ class Checked:
         server.will_answer(FAILURE)
         with pytest.raises(LookupFailed):
             resolve(resolver, "silent.test")
-        server.answer_all(FAILURE)
+        for thread in server.lookups():
+            thread.join()
 
     def look(self, answering: list[str], answer: list[str] | Exception | None) -> list[str]:
         """Return the problems after its lookups have got an answer. None: they get none."""
