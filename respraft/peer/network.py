@@ -482,9 +482,10 @@ class PeerNetwork(Generic[M]):
         if link.refusal is not None:
             self._limited_log.warn(f"refused a node at {link.remote}: {link.reason}")
         elif link.remote != UNKNOWN_HOST:  # That may be a member, which gave up while this node hung.
-            self._limited_log.warn(
-                f"closed a connection from {link.remote} to the peer port: {link.reason}", "stranger"
-            )
+            # A node that asks all members hangs up on the others when one has answered.
+            level = logging.INFO if link.ended_by_peer else logging.WARNING
+            text = f"closed a connection from {link.remote} to the peer port: {link.reason}"
+            self._limited_log.log(level, text, "stranger")
 
     def _check_again(self, peer: _Peer[M]) -> None:
         sending = peer.dialer.up if peer.dialer is not None else None

@@ -248,6 +248,24 @@ def test_an_unknown_host_name_is_a_failed_attempt(caplog: pytest.LogCaptureFixtu
     run_with_nodes(whole)
 
 
+@pytest.mark.parametrize(("sent", "level"), [(b"", "INFO"), (b"GET / HTTP/1.1\r\n\r\n" * 9, "WARNING")])
+def test_a_caller_that_only_hangs_up_is_no_warning(
+    caplog: pytest.LogCaptureFixture, sent: bytes, level: str
+) -> None:
+    caplog.set_level("INFO")
+
+    async def whole(nodes: Nodes) -> None:
+        network, _ = await nodes.start(1)
+        reader, writer = await asyncio.open_connection("127.0.0.1", network.port)
+        writer.write(sent)
+        writer.write_eof()
+        await reader.read()
+        writer.close()
+        assert [each.levelname for each in caplog.records if "to the peer port" in each.message] == [level]
+
+    run_with_nodes(whole)
+
+
 def test_a_refusal_is_sent_to_the_peer_and_logged_on_both_sides(caplog: pytest.LogCaptureFixture) -> None:
     async def whole(nodes: Nodes) -> None:
         one, first = await nodes.start(1)
