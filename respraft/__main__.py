@@ -1,8 +1,18 @@
-"""`python -m respraft`: the same as the `respraft` command."""
+"""The entry point of the `respraft` command, and of `python -m respraft`."""
 
 import sys
 
-from respraft.cli.main import main
+import respraft.cli  # noqa: F401 (First, because it refuses an unsupported system.)
+from respraft import signals
+
+
+def main() -> int:
+    """Run the command. A signal during the imports waits until the command is known."""
+    signals.hold()
+    from respraft.cli import main as program
+
+    return program.main()
+
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -18,13 +18,16 @@ Exit codes:
 import argparse
 import contextlib
 import logging
+import os
 import re
 import signal
 import sys
+import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from respraft import signals
 from respraft import version as build
 from respraft.cli import docs, settings
 from respraft.cli.data import commands as data
@@ -102,35 +105,53 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run one command, and return the exit code of the process."""
     try:
         arguments = _parsed(argv)
-        if arguments.command == "server":
-            return _server(arguments)
-        if arguments.command == "proxy":
-            return _proxy(arguments)
-        if arguments.command == "adopt":
-            return _rescue(_adopt, arguments, ". Run this command again")
-        if arguments.command == "repair":
-            return _rescue(_repair, arguments, ". The repair is not complete. Run this command again")
-        if arguments.command == "recover":
-            return _rescue(_recover, arguments, "")
-        if arguments.command == "skip":
-            return _rescue(_skip, arguments, ". Run this command again")
-        if arguments.command == "reset-user":
-            return _rescue(_reset_user, arguments, ". Run this as root, or as the user of the node")
-        if arguments.command == "completion":
-            return _completion(arguments.shell)
-        if arguments.command == "docs":
-            return docs.run(arguments)
-        if "look" in arguments:
-            return inspection.run(arguments)
-        if "run" in arguments:
-            raise_limit()  # These tools open states.
-            return data.run(arguments)
-        return _cluster(arguments)
+        with signals.released(_first_actions(arguments)):
+            return _run(arguments)
     except ConfigError as error:
         print(f"respraft: {error}", file=sys.stderr)
         return EXIT_ADDRESS_MISSING if isinstance(error, AddressMissing) else EXIT_WRONG
     except KeyboardInterrupt:
         return EXIT_FAILED
+
+
+def _first_actions(arguments: argparse.Namespace) -> dict[signal.Signals, object]:
+    """Return what the signals do until the command sets its own handlers."""
+    if threading.current_thread() is not threading.main_thread():
+        return {}
+    stops: dict[signal.Signals, object] = dict.fromkeys(signals.STOP_SIGNALS, signals.end_start)
+    if arguments.command == "cluster":
+        return stops | {signal.SIGHUP: signals.end_start}
+    is_node = arguments.command == "server" and not (arguments.check or arguments.example_config)
+    if is_node or arguments.command == "proxy":
+        return stops | {signal.SIGHUP: signal.SIG_IGN}  # A start reads its files anyway.
+    return {signal.SIGTERM: signals.end_tool} if os.getpid() == 1 else {}
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    if arguments.command == "server":
+        return _server(arguments)
+    if arguments.command == "proxy":
+        return _proxy(arguments)
+    if arguments.command == "adopt":
+        return _rescue(_adopt, arguments, ". Run this command again")
+    if arguments.command == "repair":
+        return _rescue(_repair, arguments, ". The repair is not complete. Run this command again")
+    if arguments.command == "recover":
+        return _rescue(_recover, arguments, "")
+    if arguments.command == "skip":
+        return _rescue(_skip, arguments, ". Run this command again")
+    if arguments.command == "reset-user":
+        return _rescue(_reset_user, arguments, ". Run this as root, or as the user of the node")
+    if arguments.command == "completion":
+        return _completion(arguments.shell)
+    if arguments.command == "docs":
+        return docs.run(arguments)
+    if "look" in arguments:
+        return inspection.run(arguments)
+    if "run" in arguments:
+        raise_limit()  # These tools open states.
+        return data.run(arguments)
+    return _cluster(arguments)
 
 
 def _parsed(argv: Sequence[str] | None) -> argparse.Namespace:
@@ -432,7 +453,6 @@ def _server(arguments: argparse.Namespace) -> int:
         _refuse_missing_dir(config)
         if arguments.check:
             return _check(config, certificates.warnings() if certificates else [])
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Until the node runs. It reads its files anyway.
         check_listeners(config)
         log_to_stderr()
         for warning in _warnings(config):

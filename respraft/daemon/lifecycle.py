@@ -7,20 +7,17 @@ node, accepts no new clients, and answers the commands that have arrived. The se
 import asyncio
 import contextlib
 import logging
-import os
 import signal
 from typing import Any, Final
 
-from respraft import output_buffer
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.node.node import ConsensusNode
 from respraft.server.ports import DRAIN_S, ClientPorts
 from respraft.services.saving.last_save import LastSave
+from respraft.signals import STOP_SIGNALS, end_start, exit_at_once
 
 LAST_JOBS_S: Final = 2.0
 """After `node.drain_ms`, how long consumers can still report the jobs that they have taken."""
-
-STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
 AGAIN: Final = -1
 """In place of an exit status: the process starts again."""
@@ -72,6 +69,14 @@ class Lifecycle:
             statuses.add(EXIT_FAILED)
         await self.ports.drain(DRAIN_S)
 
+    def finish(self) -> int:
+        """Return the exit status of a node that has stopped. After AGAIN, a signal ends the new start."""
+        if (status := max(self.statuses)) == AGAIN:
+            for number in STOP_SIGNALS:
+                asyncio.get_running_loop().remove_signal_handler(number)
+                signal.signal(number, end_start)
+        return status
+
     async def _serve_on(self, seconds: float) -> None:
         """Serve while load balancers take this node out, and then while consumers finish their jobs."""
         _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
@@ -87,8 +92,3 @@ class Lifecycle:
             exit_at_once(EXIT_FAILED)  # As in Redis, another Ctrl-C ends the save.
         self._saves = self._node.config.redis.saves_on.get(name)
         self.end()
-
-
-def exit_at_once(status: int, *_signal: object) -> None:
-    output_buffer.drain()
-    os._exit(status)

@@ -27,7 +27,7 @@ def errors_of(pretence: str, entry: str) -> tuple[int, list[str]]:
     ],
 )
 def test_the_program_the_build_and_the_library_refuse_with_one_sentence(pretence: str, named: str) -> None:
-    code, [sentence] = errors_of(pretence, "import respraft.cli.main")
+    code, [sentence] = errors_of(pretence, "import respraft.__main__")
     assert code == 2
     assert sentence.startswith("respraft needs Linux") and named in sentence
     assert errors_of(pretence, "import build_backend") == (1, [sentence])

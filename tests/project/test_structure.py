@@ -26,6 +26,7 @@ LAYERS: Final = (
     "checksum",
     "exit_codes",
     "output_buffer",
+    "signals",
     "logs",
     "watchdog",
     "storage.files",

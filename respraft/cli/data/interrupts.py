@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from respraft.signals import STOP_SIGNALS, end_tool
+
 BLOCKED_S: Final = 0.25
 """A thread that calls none for so long is taken for blocked, and is interrupted where it is."""
 
@@ -18,8 +20,8 @@ BLOCKED_S: Final = 0.25
 @contextmanager
 def interrupts_at_calls() -> Iterator[None]:
     is_main = threading.current_thread() is threading.main_thread()
-    defaults = {signal.SIGINT: signal.default_int_handler, signal.SIGTERM: signal.SIG_DFL}
-    taken = [number for number, usual in defaults.items() if is_main and signal.getsignal(number) is usual]
+    defaults = (signal.default_int_handler, signal.SIG_DFL, end_tool)
+    taken = [number for number in STOP_SIGNALS if is_main and signal.getsignal(number) in defaults]
     before = {number: signal.signal(number, interrupt_at_call) for number in taken}
     try:
         yield

@@ -168,10 +168,10 @@ def run(plan: LaunchPlan, command: Sequence[str] = SERVER_COMMAND) -> int:
     _refuse_if_running(plan)
     _refuse_other_groups(plan)
     _refuse_taken_ports(plan)
+    cluster = _Cluster(plan)
+    cluster.catch_signals()  # From here on, an exit at once could leave half a file.
     _write_secret(plan.secret_path)
     configs = [_write_config(part, node_id) for part, node_id in plan.all_nodes()]
-    cluster = _Cluster(plan)
-    cluster.catch_signals()
     try:
         cluster.start(configs, command)
         cluster.watch()

@@ -10,7 +10,6 @@ import contextlib
 import locale
 import logging
 import os
-import signal
 import sys
 import time
 from functools import partial
@@ -18,7 +17,7 @@ from typing import Final
 
 import uvloop
 
-from respraft import assembly, output_buffer
+from respraft import assembly, output_buffer, signals
 from respraft.bootstrap import arrival
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.own import own_addresses
@@ -30,10 +29,10 @@ from respraft.config.defaults import NEEDS_PORTS
 from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.daemon.known_answers import check_packages
-from respraft.daemon.lifecycle import AGAIN, STOP_SIGNALS, Lifecycle, exit_at_once
+from respraft.daemon.lifecycle import AGAIN, Lifecycle
 from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
+from respraft.exit_codes import EXIT_FAILED, EXIT_WRONG
 from respraft.library.directory import refuse_library
 from respraft.lua import libraries as lua_libraries
 from respraft.lua import state as lua_state
@@ -70,6 +69,7 @@ def serve(config: Config) -> int:
     status = _serve(config)
     if status == AGAIN:
         output_buffer.drain()
+        signals.hold()
         os.execv(sys.executable, sys.orig_argv)
     return status
 
@@ -113,13 +113,7 @@ def _serve(config: Config) -> int:
 
 
 def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
-    # A load may be ended at any moment. The first process of a container ignores signals without a handler.
-    usual = {number: signal.signal(number, partial(exit_at_once, EXIT_OK)) for number in STOP_SIGNALS}
-    try:
-        load_if_due(config)
-    finally:
-        for number, action in usual.items():
-            signal.signal(number, action)
+    load_if_due(config)
     return ConsensusNode(
         config,
         partial(_keyspace, config, workers),
@@ -214,4 +208,4 @@ async def _run(
         metrics.watch_garbage_collector()
         await lifecycle.serve()
     _log.info("stopped. All acknowledged writes are on disk")
-    return max(lifecycle.statuses)
+    return lifecycle.finish()
