@@ -15,7 +15,8 @@ give_files_to_redis() {
     [ "$PWD" = / ] || find . -xdev \
         -type d -path './*' ! -path './*/*' ! -user root ! -user redis \
         ! -uid "$of_node" ! -name appendonlydir -prune \
-        -o ! -user redis -exec chown --no-dereference redis {} +
+        -o ! -user redis -exec chown --no-dereference redis {} + &
+    wait # A trap does not interrupt a command in the foreground.
     if [ -f "$1" ] && ! $as_redis test -r "$1"; then
         chown redis "$1"
     fi
@@ -25,14 +26,23 @@ case ${1--} in
 -* | *.conf) set -- redis-server "$@" ;;
 esac
 
-[ "$(umask)" != 0022 ] || umask 0077
-
+is_server=
 case ${1##*/} in
 redis-server | valkey-server)
-    if leaves_root; then
-        [ -n "$SKIP_FIX_PERMS" ] || give_files_to_redis "$2"
-        exec $as_redis "$@"
-    fi
+    is_server=yes
+    # The first process of a container gets a signal only if it has a handler, or blocks it.
+    case " $* " in
+    *" --check "*) trap 'exit 1' TERM INT ;;
+    *) trap 'exit 0' TERM INT ;;
+    esac
     ;;
 esac
-exec "$@"
+
+[ "$(umask)" != 0022 ] || umask 0077
+
+[ -n "$is_server" ] || exec "$@"
+if leaves_root; then
+    [ -n "$SKIP_FIX_PERMS" ] || give_files_to_redis "$2"
+    set -- $as_redis "$@"
+fi
+exec env --block-signal=TERM,INT,HUP "$@"

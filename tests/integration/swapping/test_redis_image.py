@@ -3,6 +3,7 @@
 import os
 import re
 import shlex
+import signal
 import subprocess
 import sys
 import tomllib
@@ -15,6 +16,7 @@ import redis
 from respraft.cli import health
 from tests.integration.cluster import REPOSITORY
 from tests.integration.ports import LOOPBACK, free_base
+from tests.support.containers import first_process
 
 SCRIPTS: Final = REPOSITORY / "conf/containers/redis"
 
@@ -74,6 +76,37 @@ def test_the_first_process_is_the_node_and_a_new_container_has_its_data(containe
                 node.terminate()
                 node.communicate()
         assert node.returncode == 0 and b"jobs" in (container["cwd"] / "dump.rdb").read_bytes()
+
+
+@pytest.mark.requires_tool("unshare")
+@pytest.mark.parametrize(
+    ("command", "slow", "code"),
+    [
+        ("docker-entrypoint.sh redis-server", "find", 0),
+        ("docker-entrypoint.sh redis-server --check", "find", 1),
+        ("docker-entrypoint.sh redis-server", "respraft", 0),
+        ("redis-server", "respraft", 0),
+    ],
+)
+def test_a_stop_before_python_runs_is_not_lost(
+    container: dict[str, Any], tmp_path: Path, command: str, slow: str, code: int
+) -> None:
+    """One program waits for a pipe: `find` as on a large volume, or `respraft` as on a busy host."""
+    os.mkfifo(tmp_path / "gate")
+    for name, text in {
+        "setpriv": "",
+        "find": "",
+        "respraft": f'exec "{sys.executable}" -m respraft "$@"',
+    }.items():
+        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{'read x < gate' * (name == slow)}\n{text}")
+        (tmp_path / "bin" / name).chmod(0o755)
+    container["env"]["SKIP_DROP_PRIVS"] = "" if slow == "find" else "1"
+    words = [*command.split(), "--bind", LOOPBACK, "--port", free_base([100, 200])]
+    with first_process(words, **container) as (engine, pid), (tmp_path / "gate").open("w") as gate:
+        os.kill(pid, signal.SIGTERM)
+        if slow == "respraft":
+            gate.close()
+        assert (engine.communicate(timeout=30)[1], engine.returncode) == ("", code)
 
 
 def test_only_the_second_target_has_a_redis_server() -> None:
