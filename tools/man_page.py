@@ -13,7 +13,8 @@ _EXIT_CODE: Final = re.compile(r"^    (\d+) +(\S.*)$", re.MULTILINE)
 
 _ENVIRONMENT: Final = {
     "RESPRAFT_SECTION_KEY": "A setting of a node. An empty variable counts as unset.",
-    "RESPRAFT_CONFIG": "The configuration file of a node, unless an argument names one.",
+    "RESPRAFT_CONFIG": "The configuration file of a node, unless an argument names one. Tools take that "
+    "node's address and password.",
     "REDISCLI_AUTH": "The password for the server, unless the address, -a or --password-file has one.",
     "SSL_CERT_FILE": "The certificate authority (CA) that the program trusts without --cacert.",
 }

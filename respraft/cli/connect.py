@@ -11,8 +11,10 @@ from typing import Any, Final, TypeVar
 
 from msgspec import structs
 
-from respraft.cli.connection_options import address_words
+from respraft.cli.connection_options import address_words, names_server
 from respraft.cli.output import warn
+from respraft.cli.own_node import is_listening, own_node
+from respraft.config.environment import FILE_VARIABLE
 from respraft.config.secrets import read_password
 from respraft.config.values import PORT_MAX, ConfigError
 from respraft.net.client import (
@@ -59,7 +61,7 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
     password, as_saved = ("", "") if all(url.password for url in urls) else _password_of(arguments)
     tls = asks_for_tls(arguments)
     context = tls_context(arguments) if tls or any(url.tls for url in urls) else None
-    return [
+    servers = [
         structs.replace(
             server_at(url, user=arguments.user, password=password),
             password_as_saved="" if url.password else as_saved,
@@ -69,6 +71,28 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
         )
         for url in urls
     ]
+    return _with_own_node(servers, is_named=names_server(arguments))
+
+
+def _with_own_node(servers: list[Server], *, is_named: bool) -> list[Server]:
+    """Add what RESPRAFT_CONFIG says. The default address stays if only that has a server."""
+    try:
+        node = own_node()
+    except ConfigError as error:
+        if not (is_named or is_listening(servers[0])):
+            warn(f"{FILE_VARIABLE} gives no address: {error}")
+        return servers
+    if node is None:
+        return servers
+    if is_named:
+        return [node.with_login(each) if node.is_at(each) else each for each in servers]
+    place = server_at(node.url)
+    own = structs.replace(servers[0], host=place.host, port=place.port, path=place.path)
+    if not (node.runs or is_listening(own)):
+        if is_listening(servers[0]):
+            return servers
+        warn(f"no address is given, and the node of {FILE_VARIABLE} does not run in this container or host")
+    return [node.with_login(own)]
 
 
 def asks_for_tls(arguments: argparse.Namespace) -> bool:

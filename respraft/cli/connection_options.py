@@ -14,7 +14,8 @@ GROUP: Final = "connection options"
 
 _ADDRESS: Final = (
     "client address of a node: HOST:PORT, redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], rediss:// for TLS, or "
-    "unix://PATH. Of several, separated by commas, the first that answers is used (default: 127.0.0.1:6379)"
+    "unix://PATH. Of several, separated by commas, the first that answers is used (default: the node of "
+    "RESPRAFT_CONFIG, or 127.0.0.1:6379)"
 )
 
 

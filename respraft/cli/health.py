@@ -16,7 +16,7 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Final
 
-from respraft.cli import settings
+from respraft.cli import processes, settings
 from respraft.cli.parser import Parser
 from respraft.cli.proxy import options as proxy_options
 from respraft.config import REQUIRED, Config, ConfigError, parse_address
@@ -24,9 +24,6 @@ from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 
 ANSWER_S: Final = 30.0
 """How long the node may take. The timeout of the container engine usually comes first."""
-
-_CHECKED: Final = ("server", "proxy")
-_LOOPBACK: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 def check(pids: Iterable[int]) -> int:
@@ -62,13 +59,9 @@ def _ping(path: Path) -> int:
 
 
 def _address(pids: Iterable[int]) -> tuple[str | Path, ssl.SSLContext | None]:
-    for pid in pids:
-        process = Path(f"/proc/{pid}")
+    for process, words in processes.serving(pids):
         try:
-            words = _subcommand(_strings(process / "cmdline"))
-            if not (words and (process / "root").samefile("/")):  # Containers can share their pids.
-                continue
-            environment = dict(each.partition("=")[::2] for each in _strings(process / "environ"))
+            environment = dict(each.partition("=")[::2] for each in processes.strings(process / "environ"))
             os.chdir(process / "cwd")
         except OSError:  # It has ended, or belongs to another user.
             continue
@@ -82,21 +75,9 @@ def _address(pids: Iterable[int]) -> tuple[str | Path, ssl.SSLContext | None]:
     raise ConfigError("this user runs no `respraft server` or `respraft proxy` in this container")
 
 
-def _subcommand(words: list[str]) -> list[str]:
-    """Return what follows `python respraft`. An init process has the same words, without Python."""
-    for at in range(2, len(words)):
-        if words[at] in _CHECKED and Path(words[at - 1]).name == "respraft" and "python" in words[0]:
-            return words[at:]
-    return []
-
-
-def _strings(path: Path) -> list[str]:
-    return os.fsdecode(path.read_bytes()).split("\0")[:-1]
-
-
 def _connection(address: str, context: ssl.SSLContext | None) -> HTTPConnection:
     host, port = parse_address(address)
-    host = _LOOPBACK.get(host, host)
+    host = processes.LOOPBACK_OF.get(host, host)
     if context is None:
         return HTTPConnection(host, port, timeout=ANSWER_S)
     return HTTPSConnection(host, port, timeout=ANSWER_S, context=context)
@@ -114,4 +95,4 @@ def _context(config: Config) -> ssl.SSLContext | None:
 
 
 if __name__ == "__main__":
-    sys.exit(check(sorted(int(each.name) for each in Path("/proc").glob("[0-9]*"))))
+    sys.exit(check(processes.all_pids()))
