@@ -35,11 +35,29 @@ def test_the_check_follows_the_port(
     with subprocess.Popen(words, cwd=tmp_path, env=os.environ | variables, stderr=subprocess.PIPE) as node:
         try:
             assert any(b"serves clients on" in line for line in node.stderr)
+            (tmp_path / "node.toml").write_text("An edit counts from the next start.")
             assert health.check([os.getpid(), node.pid]) == 0
             assert ("NOAUTH" if way == "socket" else "alive") in capsys.readouterr().out
         finally:
             node.kill()
     assert health.check([os.getpid(), node.pid]) == 1
+
+
+def test_a_node_that_still_starts_fails_the_check(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(REPOSITORY)
+    os.mkfifo(file := tmp_path / "node.toml")
+    with subprocess.Popen([sys.executable, "-m", "respraft", "server", file]) as node, file.open("w"):
+        code = health.check([node.pid])
+        node.kill()
+    assert (code, capsys.readouterr().out) == (1, "`respraft server` is still starting\n")
+
+
+def test_the_check_imports_neither_the_settings_nor_tls() -> None:
+    code = f"import sys, {health.__name__}; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], cwd=REPOSITORY, text=True).split()
+    assert {"respraft.config", "argparse", "ssl", "http.client"}.isdisjoint(modules)
 
 
 def test_the_image_runs_this_check() -> None:

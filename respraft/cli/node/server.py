@@ -21,10 +21,11 @@ from respraft import assembly, output_buffer, signals
 from respraft.bootstrap import arrival
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.own import own_addresses
+from respraft.cli import health
 from respraft.cli.node import repair
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
-from respraft.config import MIB, Config
+from respraft.config import MIB, REQUIRED, Config
 from respraft.config.defaults import NEEDS_PORTS
 from respraft.config.memory import fitted, host_bytes, is_small, shortage, vector_bytes
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
@@ -66,12 +67,21 @@ _log: Final = logging.getLogger("respraft.server")
 
 def serve(config: Config) -> int:
     """Run a node until SIGTERM or SIGINT; return the process's exit status. Raises ConfigError."""
+    health.publish(_health_target(config))
     status = _serve(config)
     if status == AGAIN:
         output_buffer.drain()
         signals.hold()
         os.execv(sys.executable, sys.orig_argv)
     return status
+
+
+def _health_target(config: Config) -> health.Target:
+    target = health.Target(config.http.listen, config.client.unixsocket)
+    if config.http.tls != REQUIRED:
+        return target
+    certificate = config.tls.certificate_file if config.tls.verify_clients else ""
+    return target._replace(tls=REQUIRED, certificate_file=certificate, key_file=config.tls.key_file)
 
 
 def _serve(config: Config) -> int:

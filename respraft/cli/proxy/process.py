@@ -22,6 +22,7 @@ from typing import Final
 
 import uvloop
 
+from respraft.cli import health
 from respraft.cli.proxy.client_sockets import KernelSockets
 from respraft.cli.proxy.dialer import Dialer, Tls, tls_of
 from respraft.cli.proxy.inherited import Inherited
@@ -97,6 +98,7 @@ def serve(arguments: argparse.Namespace) -> int:
     own = _own_addresses(arguments)
     nodes = _nodes(arguments.addresses, own)
     tls = tls_of(arguments, nodes)
+    health.publish(health.Target(arguments.http_listen or ""))
     log_to_stderr()
     limit_allocator()
     raise_limit()
