@@ -66,6 +66,9 @@ _OTHER_LOGINS: Final = (
 )
 """Without any of these, obstore asks the metadata service of EC2."""
 
+_PREFERRED: Final = ("AWS_ENDPOINT_URL", "AWS_SESSION_TOKEN")
+"""These win over AWS_ENDPOINT and AWS_TOKEN. obstore would take the one that is later in the environment."""
+
 _CHECKSUM: Final = {"checksum_algorithm": "SHA256"}
 
 _T = TypeVar("_T")
@@ -93,6 +96,8 @@ def _new_store(
         options |= {"read_timeout": options["timeout"], "timeout": timedelta(days=30)}
     if offset:
         options["default_headers"] = {"Range": f"bytes={offset}-"}
+    config |= {name.lower(): given[name] for name in _PREFERRED if name in given}
+    _hide_empty_variables()
     try:
         if name := given.get("AWS_CA_BUNDLE", ""):
             options["root_certificate"] = Path(name).read_bytes()
@@ -111,6 +116,16 @@ def _new_store(
         raise ConfigError(f"AWS_CA_BUNDLE: {error.filename} cannot be read: {error.strerror}") from None
     except (BaseError, ValueError):
         raise ConfigError(f"one of these variables has a wrong value: {', '.join(sorted(given))}") from None
+
+
+def _hide_empty_variables() -> None:
+    """obstore takes an empty variable for a value, and has no way to leave one out. `os.environ` keeps them.
+
+    They are not put back, because `setenv` can free memory that another thread reads.
+    """
+    for name, value in os.environ.copy().items():
+        if name.startswith("AWS_") and not value:
+            os.unsetenv(name)
 
 
 class _Client:
