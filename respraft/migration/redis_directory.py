@@ -5,6 +5,7 @@ the new one. What they replace has a second name by then, which ends with `.befo
 """
 
 import fcntl
+import mmap
 import os
 import re
 import shutil
@@ -33,6 +34,12 @@ LOCK_S: Final = 2.0
 """How long an export waits for a node that replaces its files, and the reverse."""
 
 _ASIDE: Final = ".before"
+
+_SAVED: Final = b"DB saved on disk"
+"""What Redis, Valkey and KeyDB log after a save. Their clients lack this text."""
+
+_saves_dumps: Final[dict[tuple[int, int, int], bool]] = {}
+"""Whether a program has `_SAVED`. A node asks before each save."""
 
 
 class RedisDirectory:
@@ -169,10 +176,22 @@ def redis_in(directory: Path) -> int | None:
     """Return the pid of a Redis that runs in a directory, among the processes that this one can inspect."""
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            program = (process / "exe").readlink().name  # Debian's server is a link to redis-check-rdb.
-            if re.match("(redis|valkey)-(server|check-rdb)", program) and directory.samefile(process / "cwd"):
+            if directory.samefile(process / "cwd") and _is_redis(process / "exe"):
                 return int(process.name)
     return None
+
+
+def _is_redis(program: Path) -> bool:
+    """Know a server by its content, because forks have other names. A usual name is enough."""
+    if re.match("(redis|valkey)-(server|check-rdb)", program.readlink().name):  # Debian's is a link.
+        return True
+    if program.samefile("/proc/self/exe"):
+        return False
+    found = program.stat()
+    if (key := (found.st_dev, found.st_ino, found.st_ctime_ns)) not in _saves_dumps:
+        with program.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            _saves_dumps[key] = content.find(_SAVED) >= 0
+    return _saves_dumps[key]
 
 
 @contextmanager

@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import socket
+import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from respraft.migration.redis_directory import redis_in
 from tests.integration import forked
 from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
@@ -155,6 +157,17 @@ def test_a_node_leaves_the_files_of_a_running_redis_alone(instance):
     with pytest.raises(redis.ResponseError, match=r"a Redis .* runs in"):
         node.ask("SAVE")
     assert node.stop() == 0 and node.files() == before
+
+
+@pytest.mark.requires_tool("redis-server")
+@pytest.mark.parametrize(("program", "is_server"), [("redis-server", True), ("cat", False)])
+def test_a_running_redis_is_known_under_any_name(tmp_path, program, is_server):
+    copy = shutil.copy(shutil.which(program), tmp_path / "keydb-server")
+    flags = ["--port", "0", "--unixsocket", "socket"] if is_server else []
+    with subprocess.Popen([copy, *flags], cwd=tmp_path, stdin=subprocess.PIPE) as process:
+        found = redis_in(tmp_path), redis_in(tmp_path / "other")
+        process.kill()
+    assert found == (process.pid if is_server else None, None)
 
 
 def test_members_save_at_points_but_neither_at_a_stop_nor_through_the_proxy(instance):
