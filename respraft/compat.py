@@ -276,6 +276,8 @@ class Compat:
         """The default snapshot of the library has the newer forms of `library/values.py`."""
         self.tells_runs: Final = level >= 8
         """A server tells its peers for how long a quorum has run (`bootstrap/succession.py`)."""
+        self.wraps_struct_sizes: Final = level >= 8
+        """In `struct.unpack`, a size of 2^64 or more before `c0` counts as 0 (`lua/libraries/struct.lua`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -19,6 +19,7 @@ class Sections(NamedTuple):
 
     charges_lua_operands: bool = False
     unpacks_directly: bool = False
+    wraps_struct_sizes: bool = False
 
 
 NO_SECTIONS: Final = Sections()

@@ -247,7 +247,9 @@ class State:
             "unlimited": self._is_unlimited,
             "redis_7_4": self._compat.redis_7_4,
         }
-        sections = Sections(self._charges_operands, self._compat.unpacks_directly)
+        sections = Sections(
+            self._charges_operands, self._compat.unpacks_directly, self._compat.wraps_struct_sizes
+        )
         load = runtime.eval(b"loadstring")
         for name in FILES:
             if name == "environment":

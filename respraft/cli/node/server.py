@@ -169,7 +169,8 @@ def _prepare_workers() -> None:
     published()
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
     machine.read([(0, [b"EVAL_RO", b"return cjson.encode({})", b"0"])], 0, 0)
-    newest = Sections(unpacks_directly=True)  # Otherwise each worker would compile them for 30 ms.
+    # Otherwise each worker would compile them for 30 ms.
+    newest = Sections(unpacks_directly=True, wraps_struct_sizes=True)
     lua_state.compiled_files(newest)
     lua_libraries.compiled_files(newest)
 

@@ -175,6 +175,12 @@ end
 -- Return the size of a `c0`, which is the value before it.
 local function previous_size(value, rest)
     local size = tonumber(value)
+
+-- <wraps_struct_sizes>
+    if size and size >= 2 ^ 64 then -- Redis converts it to size_t, which gives 0 on x86-64.
+        return 0
+    end
+-- </wraps_struct_sizes>
     if not size then
         fail("format 'c0' needs a previous size")
     elseif not (size > -1 and size < rest + 1) then

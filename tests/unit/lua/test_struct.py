@@ -1,5 +1,9 @@
-"""`struct.unpack` gives the same values and errors with `Compat.unpacks_directly` as without it."""
+"""`struct.unpack` gives the same values and errors with `Compat.unpacks_directly` as without it.
 
+What a later level changes has its own test.
+"""
+
+import math
 import struct
 
 import pytest
@@ -43,6 +47,23 @@ def test_both_levels_unpack_the_same(record, missing, offset):
     data = b"".join(part for _, part in record)
     arguments = [b"".join(options for options, _ in record), data[: len(data) - missing], *offset]
     assert run(DIRECT, SCRIPT, arguments=arguments) == run(GENERAL, SCRIPT, arguments=arguments)
+
+
+@pytest.mark.parametrize(
+    ("options", "size", "is_zero"),
+    [
+        *[(b"dc0", struct.pack("<d", size), True) for size in (2.0**64, 1e300, math.inf)],
+        *[(b"dc0", struct.pack("<d", size), False) for size in (2.0**64 - 2048, -1, -math.inf, math.nan)],
+        (b"Lc0", b"\xff" * 8, True),
+        (b"sc0", b"1e30000\0", True),
+    ],
+)
+def test_a_size_above_64_bits_is_zero_from_level_8_as_in_redis(options, size, is_zero):
+    newest, arguments = Interpreter(), [options, size + b"abc"]
+    newest.compat = compat.at_level(8)
+    refusal = run(DIRECT, SCRIPT, arguments=arguments)
+    assert "data string too short" in str(refusal)
+    assert run(newest, SCRIPT, arguments=arguments) == ([b"", [b"9"]] if is_zero else refusal)
 
 
 @pytest.mark.parametrize("options", ["Bc0Lc0", "dLc0", "Bc0I"])
