@@ -21,6 +21,7 @@ ANSWER_S: Final = 30.0
 """How long the node may take. The timeout of the container engine usually comes first."""
 
 _NAME: Final = "respraft-health"
+_MFD_CLOEXEC: Final = 1
 
 
 class Target(NamedTuple):
@@ -38,8 +39,11 @@ class Target(NamedTuple):
 
 def publish(target: Target) -> None:
     """Tell the check where to ask this process."""
-    with contextlib.suppress(AttributeError, OSError):  # Some builds of Python and some sandboxes lack it.
-        os.write(os.memfd_create(_NAME), os.fsencode("\0".join([*target, ""])))
+    import ctypes  # Some builds of Python lack `os.memfd_create`.
+
+    with contextlib.suppress(OSError):  # Some sandboxes refuse it.
+        descriptor = ctypes.CDLL(None).memfd_create(_NAME.encode(), _MFD_CLOEXEC)
+        os.write(descriptor, os.fsencode("\0".join([*target, ""])))
 
 
 def check(pids: Iterable[int]) -> int:
