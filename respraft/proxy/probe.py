@@ -71,9 +71,9 @@ class Node:
         self.owed_s = math.inf
         """Since when it owes an answer."""
         self.problem = ""
+        """Why not; "" before the first result."""
         self.has_hung_up = False
         """The last connection was accepted, and closed without an answer."""
-        """Why not; "" before the first result."""
         self.failures = 0
         """How often it has stopped answering, other than for a moment."""
         self.answers = 0

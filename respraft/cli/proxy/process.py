@@ -160,9 +160,7 @@ def _clients_that_fit(wanted: int) -> int:
     if room < 1:
         raise ConfigError(f"{cause}, too few for a proxy. {REMEDY}")
     if room < wanted:
-        level = (
-            logging.INFO if wanted == Limits().clients_max else logging.WARNING
-        )  # Nobody has asked for it.
+        level = logging.INFO if wanted == Limits().clients_max else logging.WARNING
         _log.log(level, "--max-clients is lowered from %d to %d, because %s. %s", wanted, room, cause, REMEDY)
     return min(wanted, room)
 
