@@ -248,8 +248,12 @@ groups:
           description: >-
             `respraft status` names the cause. If there is none and the peer is up, check the network between the nodes.
 
+      # A stopped container has no name. So DNS counts only if another node reaches that peer.
       - alert: RespraftPeerMisconfigured
-        expr: (respraft_peer_failing{cause!~"no_answer|port_closed"} unless on (job, namespace, instance) respraft:removed) == 1
+        expr: >-
+          ((respraft_peer_failing{cause!~"no_answer|port_closed|dns"}
+          or respraft_peer_failing{cause="dns"} and on (job, namespace, group, peer) respraft_peer_connected == 1)
+          unless on (job, namespace, instance) respraft:removed) == 1
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -292,3 +292,19 @@ tests:
           - {labels: '{alertname="RespraftApplyBehind", job="over"}', value: 1}
           - {labels: '{alertname="RespraftClockSkew", job="over"}', value: 1}
           - {labels: '{alertname="RespraftSlowFsync", job="over"}', value: 1}
+
+  - name: the name of a stopped container is no wrong setting, but that of a peer which others reach is
+    interval: 1m
+    input_series:
+      - {series: 'respraft_peer_failing{job="stopped", instance="a", peer="3", cause="dns"}', values: "1x5"}
+      - {series: 'respraft_peer_connected{job="stopped", instance="a", peer="2"}', values: "1x5"}
+      - {series: 'respraft_peer_connected{job="stopped", instance="b", peer="3"}', values: "0x5"}
+      - {series: 'respraft_peer_failing{job="runs", instance="a", peer="3", cause="dns"}', values: "1x5"}
+      - {series: 'respraft_peer_connected{job="runs", instance="b", peer="3"}', values: "1x5"}
+      - {series: 'respraft_peer_failing{job="secret", instance="a", peer="3", cause="secret"}', values: "1x5"}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RespraftPeerMisconfigured", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{job="runs"}', value: 1}
+          - {labels: '{job="secret"}', value: 1}
