@@ -75,7 +75,7 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
 
 
 def _with_own_node(servers: list[Server], *, is_named: bool) -> list[Server]:
-    """Add what RESPRAFT_CONFIG says. The default address stays if only that has a server."""
+    """Add what RESPRAFT_CONFIG says. The default address stays if it has a server."""
     try:
         node = own_node()
     except ConfigError as error:
@@ -86,11 +86,12 @@ def _with_own_node(servers: list[Server], *, is_named: bool) -> list[Server]:
         return servers
     if is_named:
         return [node.with_login(each) if node.is_at(each) else each for each in servers]
+    if not node.is_at(servers[0]) and is_listening(servers[0]):
+        warn(f"no address is given, so this uses {servers[0].address}, and not the node of {FILE_VARIABLE}")
+        return servers
     place = server_at(node.url)
     own = structs.replace(servers[0], host=place.host, port=place.port, path=place.path)
     if not (node.runs or is_listening(own)):
-        if is_listening(servers[0]):
-            return servers
         warn(f"no address is given, and the node of {FILE_VARIABLE} does not run in this container or host")
     return [node.with_login(own)]
 

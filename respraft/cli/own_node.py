@@ -29,7 +29,7 @@ class OwnNode:
     directory: Path
     """Where its relative paths begin."""
     runs: bool
-    """Whether its process was found."""
+    """Whether its process was found. If not, another program may have its port, and gets no password."""
 
     @property
     def url(self) -> Url:
@@ -57,7 +57,7 @@ class OwnNode:
     def with_login(self, server: Server) -> Server:
         """Add the password and TLS to a server that is this node, unless it has them. Raises ConfigError."""
         client = self.config.client
-        if not server.password and server.user in ("", "default"):
+        if self.runs and not server.password and server.user in ("", "default"):
             server = structs.replace(
                 server, password=client.requirepass, password_as_saved=self.config.raw_password
             )
@@ -102,7 +102,9 @@ def own_node() -> OwnNode | None:
                 with contextlib.chdir(directory):
                     node = OwnNode(_configuration(words[1:], environment), directory, runs=True)
                 has_variable = is_of_container and environment.get(FILE_VARIABLE, "").strip() == name
-                if has_variable or file.samefile(directory / (node.config.file or "")):
+                # The groups of a host share one file, whose address is that of the first.
+                is_meant = node.config.node.group <= 1 or process.name == "1"
+                if is_meant and (has_variable or file.samefile(directory / (node.config.file or ""))):
                     found.append(node)
     if len(found) == 1:
         return found[0]

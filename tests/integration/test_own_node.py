@@ -15,7 +15,7 @@ from respraft.cli.own_node import own_node
 from respraft.net.client import Server
 from tests.integration.certificates import Files
 from tests.integration.cluster import REPOSITORY
-from tests.integration.commands import done, refused
+from tests.integration.commands import done, refused, respraft
 from tests.integration.ports import LOOPBACK, free_base
 from tests.support.containers import first_process
 
@@ -77,6 +77,22 @@ def test_what_the_user_gives_wins(tmp_path: Path) -> None:
         assert node_id("-p", port, "-a", "secret", RESPRAFT_CONFIG=str(tmp_path / "missing")) == 1
 
 
+def test_the_password_of_a_stopped_node_does_not_go_to_another_program_at_its_port(tmp_path: Path) -> None:
+    port, file, other = free_base([100, 200]), tmp_path / "node.toml", tmp_path / "other.toml"
+    for each in (file, other):
+        each.write_text(f'[client]\nlisten = "{LOOPBACK}:{port}"\nrequirepass = "secret"\n')
+    with running(other) as of_tool:
+        for words in ([], ["-p", port]):
+            assert "needs a password" in refused("status", *words, **of_tool | {"RESPRAFT_CONFIG": str(file)})
+
+
+def test_a_tool_does_not_turn_to_another_group_while_the_first_is_down(tmp_path: Path) -> None:
+    port, file = free_base([10, 110, 210]), tmp_path / "node.toml"
+    file.write_text(f'[client]\nlisten = "{LOOPBACK}:{port}"\n')
+    with running(file, "--group 2") as of_tool:
+        assert f"cannot connect to {LOOPBACK}:{port}" in respraft("member", "list", **of_tool).stderr
+
+
 @pytest.mark.parametrize(
     ("listen", "host", "port", "is_own"),
     [
@@ -97,7 +113,7 @@ def test_only_the_port_of_the_node_on_this_host_is_its_own(
 
 
 @pytest.mark.requires_tool("unshare", "ip")
-def test_the_default_address_stays_where_the_file_names_no_running_node(tmp_path: Path) -> None:
+def test_the_default_address_stays_if_it_has_a_server_or_the_file_is_broken(tmp_path: Path) -> None:
     """In a network of its own, because it needs port 6379."""
     (tmp_path / "node.toml").write_text('[client]\nlisten = "0.0.0.0:7001"\n')
     (tmp_path / "broken.toml").write_text("[client")
@@ -108,12 +124,17 @@ def test_the_default_address_stays_where_the_file_names_no_running_node(tmp_path
         "$@" server 2> log &
         grep -q "serves clients on" log
         for file in node.toml broken.toml missing.toml; do RESPRAFT_CONFIG=$file "$@" member list; done
+        mkfifo own
+        "$@" server node.toml --dir other 2> own &
+        grep -q "serves clients on" own
+        RESPRAFT_CONFIG=node.toml "$@" member list
     """
     words = ["unshare", "--net", "sh", "-c", script, "sh", *PROGRAM]
     variables = os.environ | {"PYTHONPATH": str(REPOSITORY)}
     with first_process(words, cwd=tmp_path, env=variables, stdout=subprocess.PIPE) as (engine, _):
         output, errors = engine.communicate(timeout=120)
-    absent, at_own, broken, at_default = errors.splitlines()
+    absent, at_own, broken, at_default, *passed_over = errors.splitlines()
     assert "the node of RESPRAFT_CONFIG does not run" in absent and "127.0.0.1:7001" in at_own
     assert "RESPRAFT_CONFIG gives no address: broken.toml" in broken and "127.0.0.1:6379" in at_default
-    assert output.count("127.0.0.1:6379") == 3
+    assert len(passed_over) == 2 and all("this uses 127.0.0.1:6379" in line for line in passed_over)
+    assert output.count("127.0.0.1:6379") == 4
