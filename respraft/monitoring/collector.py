@@ -28,7 +28,7 @@ from respraft.status import metrics
 from respraft.status.errorstats import LASTING
 from respraft.status.findings import Kind, Onset
 from respraft.status.histograms import Buckets
-from respraft.status.node_status import Counters, long_commands_of, size_of
+from respraft.status.node_status import Counters, cause_of, long_commands_of, size_of
 from respraft.status.node_view import HOST_PROBLEMS, NodeView
 from respraft.status.pins import all_pinned_bytes, free_bytes_of
 from respraft.storage.files import File
@@ -296,8 +296,9 @@ class Collector:
 
     def _set_peer(self, label: str, peer: PeerStatus) -> None:
         metrics.PEER_CONNECTED.labels(label).set(peer.connected)
+        present = cause_of(peer)
         for cause in Cause:
-            metrics.PEER_FAILING.labels(label, cause.value).set(peer.cause == cause)
+            metrics.PEER_FAILING.labels(label, cause.value).set(present == cause)
         self._raise(metrics.PEER_SENT_BYTES.labels(label), peer.bytes_sent)
         self._raise(metrics.PEER_RECEIVED_BYTES.labels(label), peer.bytes_received)
         self._raise(metrics.PEER_DROPPED.labels(label), peer.messages_dropped)

@@ -18,7 +18,7 @@ from respraft.config.memory import shortage
 from respraft.engine.long.commands import READ, WRITE, name_of
 from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
-from respraft.peer.failure import Cause
+from respraft.peer.failure import OF_STRANGERS, Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import NOBODY, Index, NodeId, Term
@@ -370,9 +370,15 @@ def _problem_of(node_id: NodeId, replica: Replica) -> str:
     return replica.health.problem_of(node_id) or ("" if is_ready else UNREADY)
 
 
+def cause_of(peer: PeerStatus) -> str:
+    """Return why a link fails. A stopped container loses its name, and another may get its last address."""
+    return Cause.DNS.value if peer.cause in OF_STRANGERS and RESOLVER.fails(peer.address) else peer.cause
+
+
 def _link_failure(peer: PeerStatus) -> LinkFailure:
-    detail = peer.refusal[:DETAIL_CHARACTERS_MAX] if peer.cause == Cause.REFUSED else ""
-    return LinkFailure(peer.peer, peer.cause, detail, unresolved=RESOLVER.fails(peer.address))
+    cause = cause_of(peer)
+    detail = peer.refusal[:DETAIL_CHARACTERS_MAX] if cause == Cause.REFUSED else ""
+    return LinkFailure(peer.peer, cause, detail, unresolved=RESOLVER.fails(peer.address))
 
 
 def _node_state(node: ConsensusNode[Any], state: ReplicaStatus) -> NodeState:

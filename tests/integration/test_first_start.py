@@ -169,3 +169,20 @@ def test_stopped_containers_are_not_blamed_on_dns_but_an_outage_is(containers: C
         eventually(lambda: problems() == [b"dns"])
         assert "[dns_failing]" in findings()
         eventually(lambda: "name servers" in cluster.log_text(1) and "name servers" in proxy.log())
+
+
+def test_a_node_that_gets_the_ip_address_of_a_stopped_container_has_no_wrong_id(
+    containers: Containers,
+) -> None:
+    cluster = containers.cluster
+    containers.launch(1, 2, 3)
+    cluster.wait_ready()
+    wait_for_log(cluster, 1, "the link to node 3")
+    containers.name(3).unlink()
+    cluster.kill(2, 3)
+    file, ports = cluster.nodes[2].directory / "respraft.toml", [cluster.nodes[n].peer_port for n in (2, 3)]
+    file.write_text(file.read_text().replace(*(f'listen = "{LOOPBACK}:{port}"' for port in ports)))
+    containers.launch(2)
+    eventually(lambda: re.search(r"node 3 at \S+ refuses this node", cluster.log_text(1)))
+    said = respraft("status", f"redis://:pa55@{LOOPBACK}:{cluster.nodes[1].client_port}").stdout
+    assert "wrong id" not in (said := " ".join(said.split())) and "name does not resolve" in said
