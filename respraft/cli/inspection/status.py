@@ -24,8 +24,8 @@ from respraft.status.node_view import NodeView
 GIB: Final = 1024 * MIB
 
 _NOT_REACHED: Final = (
-    "This tool cannot reach these nodes at the addresses that they announce, as is usual through a tunnel. "
-    "This status is based on what the nodes report."
+    "This tool cannot reach these nodes at the addresses that they announce, as is usual in a container "
+    "or through a tunnel. This status is based on what the nodes report."
 )
 
 
