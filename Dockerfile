@@ -83,5 +83,6 @@ EXPOSE 7001 7101 7201
 HEALTHCHECK --interval=10s --timeout=5s --start-period=1h --retries=3 \
     CMD ["python", "-m", "respraft.cli.health"]
 STOPSIGNAL SIGTERM
-ENTRYPOINT ["respraft"]
+# The first process would lose a signal while Python starts. A blocked one waits for respraft's handler.
+ENTRYPOINT ["env", "--block-signal=TERM,INT,HUP", "respraft"]
 CMD ["server", "--config", "/etc/respraft/respraft.toml"]
