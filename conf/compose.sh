@@ -1,5 +1,5 @@
 #!/bin/sh
-# Docker Compose with three nodes, a proxy with an application, Prometheus and Grafana. It creates the secrets first,
+# Docker Compose with three nodes, a proxy with an application, Prometheus and Grafana. It creates missing secrets,
 # and passes its arguments on:
 #
 #   sh conf/compose.sh up -d
@@ -21,12 +21,14 @@ else
     fail "Docker Compose is missing. Install it, so that \`docker compose version\` works."
 fi
 
-create_secrets() {
+prepare() {
     # A node with a new cluster secret could not reach the nodes that run.
     nodes=$($compose -f "$here/compose.yaml" ps --quiet node-1 node-2 node-3)
     [ -z "$nodes" ] || fail "nodes are running, but their secrets are not in $here/secrets." \
         "Copy conf/secrets from the directory in which they were started." \
-        "If the secrets are lost, run \`$compose -f $here/compose.yaml down\`, and start all nodes with new ones."
+        "If the secrets are lost, run \`sh $0 down\`, and start all nodes with new ones."
+    # The containers have other users, and a checkout may be private.
+    chmod -R a+rX "$here/containers" "$here/prometheus.yml" "$here/alerts.yml" "$here/../grafana" || true
     [ -d "$here/secrets" ] || mkdir -m 700 "$here/secrets"
     for file in "$here/secrets/client_password" "$here/secrets/cluster_secret"; do
         [ ! -e "$file" ] || continue
@@ -36,5 +38,9 @@ create_secrets() {
     done
 }
 
-[ -e "$here/secrets/client_password" ] && [ -e "$here/secrets/cluster_secret" ] || create_secrets
+case " $* " in
+*" up "* | *" create "* | *" run "*)
+    [ -e "$here/secrets/client_password" ] && [ -e "$here/secrets/cluster_secret" ] || prepare
+    ;;
+esac
 exec $compose -f "$here/compose.yaml" -f "$here/compose-proxy.yaml" --profile monitoring "$@"
