@@ -66,6 +66,7 @@ class Project:
         directory.mkdir()
         copy_sources(directory)
         self._write_override()
+        assert 'published: "7001"' not in self.compose("config"), "this needs Docker Compose 2.24.4 or later"
         undo.callback(self._remove)
 
     def tag(self, version: str = "") -> str:
@@ -78,6 +79,7 @@ class Project:
         """Run commands of the manual."""
         script = script.replace("conf/compose.sh", "conf/compose.sh -f conf/test.yaml")
         script = re.sub(r"(?<= )respraft(?=:| respraft:|$)", self.name, script, flags=re.MULTILINE)
+        assert not re.search(r"docker tag.* respraft(?!-test-)", script), "it would touch the user's image"
         script = script.replace("docker tag", f"{' '.join(self.engine.client)} tag")
         options = {"cwd": self.directory, "stdin": subprocess.DEVNULL, "timeout": 3600} | options
         return run("sh", "-ec", script, env=self._environment, **options)
@@ -140,9 +142,9 @@ class Project:
         # The application counts fifty times as fast, so that a command is under way at each fault.
         services = yaml.safe_load((self.directory / "conf/compose-proxy.yaml").read_text())["services"]
         command = [word.replace("-i 1 ", "-i 0.02 ") for word in services["application"]["command"]]
-        # A tmpfs takes the place of the anonymous volumes, which Compose would lose track of.
+        # With a tmpfs, the application has no anonymous volume, which Compose would lose track of.
         lines = [
-            f"proxy: {{image: '{self.image}', tmpfs: [/data]}}",
+            f"proxy: {{image: '{self.image}'}}",
             f"application: {{command: {json.dumps(command)}, tmpfs: [/data]}}",
             f"prometheus: {{ports: {published((self.prometheus_port, 9090))}}}",
             f"grafana: {{ports: {published((self.grafana_port, 3000))}}}"
@@ -156,6 +158,5 @@ class Project:
         (self.directory / "conf/test.yaml").write_text("\n  ".join(["services:", *lines]))
 
     def _remove(self) -> None:
-        if (self.directory / "conf/secrets").exists():
-            (self.directory / "compose.log").write_text(self.compose("logs --no-color", check=False))
-            self.compose("down --volumes --timeout 0")
+        (self.directory / "compose.log").write_text(self.compose("logs --no-color", check=False))
+        self.compose("down --volumes --timeout 0")

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -59,6 +60,10 @@ def images(it: Project) -> None:
     step("one node in place of Redis")
     _alone(it, 6379, stand_in, "redis-server", "--appendonly", "yes", "--requirepass", PASSWORD)
 
+    step("a proxy that is stopped at once")
+    with _running(it, it.image, "proxy", "127.0.0.1:7001"):
+        pass
+
     step("an edit outside the source does not compile again")
     before = _time_of_compiling(it)
     _edit(it)
@@ -67,22 +72,25 @@ def images(it: Project) -> None:
     assert it.engine("run", "--rm", edited, "docs", "conf/alerts.yml") == page + "# edited\n"
 
 
+@contextmanager
+def _running(it: Project, *arguments: str) -> Iterator[None]:
+    """Run a container, and check that it then stops by itself, before the engine kills it."""
+    engine, name = it.engine, it.container("alone")
+    try:
+        engine("run", "--detach", "--name", name, *arguments)
+        yield
+        engine("stop", name)
+        assert engine.inspect(name)["State"]["ExitCode"] == 0, it.log("alone")
+    finally:
+        engine("rm", "--force", "--volumes", name, check=False)
+
+
 def _alone(it: Project, inner: int, *arguments: str) -> None:
-    """A write outlasts its container, and a stop takes less than the engine's 10 s, also during the start."""
+    """A write outlasts its container, and a stop works at any point of the start."""
     engine, name, (port, http_port) = it.engine, it.container("alone"), free_ports(2)
-    options = ("--name", name, "--read-only", "--memory", "512m", "--cpus", "1", "--volume", f"{name}:/data")
+    options = ("--read-only", "--memory", "512m", "--cpus", "1", "--volume", f"{name}:/data")
     published = ("--publish", f"127.0.0.1:{port}:{inner}", "--publish", f"127.0.0.1:{http_port}:7201")
-
-    @contextmanager
-    def container() -> Iterator[None]:
-        try:
-            engine("run", "--detach", *options, *published, *arguments)
-            yield
-            engine("stop", name)
-            assert engine.inspect(name)["State"]["ExitCode"] == 0, it.log("alone")
-        finally:
-            engine("rm", "--force", name, check=False)
-
+    container = partial(_running, it, *options, *published, *arguments)
     try:
         with container():
             eventually(lambda: ask(port, PASSWORD, "SET", "a", "1"), PATIENCE_S)
@@ -91,8 +99,10 @@ def _alone(it: Project, inner: int, *arguments: str) -> None:
                 assert "\nrespraft_is_leader 1" in fetch(http_port, "/metrics")
                 eventually(lambda: engine.inspect(name)["State"]["Health"]["Status"] == "healthy")
                 _assert_no_warning(it.log("alone"))
-        with container():
-            eventually(lambda: it.log("alone"))
+        for is_late in (False, True):
+            with container():
+                if is_late:
+                    eventually(lambda: it.log("alone"))
         with container():
             assert eventually(lambda: ask(port, PASSWORD, "GET", "a"), PATIENCE_S) == b"1"
     finally:
@@ -134,7 +144,8 @@ def compose(it: Project) -> None:
     [command] = re.findall(
         r"(?m)^RESPRAFT_COMPILE=0 (sh conf/compose.sh up[^#\n]*)", manual.text_of("README.md")
     )
-    step(command)
+    step(command := command.strip())
+    run("chmod", "-R", "go=", it.directory / "conf", it.directory / "grafana")  # As after umask 077.
     it.shell(command)
     it.wait_until_it_counts()
     it.wait_until_all_are_ready()
@@ -158,7 +169,7 @@ def compose(it: Project) -> None:
     time.sleep(15)  # So long, the others look up its name in vain.
     status = it.compose(f"exec -T {other} respraft status", check=False)
     assert "[node_" in status and "dns_failing" not in status, status
-    assert not it.query("respraft_host_problem > 0")
+    assert it.query("sum(respraft_host_problem)") == [0]
     it.compose(f"start {leader}")
     it.wait_until_all_are_ready()
 
@@ -278,7 +289,7 @@ def upgrade(it: Project) -> None:
         it.tag("0.7.0")
         it.shell(build)
         it.shell(check)
-    assert (it.directory / "before-upgrade.backup").stat().st_size
+    assert it.directory.with_name("before-upgrade.backup").stat().st_size
 
     with _watching_the_quorum(it):
         step("upgrade a node, and go back")
