@@ -246,6 +246,7 @@ class NameCheck:
         self._grace = Grace(clock)  # A new name may take a while to reach all name servers.
         self._limited_log = LimitedLog(clock, _log)
         self._since_s: dict[str, float] = {}  # The names that must resolve, and since when.
+        self._problems: list[str] = []
 
     def look(self, answering: Iterable[str], own: Iterable[str] = ()) -> None:
         """Call it about every second.
@@ -258,13 +259,15 @@ class NameCheck:
         self._since_s = {host: self._since_s.get(host, self._clock()) for host in hosts}
         for host in hosts if self._resolver.problems() else ():
             self._resolver.check(host)
-        for problem in self.problems():
+        # Only now is it known who answers. By the next look, a host may have stopped, and lost its name.
+        self._problems = self._resolver.problems(self._since_s)
+        for problem in self._problems:
             text = f"{problem}, although that host runs. Check the name servers in /etc/resolv.conf"
             self._limited_log.log(self._grace.level(), text)
 
     def problems(self) -> list[str]:
-        """Return a sentence for each host that runs, and whose lookup fails or is slow."""
-        return self._resolver.problems(self._since_s)
+        """Return a sentence for each host that ran at the last look, but whose lookup failed or was slow."""
+        return self._problems
 
 
 def _names_in(addresses: Iterable[str]) -> list[str]:

@@ -161,7 +161,8 @@ class Checked:
 
     def __init__(self, server: NameServer) -> None:
         self._server, resolver = server, server.resolver()
-        self._check = NameCheck(resolver, lambda: server.now_s)
+        self.resolver = resolver
+        self.check = NameCheck(resolver, lambda: server.now_s)
         server.will_answer(FAILURE)
         with pytest.raises(LookupFailed):
             resolve(resolver, "silent.test")
@@ -171,10 +172,11 @@ class Checked:
     def look(self, answering: list[str], answer: list[str] | Exception | None) -> list[str]:
         """Return the problems after its lookups have got an answer. None: they get none."""
         self._server.now_s += CHECK_S
-        self._check.look(answering, ["own.test:1"])
+        self.check.look(answering, ["own.test:1"])
         if answer is not None:
             self._server.answer_all(answer)
-        return self._check.problems()
+            self.check.look(answering, ["own.test:1"])
+        return self.check.problems()
 
 
 @pytest.mark.parametrize(("answering", "asked"), [([f"{NAME}:1"], NAME), (["[::1]:1"], "own.test")])
@@ -182,8 +184,8 @@ def test_dns_is_blamed_only_if_the_name_of_a_running_host_fails(server, caplog, 
     checked = Checked(server)
     server.now_s += GRACE_S
     assert checked.look(answering, ["127.0.0.1"]) == checked.look(answering, ["127.0.0.1"]) == []
-    assert checked.look(answering, FAILURE) == [f"the DNS lookup of {asked} has failed: {FAILURE.strerror}"]
     assert "name servers" not in caplog.text
+    assert checked.look(answering, FAILURE) == [f"the DNS lookup of {asked} has failed: {FAILURE.strerror}"]
     assert checked.look(answering, FAILURE)
     assert [each.levelname for each in caplog.records if "name servers" in each.message] == ["WARNING"]
     assert checked.look(answering, ["127.0.0.1"]) == []
@@ -193,6 +195,16 @@ def test_a_name_server_that_does_not_answer_is_blamed(server):
     checked = Checked(server)
     assert checked.look([f"{NAME}:1"], None) == []
     assert checked.look([f"{NAME}:1"], None) == [f"the DNS lookup of {NAME} gets no answer in time"]
+
+
+def test_a_node_that_has_stopped_since_the_last_look_does_not_count(server):
+    checked = Checked(server)
+    assert checked.look([f"{NAME}:1"], ["127.0.0.1"]) == []
+    server.will_answer(FAILURE)
+    resolve(checked.resolver, NAME)
+    for thread in server.lookups():
+        thread.join()
+    assert checked.resolver.fails(f"{NAME}:1") and checked.check.problems() == []
 
 
 def test_a_failure_from_before_the_return_of_a_node_does_not_count(server):
