@@ -64,8 +64,9 @@ def check(pids: Iterable[int]) -> int:
 
 def _target(pids: Iterable[int]) -> Target:
     for process, words in processes.serving(pids):
-        try:
+        with contextlib.suppress(OSError):  # If it may not enter its directory, it has no file there.
             os.chdir(process / "cwd")
+        try:
             fields = _published(process)
         except OSError:  # It has ended, or belongs to another user.
             continue
