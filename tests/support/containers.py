@@ -19,7 +19,8 @@ def first_process(words: Sequence[object], **options: Any) -> Iterator[tuple["su
     if subprocess.run([*_UNSHARE, "true"], capture_output=True).returncode:
         pytest.skip("this user cannot create namespaces")
     options = {"text": True, "stderr": subprocess.PIPE, **options}
-    with subprocess.Popen([*_UNSHARE, *map(str, words)], **options) as engine:
+    # A shell's background job ignores SIGINT, and a container does not.
+    with subprocess.Popen(["env", "--default-signal=INT", *_UNSHARE, *map(str, words)], **options) as engine:
         try:
             eventually(lambda: children_of(engine.pid), what="the first process")
             yield engine, children_of(engine.pid)[0]
