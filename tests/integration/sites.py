@@ -54,6 +54,11 @@ class Sites:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     async def _close(self):
+        # asyncio leaks a connection that is accepted but has not reached `serve` when its server closes.
+        for listener in [each for server in self._servers for each in server.sockets]:
+            self._loop.remove_reader(listener.fileno())
+        for _ in range(5):
+            await asyncio.sleep(0)
         for server in self._servers:
             server.close()
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
