@@ -57,6 +57,8 @@ class Project:
         self.engine, self.directory, self.mode, self._undo = engine, directory, mode, undo
         self.name = f"respraft-test-{secrets.token_hex(4)}"
         self.image = self.tag("latest")
+        self.anonymous_volumes: list[str] = []
+        """Those of containers that are replaced, which `down` does not find."""
         ports = iter(free_ports(8))
         self.client_ports = {node: next(ports) for node in NODES}
         self.http_ports = {node: next(ports) for node in NODES}
@@ -160,3 +162,5 @@ class Project:
     def _remove(self) -> None:
         (self.directory / "compose.log").write_text(self.compose("logs --no-color", check=False))
         self.compose("down --volumes --timeout 0")
+        for name in self.anonymous_volumes:
+            self.engine("volume", "rm", name, check=False)
