@@ -20,8 +20,6 @@ services:
       proxy --unixsocket /run/respraft/proxy.sock --unixsocketperm 666 --http-listen 6579
       node-1:7001 node-2:7001 node-3:7001
     volumes: ["proxy:/run/respraft"]
-    # In place of the image's anonymous volume, which each `down` would leave behind.
-    tmpfs: [/data]
     restart: unless-stopped
     read_only: true
     cap_drop: [ALL]

@@ -57,8 +57,6 @@ class Project:
         self.engine, self.directory, self.mode, self._undo = engine, directory, mode, undo
         self.name = f"respraft-test-{secrets.token_hex(4)}"
         self.image = self.tag("latest")
-        self.anonymous_volumes: list[str] = []
-        """Those of containers that are replaced, which `down` does not find."""
         ports = iter(free_ports(8))
         self.client_ports = {node: next(ports) for node in NODES}
         self.http_ports = {node: next(ports) for node in NODES}
@@ -144,9 +142,9 @@ class Project:
         # The application counts fifty times as fast, so that a command is under way at each fault.
         services = yaml.safe_load((self.directory / "conf/compose-proxy.yaml").read_text())["services"]
         command = [word.replace("-i 1 ", "-i 0.02 ") for word in services["application"]["command"]]
-        # With a tmpfs, the application has no anonymous volume, which Compose would lose track of.
+        # A tmpfs takes the place of the anonymous volumes, which Compose would lose track of.
         lines = [
-            f"proxy: {{image: '{self.image}'}}",
+            f"proxy: {{image: '{self.image}', tmpfs: [/data]}}",
             f"application: {{command: {json.dumps(command)}, tmpfs: [/data]}}",
             f"prometheus: {{ports: {published((self.prometheus_port, 9090))}}}",
             f"grafana: {{ports: {published((self.grafana_port, 3000))}}}"
@@ -162,5 +160,3 @@ class Project:
     def _remove(self) -> None:
         (self.directory / "compose.log").write_text(self.compose("logs --no-color", check=False))
         self.compose("down --volumes --timeout 0")
-        for name in self.anonymous_volumes:
-            self.engine("volume", "rm", name, check=False)

@@ -326,8 +326,6 @@ def _start_release(it: Project, commit: str) -> None:
         text = re.sub(r" +ulimits:\n.*\n", "", path.read_text())
         (it.directory / path.relative_to(old)).write_text(text)
     it.compose("up -d --no-build application node-2 node-3")
-    mounts = it.engine.inspect(it.container("proxy"))["Mounts"]
-    it.anonymous_volumes += [each["Name"] for each in mounts if each["Destination"] == "/data"]
     it.wait_until_it_counts()
     it.wait_until_all_are_ready()
 
