@@ -324,6 +324,8 @@ def _start_release(it: Project, commit: str) -> None:
     it.engine.build(old, "--tag", it.image)
     for path in (*old.glob("conf/compose*.yaml"), *old.glob("conf/containers/node-*.toml")):
         text = re.sub(r" +ulimits:\n.*\n", "", path.read_text())
+        # Its health check must enter the proxy's directory, and the test's tmpfs belongs to root.
+        text = text.replace("services:\n  proxy:\n", "services:\n  proxy:\n    working_dir: /\n")
         (it.directory / path.relative_to(old)).write_text(text)
     it.compose("up -d --no-build application node-2 node-3")
     it.wait_until_it_counts()
