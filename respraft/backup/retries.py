@@ -137,6 +137,7 @@ def current_retries() -> Retries:
 def on_thread(work: Callable[[], _T]) -> Future[_T]:
     """Begin work that does not delay the exit of the process."""
     future = Future[_T]()
+    future.set_running_or_notify_cancel()  # A waiter that gives up cannot stop the work.
 
     def run() -> None:
         try:
