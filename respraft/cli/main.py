@@ -459,7 +459,7 @@ def _server(arguments: argparse.Namespace) -> int:
             _LOG.warning("%s", warning)
         for note in _notes(config):
             _LOG.info("%s", note)
-        _warn_of_slow_python()
+        _note_slow_python()
         _LOG.info("the data directory is %s", config.node.data_dir.absolute())
         from respraft.status.memory import collect_rarely
 
@@ -567,9 +567,9 @@ def _warnings(config: Config) -> list[str]:
     return found + decide(config).warnings
 
 
-def _warn_of_slow_python() -> None:
+def _note_slow_python() -> None:
     if build.optimised() is False:
-        _LOG.warning(
+        _LOG.info(
             "this Python (%s) was built without profile-guided optimisation. This makes respraft about 17 %% "
             "slower. Use a Python that was built with --enable-optimizations, for example from Debian, "
             "Ubuntu, uv or the official Docker image",

@@ -67,7 +67,7 @@ def containers(make_cluster: ClusterFactory, tmp_path: Path) -> Containers:
 def warnings_in(log: str) -> list[str]:
     """Leave out those about the host of the tests."""
     found = re.findall(r"(?:WARNING|ERROR|CRITICAL) .*", log)
-    return [each for each in found if not re.search(r"disk|profile-guided", each)]
+    return [each for each in found if "disk" not in each]
 
 
 def wait_for_log(cluster: Cluster, node_id: int, text: str) -> None:

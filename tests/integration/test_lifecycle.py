@@ -217,6 +217,7 @@ def test_a_node_says_once_that_its_python_is_slow(
     cluster = make_cluster(nodes=1, environments={1: environment}).start()
 
     assert cluster.log_text(1).count("without profile-guided optimisation") == lines
+    assert cluster.log_text(1).count("INFO respraft.cli this Python") == lines
 
 
 @pytest.mark.requires_tool("locale-gen")
