@@ -15,10 +15,10 @@ writes, so a proof may pass them. They wait for the next write, or for a proof t
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, Final
 
-from respraft.backup.catalog import Span, segment_of, spans_of
+from respraft.backup.catalog import Saved, Span, segment_of, spans_of
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, QUIET_MS, NodeArchive, Segment
 from respraft.backup.points import Point, Stamp
 from respraft.config.buckets import is_in_bucket
@@ -129,6 +129,7 @@ class Archiver:
         self._is_same_place: Callable[[], bool]
         self._checked_s: float | None = None
         self._begun: Point | None = None  # The last backup that has begun.
+        self._other_disk: Sequence[Saved] | None = None  # Its backups, until the next check.
         self._has_warned = False
         self._one_step = asyncio.Lock()
         skipped = filter(None, map(log.entry, skipped_indexes(node.config.node.data_dir)))
@@ -153,9 +154,13 @@ class Archiver:
         if self.span is None and self._checked_s is not None:
             [self.span] = spans_of([segment_of(point)])
 
+    def note_other_disk(self, backups: Sequence[Saved]) -> None:
+        """A mount has come or gone. The archive there may end at another entry."""
+        self._other_disk = backups
+
     def forget(self) -> None:
         """Prepare for a `run` in another history."""
-        self.span = self.newest = self._files = self._checked_s = self._begun = None
+        self.span = self.newest = self._files = self._checked_s = self._begun = self._other_disk = None
         self._ruled = 0
 
     async def run(
@@ -190,7 +195,8 @@ class Archiver:
             try:
                 if not await self._permits():
                     return
-                if self.failure or self._checked_s is None or await self._has_lost_quiet_end(files):
+                is_unknown = self._checked_s is None or self._other_disk is not None
+                if self.failure or is_unknown or await self._has_lost_quiet_end(files):
                     await self._check(files)
                 await self._confirmed.renew()  # Also if no proof is due: at a stop, the quorum may be gone.
                 if self._is_due(may_rest=not is_last and not self.failure):
@@ -249,6 +255,9 @@ class Archiver:
                 self._outside.note_progress()
                 yield segment
 
+        if (backups := self._other_disk) is not None:  # The schedule may not have looked yet.
+            self.newest = backups[-1].point if backups and backups[-1].point.last != BEGINNING else None
+            self._other_disk = None
         since, known = self.newest.last if self.newest else BEGINNING, self.span
         found = await self._outside.call(lambda: spans_of(archived())[-1:])
         was_reported = self._checked_s is not None and (known is None or known.after == known.last)
@@ -284,7 +293,7 @@ class Archiver:
             files.append(segment, entries, before_ms)
             return True
 
-        if not await self._permits() or not await self._outside.call(write):
+        if not await self._permits() or self._other_disk is not None or not await self._outside.call(write):
             return False
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)

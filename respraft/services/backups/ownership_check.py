@@ -8,6 +8,7 @@ import asyncio
 import logging
 import math
 import re
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -74,6 +75,8 @@ class OwnershipCheck:
         """The backups of the present history, from `begin` on."""
         self.changes = 0
         """Rises when the directory has other backups of this node."""
+        self.on_other_disk: Callable[[Sequence[Saved]], None] = lambda _: None
+        """Gets the backups there when a mount has come or gone, before the next permit."""
         self._node = node
         self._environment = environment
         self._directory = directory
@@ -90,6 +93,7 @@ class OwnershipCheck:
         self._home = ""
         self._place: Place = {}
         self._sight: Sight | None = None  # None: the next one looks at everything.
+        self._seen_mark: Mark | None = None  # The last own one that was in a listing.
         self._act = Act.WAIT
         self._begun_s = self._agreed_s = self._due_s = self._thorough_s = -math.inf
         self._has_stopped = False
@@ -289,6 +293,7 @@ class OwnershipCheck:
         self._sight, self._act, self._due_s = None, Act.WAIT, -math.inf
         sight = await self._outside.call(partial(self._look, before, ownership.mark, self._clock()))
         self.changes += before is None or sight.backups != before.backups
+        self._compare_marks(ownership.mark, sight)
         is_ahead = any(each.entry > self._log.last_index for each in ownership.stamps_in(sight))
         is_current = is_ahead and await self._confirmed.catch_up()
         ends = self._stamp(self._log.base_index), self._stamp(self._log.last_index)
@@ -312,6 +317,13 @@ class OwnershipCheck:
         await self._store()
         self._act = act
         return sight
+
+    def _compare_marks(self, mark: Mark | None, sight: Sight) -> None:
+        """The newest mark alone does not tell: it may have been written just after the disk had changed."""
+        if any(each.name not in sight.names for each in (mark, self._seen_mark) if each):
+            self.on_other_disk(sight.backups)
+        if mark is not None and mark.name in sight.names:
+            self._seen_mark = mark
 
     def _look(self, before: Sight | None, mark: Mark | None, now_s: float) -> Sight:
         """List the directory. That is all, unless something has changed. This blocks."""

@@ -97,6 +97,8 @@ class BackupSchedule(Service):
         self._owes_pruning = False
         of_archive = environment.outside(f"the archive in {config.directory}")
         self._archiver = Archiver(node, self._confirmed, of_archive) if config.archive else None
+        if self._archiver is not None:
+            self._ownership.on_other_disk = self._archiver.note_other_disk
         self._backups: list[Saved] = []
         self._unread: list[Saved] = []  # The last regular and extra one, if they are there but unreadable.
         self._why_unread = ""

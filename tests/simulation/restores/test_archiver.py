@@ -2,6 +2,7 @@
 
 import errno
 from collections import Counter
+from itertools import count
 
 import pytest
 
@@ -43,6 +44,12 @@ class World:
         self.requests = []
         self.schedule.run_until(self.schedule.now_us + int(seconds * 1e6))
         return Counter(kind for kind, path in self.requests if "/archive" in path)
+
+    def stop(self):
+        """Stop the first node. It starts again by itself."""
+        (host := self.cluster.hosts[1]).stop()
+        while self.cluster.hosts.get(1) is host:
+            self.wait(0.001)
 
     def write(self, *options):
         self.cluster.write([b"SET", b"key", b"%d" % self.schedule.now_us, *options])
@@ -207,6 +214,36 @@ def test_a_mount_that_returns_owes_none_of_the_backups_below_it(world):
         coverage = Coverage(Reader(world.store.copy().root, at_once=1), None, "")
         assert list(map(coverage.of_history, coverage.checked)) == [[]]
         assert bool(world.status().missing) == (files is not mounted)
+
+
+@pytest.mark.parametrize("has_segments", [True, False])
+@pytest.mark.parametrize("calls", range(1, 20))
+def test_a_mount_that_returns_during_a_start_gets_the_entries_that_it_has_missed(
+    world, monkeypatch, calls, has_segments
+):
+    async def call(host, work):
+        if next(counter) == calls:
+            world.store.files = mounted
+        return await usual(host, work)
+
+    world.start()
+    world.write()
+    world.wait(3)
+    world.stop()
+    files, world.store.files, world.cluster.allowed = world.store.files, {}, {"missing"}
+    mounted = {path: files[path] for path in files if has_segments or "/archive" not in path}
+    world.wait(10)
+    world.write()
+    world.wait(3)
+    world.stop()
+    usual, counter = SimulatedHost.call, count(1)
+    monkeypatch.setattr(SimulatedHost, "call", call)
+    world.wait(10)
+    world.write()
+    world.wait(15)
+    assert world.store.files is mounted
+    [history] = Reader(world.store.copy().root, at_once=1).whole_catalog().histories.values()
+    assert [span.last.entry for span in history.spans] == [max(world.cluster.log.states)]
 
 
 def test_a_node_that_cannot_compare_its_backups_is_not_green_for_long(world, monkeypatch):
