@@ -129,8 +129,9 @@ class Server(Service):
                 self.machine.settings, lambda: self.config.client.notify_keyspace_events, self.newest_revision
             ),
         )
+        announce = partial(self.subscriptions.announce, self.is_standalone)
         switch_master: SwitchMasterEvents = SwitchMasterEvents(
-            loop, services.status, self.subscriptions.announce, lambda: self.switchover.must_wait
+            loop, services.status, announce, lambda: self.switchover.must_wait
         )
         self.pubsub = PubSub(services, self.effects, self.subscriptions, lambda: self.compat)
         return switch_master

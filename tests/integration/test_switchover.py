@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from tests.integration import wire
-from tests.integration.cluster import STEADY
+from tests.integration.cluster import STEADY, merged
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
@@ -81,6 +81,24 @@ def test_the_patterns_of_applications_do_not_turn_on_the_hold(steady_cluster):
         assert messages.get_message(timeout=wire.TIMEOUT_S)["type"] == "psubscribe"
         key = transfer(cluster).key
         eventually(lambda: client.get(key) == b"1", 10, what="the write of the client that has closed")
+
+
+@pytest.mark.parametrize("is_proxied", [True, False], ids=["the proxy", "standalone"])
+def test_a_plain_redis_announces_a_new_leader_only_to_those_who_name_the_event(make_cluster, is_proxied):
+    cluster = make_cluster(settings=merged(STEADY, {"client": {"standalone": not is_proxied}}))
+    cluster.start().wait_for_features()
+    with ExitStack() as stack:
+        port = cluster.nodes[1].client_port
+        if is_proxied:
+            port = stack.enter_context(ProxyProcess(addresses_of(cluster))).wait_usable(3).port
+        events = stack.enter_context(closing(connect_to(port)))
+        subscribe(events, "PSUBSCRIBE * | PSUBSCRIBE *switch* | SUBSCRIBE +switch-master")
+        transfer(cluster)
+        announced = sorted(events.read()[:2] for _ in range(4))  # The master has two names.
+        assert announced == [[b"message", b"+switch-master"]] * 2 + [[b"pmessage", b"*switch*"]] * 2
+        with cluster.client(1) as client:
+            client.publish("+switch-master", "of an application")
+        assert [events.read()[-1] for _ in range(3)] == [b"of an application"] * 3
 
 
 def subscribe(connection, pipeline):

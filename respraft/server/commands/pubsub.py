@@ -24,7 +24,7 @@ from respraft.server.clients.drivers import may_be_lettuce_at_sentinel
 from respraft.server.clients.pause import Check
 from respraft.server.commands.portions import array_in_portions, array_of
 from respraft.server.commands.views import ClientView, LocalReply, ServerView, after
-from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, Names
+from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, Names, names_the_switch
 
 _FLAGS = PUBSUB | NO_SCRIPT | LOADING | STALE
 
@@ -182,7 +182,7 @@ def _subscribe_now(server: ServerView, client: ClientView, args: Args, names: Na
                 add(client, names, name)
             except ReplyError as error:
                 return [*replies, error.caught()]
-            if may_be_driver and (may_be_lettuce or b"switch" in name):
+            if may_be_driver and (may_be_lettuce or names_the_switch(name)):
                 subscriptions.note_driver(client, names, name)
             replies.append(Push([kind, name, server.subscriptions.count(client, names)]))
         return replies

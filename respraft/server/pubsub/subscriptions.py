@@ -76,6 +76,11 @@ JOINED_BYTES_MAX: Final = 1 << 20
 patterns share them."""
 
 
+def names_the_switch(name: bytes) -> bool:
+    """Tell whether a channel or pattern that gets `SWITCH_MASTER` is meant for it."""
+    return b"switch" in name
+
+
 class Names:
     """The channels or patterns of one kind that clients have subscribed to."""
 
@@ -255,12 +260,23 @@ class Subscriptions(EffectReceiver):
         """Whether a driver in Sentinel mode would get `announce` from this node."""
         return bool(self._at_sentinel or self._of_drivers)
 
-    def announce(self, texts: list[bytes]) -> None:
-        """Publish `SWITCH_MASTER` to the subscribers on both ports of this node."""
-        self.publish([(MESSAGE, SWITCH_MASTER, text) for text in texts])
+    def announce(self, is_standalone: Callable[[Any], bool], texts: list[bytes]) -> None:
+        """Publish `SWITCH_MASTER` to the subscribers on both ports of this node.
+
+        One plain Redis has no such event, so its clients get it only if their subscription names it.
+        """
+        matching = [(self.patterns, pattern) for pattern in self._compared.matching(SWITCH_MASTER)]
+        listed = [
+            (client, names, name)
+            for names, name in [(self.channels, SWITCH_MASTER), *matching]
+            for client in names.by_name.get(name, ())
+            if names_the_switch(name)
+            or not is_standalone(self._held[client].client if client in self._held else client)
+        ]
         outgoing: _Outgoing = defaultdict(list)
-        for client, names, name in self._at_sentinel:
+        for client, names, name in [*listed, *self._at_sentinel]:
             start = [b"pmessage", name] if names is self.patterns else [b"message"]
+            self._hold({client: None}, START, (names.kind, name), [*start, SWITCH_MASTER], texts)
             _add(outgoing, [client], [*start, SWITCH_MASTER], texts)
         self._send(outgoing)
 
@@ -341,11 +357,8 @@ class Subscriptions(EffectReceiver):
         """Tell whether `names_of_all` may take too long for one turn."""
         return len(names.by_name) + self.remote.names_total > NAMES_AT_ONCE
 
-    def publish(self, messages: Iterable[tuple[int, bytes, bytes]]) -> None:
-        """Send messages to the subscribers of this node: the kind of each one, its channel and its text."""
-        self._publish([(kind, channel, START, text) for kind, channel, text in messages])
-
-    def _publish(self, messages: list[tuple[int, bytes, Place, bytes]]) -> None:
+    def publish(self, messages: list[tuple[int, bytes, Place, bytes]]) -> None:
+        """Send messages to the subscribers of this node. Each has a kind, a channel, a place and a text."""
         outgoing: _Outgoing = defaultdict(list)
         until = self._steps + COMPARED_AT_ONCE
         for (kind, channel, place), run in groupby(messages, itemgetter(0, 1, 2)):
@@ -438,11 +451,11 @@ class Subscriptions(EffectReceiver):
         first = self._effects.first_new_revision
         new = [each for each in messages if each.revision >= first]
         if not self._held:
-            self._publish([(each.kind, each.channel, START, each.text) for each in new])
+            self.publish([(each.kind, each.channel, START, each.text) for each in new])
         elif new:
             pairs = list(placed(new, self._place))
             self._place = pairs[-1][0]
-            self._publish([(each.kind, each.channel, place, each.text) for place, each in pairs])
+            self.publish([(each.kind, each.channel, place, each.text) for place, each in pairs])
 
     def on_effects_missed(self) -> None:
         """Disconnect all subscribers. So they know that they may have missed messages."""

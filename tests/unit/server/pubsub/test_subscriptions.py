@@ -14,6 +14,7 @@ from respraft.resp.replies import RESP2, Reply, encode
 from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.pubsub import subscriptions as module
+from respraft.server.pubsub.held_messages import START
 from respraft.server.pubsub.subscriptions import Subscriptions
 from tests.unit.server.commands.fakes import FakeClient, FakeServer, make_output_limits
 
@@ -114,7 +115,7 @@ def test_messages_for_patterns_come_later_if_the_patterns_take_long() -> None:
     subscriptions.subscribe(client, subscriptions.patterns, b"a?")
     subscriptions.subscribe(client, subscriptions.channels, b"ab")
     with patch.object(module, "COMPARED_AT_ONCE", 1):
-        subscriptions.publish([(MESSAGE, b"ab", b"text %d" % number) for number in range(3)])
+        subscriptions.publish([(MESSAGE, b"ab", START, b"text %d" % number) for number in range(3)])
         assert client.pushed.count(b"\r\nmessage") == 3
         assert client.pushed.count(b"\r\npmessage") == 1
         assert subscriptions.receivers(MESSAGE, b"ab") == 2
@@ -148,7 +149,7 @@ class Deaf(FakeClient):
 def test_many_short_messages_need_few_writes() -> None:
     subscriptions, client = make_subscriptions([]), Deaf(1)
     subscriptions.subscribe(client, subscriptions.patterns, b"*")
-    subscriptions.publish([(MESSAGE, b"news", bytes(module.JOINED_BYTES_MAX // 200))] * 500)
+    subscriptions.publish([(MESSAGE, b"news", START, bytes(module.JOINED_BYTES_MAX // 200))] * 500)
     assert client.writes == 3
 
 
@@ -157,7 +158,7 @@ def test_a_long_message_is_not_copied_for_each_pattern() -> None:
     subscriptions, client, text = make_subscriptions([]), Deaf(1), bytes(20 << 20)
     for pattern in (b"*", b"a*", b"ab*", b"ab"):
         subscriptions.subscribe(client, subscriptions.patterns, pattern)
-    subscriptions.publish([(MESSAGE, b"ab", text)])
+    subscriptions.publish([(MESSAGE, b"ab", START, text)])
     assert client.closes
     assert client.output_bytes // len(text) == 2, "the second message is above the limit"
 
@@ -168,7 +169,7 @@ def test_subscribers_to_patterns_are_disconnected_if_too_many_messages_wait() ->
     subscriptions.subscribe(to_patterns, subscriptions.patterns, b"a?")
     subscriptions.subscribe(to_channels, subscriptions.channels, b"ab")
     with patch.object(module, "COMPARED_AT_ONCE", 1), patch.object(module, "LATE_BYTES_MAX", 1000):
-        subscriptions.publish([(MESSAGE, b"ab", b"x" * 100)] * 5)
+        subscriptions.publish([(MESSAGE, b"ab", START, b"x" * 100)] * 5)
     assert to_patterns.closes and not to_channels.closes
     assert to_channels.pushed.count(b"x" * 100) == 5
 
