@@ -141,6 +141,9 @@ class Collector:
         configuration = raft.configuration
         member = configuration.member(raft.id) if configuration is not None else None
         metrics.IS_LEARNER.set(member is not None and not member.voter)
+        metrics.MEMBER_INFO.clear()
+        if configuration is not None and member is not None:
+            metrics.MEMBER_INFO.labels(f"{configuration.origin:x}-{raft.id}").set(1)
         metrics.IS_REMOVED.set(self._server.replica.membership.removed)
         metrics.MEMBERS.set(len(configuration.members) if configuration is not None else 0)
         metrics.VOTERS.set(len(configuration.voters()) if configuration is not None else 0)

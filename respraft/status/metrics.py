@@ -82,6 +82,12 @@ IS_REMOVED: Final = _gauge(
     "respraft_is_removed",
     "1 if this node knows that it was removed from its cluster. Alerts about the members leave it out.",
 )
+MEMBER_INFO: Final = _gauge(
+    "respraft_member_info",
+    "1 while this node is a member. The label names the cluster's founding and the node's id. By it, the "
+    "alerts and the dashboard count a node once that is scraped under two addresses.",
+    ["member"],
+)
 MEMBERS: Final = _gauge(
     "respraft_members", "Members of the cluster, including learners. 0: this node belongs to no cluster."
 )

@@ -52,17 +52,19 @@ class Prometheus:
 
 
 @contextmanager
-def prometheus(cluster: Cluster | Sharded, directory: Path) -> Iterator[Prometheus]:
+def prometheus(cluster: Cluster | Sharded, directory: Path, *, twice: bool = False) -> Iterator[Prometheus]:
     """Run Prometheus until all nodes were scraped, and then until the end of the block.
 
-    Conditions need not last: the rules are those of operators with `for: 0s`.
+    Conditions need not last: the rules are those of operators with `for: 0s`. With `twice`, each node is a
+    second target too, under another name.
     """
     directory.mkdir()
     groups = cluster.groups if isinstance(cluster, Sharded) else {"": cluster}  # An empty label is none.
     targets = [
-        {"targets": [f"{LOOPBACK}:{node.http_port}"], "labels": {"group": str(number)}}
+        {"targets": [f"{LOOPBACK}:{node.http_port}"], "labels": {"group": str(number), **name}}
         for number, group in groups.items()
         for node in group.nodes.values()
+        for name in [{}, {"instance": f"twin:{node.http_port}"}][: 1 + twice]
     ]
     (directory / "prometheus.yml").write_text(_CONFIGURATION.format(targets=json.dumps(targets)))
     rules = re.sub(r"\bfor: \w+", "for: 0s", _ALERTS.read_text(encoding="utf-8"))

@@ -108,6 +108,23 @@ def test_the_first_row_follows_a_cluster_from_health_to_its_end(
         assert rows(monitor, "Nodes", "instance", "state") == dict.fromkeys(named, "down")
 
 
+def test_nodes_that_are_scraped_twice_hide_no_dead_one(make_cluster: ClusterFactory, tmp_path: Path) -> None:
+    cluster = make_cluster().start()
+    with prometheus(cluster, tmp_path / "prometheus", twice=True) as monitor:
+
+        def counts() -> list[Any]:
+            shown, down = tiles(monitor), monitor.firing("RespraftNodeDown")
+            ports = sorted({int(each.rpartition(":")[2]) for each in down})
+            return [shown["Quorum"][0], shown["Leader"][0], shown["Nodes down"][0], ports]
+
+        eventually(lambda: len(monitor.query("respraft:removed")) == 3)
+        eventually(lambda: counts() == [1, "Elected", 0, []])
+        cluster.kill(3)
+        eventually(lambda: counts() == ["None to spare", "Elected", 1, [cluster.nodes[3].http_port]])
+        cluster.kill(2)
+        eventually(lambda: monitor.firing("RespraftQuorumLost") and counts()[:3] == ["Lost", "None", 2])
+
+
 def test_no_graph_of_a_busy_cluster_has_more_lines_than_one_can_read(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:

@@ -25,17 +25,18 @@ METRICS: Final = (
     "respraft_build_info",
     "process_open_fds",
     "process_max_fds",
+    "respraft_member_info",
 )
 STATES: Final[dict[str, tuple[int | None, ...]]] = {
-    "3": (1, 1, 3, 3, 0, 1, 1, 100),  # One of three members.
-    "4": (1, 1, 4, 4, 0, 1, 1, 100),
-    "F": (1, 1, 3, 3, 0, 1, 99, 100),  # Has few file descriptors left.
-    "n": (1, 0, 3, 3, 0, 1, 1, 100),  # Knows no leader.
-    "r": (1, 0, 4, 4, 1, 1, 1, 100),  # Knows that it was removed.
-    "w": (1, 0, 0, 0, 0, 1, 1, 100),  # Waits for a cluster.
-    "o": (1, None, None, None, None, None, 99, 100),  # Another program.
-    "x": (0, *[None] * 7),  # Cannot be scraped.
-    "-": (None,) * 8,  # Is no target.
+    "3": (1, 1, 3, 3, 0, 1, 1, 100, 1),  # One of three members.
+    "4": (1, 1, 4, 4, 0, 1, 1, 100, 1),
+    "F": (1, 1, 3, 3, 0, 1, 99, 100, 1),  # Has few file descriptors left.
+    "n": (1, 0, 3, 3, 0, 1, 1, 100, 1),  # Knows no leader.
+    "r": (1, 0, 4, 4, 1, 1, 1, 100, None),  # Knows that it was removed.
+    "w": (1, 0, 0, 0, 0, 1, 1, 100, None),  # Waits for a cluster.
+    "o": (1, None, None, None, None, None, 99, 100, None),  # Another program.
+    "x": (0, *[None] * 8),  # Cannot be scraped.
+    "-": (None,) * 9,  # Is no target.
 }
 
 DOWN, LOST, ALONE = "RespraftNodeDown", "RespraftQuorumLost", "RespraftNodeWithoutLeader"
@@ -63,15 +64,21 @@ SITUATIONS: Final = (
     ("kv", "4334 4334 4334 4x4x", [f"{DOWN} d"], 1),  # A new member has the address of a removed one.
     ("pods", "33 33 3- -3", [], 0),  # A pod comes back at another address.
     ("kv", "33 33 33 -w", [f"{ALONE} d"], 0),
+    ("kv", "33 33 33 =33", [], 0),  # The last target is another address of the first node.
+    ("kv", "33 33 3x =33", [f"{DOWN} c"], 1),
+    ("kv", "3x 33 33 =33", [], 0),
+    ("kv", "3x 33 3x =3x", [LOST, f"{DOWN} a", f"{DOWN} c"], 2),
 )
 
 
 def series_of(job: str, histories: str, labels: str, instances: str) -> Iterator[dict[str, str]]:
     for instance, history in zip(instances, histories.split(), strict=False):
+        member, letters = instances[0] if "=" in history else instance, history.removeprefix("=")
         for place, metric in enumerate(METRICS):
-            values = [STATES[letter][place] for letter in history for _ in range(MINUTES)]
+            values = [STATES[letter][place] for letter in letters for _ in range(MINUTES)]
+            own = f'member="{member}"' if metric == "respraft_member_info" else ""
             yield {
-                "series": f'{metric}{{job="{job}", {labels}, instance="{instance}"}}',
+                "series": f'{metric}{{job="{job}", {labels}, instance="{instance}", {own}}}',
                 "values": " ".join("stale" if value is None else str(value) for value in values),
             }
 
@@ -82,8 +89,12 @@ def promtool_test(job: str, histories: str, alerts: list[str], down: int, label:
     firing = [
         f'{{alertname="{name}", instance="{node}"}}' for name, _, node in (a.partition(" ") for a in alerts)
     ]
+    fired = 'ALERTS{alertstate="firing"}'
+    if "=" in histories:  # An alert may name either address.
+        fired = f'label_replace({fired}, "node", "$1", "instance", "(.*)")'
+        fired = f'label_replace({fired}, "instance", "a", "instance", "d")'
     expected = {
-        'count by (alertname, instance) (ALERTS{alertstate="firing"})': [
+        f"count by (alertname, instance) ({fired})": [
             {"labels": re.sub(r', instance=""', "", labels), "value": 1} for labels in firing
         ],
         chosen(panel, job=job): [{"labels": "{}", "value": down}],

@@ -26,6 +26,10 @@ def finding(name: str, value: int = 1, severity: str = "problem") -> Node:
     return {f'finding{{name="{name}", severity="{severity}"}}': value}
 
 
+def member(node_id: int) -> Node:
+    return {f'member_info{{member="a1-{node_id}"}}': 1}
+
+
 def saved(age_s: Any, limit_s: int = 1000, kind: str = "backups") -> Node:
     labels = f'{{kind="{kind}"}}'
     return {f"backup_age_seconds{labels}": age_s, f"backup_age_limit_seconds{labels}": limit_s}
@@ -74,6 +78,10 @@ FAULTS: Final[dict[str, tuple[list[Node], dict[str, Any]]]] = {
     "all dropped": (cluster(GONE, GONE, GONE, **saved(1)), ALL_DOWN),
     "never scraped": ([DEAD] * 3, ALL_DOWN),
     "one down": (cluster(OK, OK, DEAD), AT_RISK | {DOWN: (1, "orange"), LEADER: GREEN[LEADER]}),
+    "one down, and one is scraped twice": (
+        cluster(member(1), member(2), member(2), member(3) | DEAD),
+        AT_RISK | {DOWN: (1, "orange")},
+    ),
     "one is no target": (cluster(OK, OK), AT_RISK | {DOWN: (1, "orange")}),
     "two down": (cluster(ALONE, DEAD, DEAD), {QUORUM: ("Lost", "red"), DOWN: (2, "orange")}),
     "two of five down": (
@@ -112,6 +120,10 @@ SOUND: Final[dict[str, tuple[list[Node], dict[str, Any]]]] = {
     "a single node": (
         cluster(OK, members=1, voters=1, **saved(60)),
         GREEN | {QUORUM: ("Complete", "green"), LAG: ("No learners", "gray")},
+    ),
+    "the leader is scraped twice": (
+        cluster(member(1), member(1) | {"is_leader": 1}, member(2), member(3)),
+        {name: GREEN[name] for name in (QUORUM, LEADER, DOWN)},
     ),
     "five nodes": (cluster(OK, OK, OK, OK, OK, members=5, voters=5), {QUORUM: (2, "green")}),
     "one of five down": (cluster(OK, OK, OK, OK, DEAD, members=5, voters=5), {QUORUM: (1, "green")}),

@@ -18,6 +18,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_is_ready",
     "respraft_is_removed",
     "respraft_disk_stalled",
+    "respraft_member_info",
     "respraft_members",
     "respraft_voters",
     "respraft_unloadable_items",
@@ -50,7 +51,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_shard_planned_slots",
     "respraft_shard_ready_nodes",
 }
-LABELS = {"cause", "command", "family", "kind", "outcome", "part", "peer", "version", "le"}
+LABELS = {"cause", "command", "family", "kind", "member", "outcome", "part", "peer", "version", "le"}
 LABELS |= {"file", "of_group", "phase", "source", "target", "slots"}
 LABELS |= {"entry", "user", "state"}  # Of the bad entry. A node shows one at a time.
 LABELS |= {"name", "severity"}  # Of the findings, which are a fixed list.
