@@ -15,27 +15,20 @@ groups:
           or on (job, namespace, instance) (last_over_time(respraft_has_leader[1d]) * 0 unless on (namespace, instance) respraft_has_leader)
           or on (job, namespace, instance) (max_over_time(up{job=~".*respraft.*"}[3d]) == 0 and up)
 
-      # Exists for each further address under which a job scrapes the same node.
-      - record: respraft:duplicate
-        expr: respraft_member_info unless topk by (job, namespace, group, member) (1, respraft_member_info)
-
       # Exists for each member that answers and knows a leader. The next two rules must agree on that, so they do not ask
       # the metrics again: a scrape can end between two rules.
       - record: respraft:serving
-        expr: >-
-          respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1
-          unless on (job, namespace, instance) respraft:duplicate
+        expr: respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1
 
       # Exists while all members of a cluster answer and know a leader.
       - record: respraft:complete
         expr: >-
           count by (job, namespace, group) (respraft:serving) == max by (job, namespace, group) (respraft_members and respraft:serving)
 
-      # 1: the node says that it was removed, it is a duplicate, or its cluster is complete without it. 0: it takes part.
-      # Absent: unknown.
+      # 1: the node says that it was removed, or its cluster is complete without it. 0: it takes part. Absent: unknown.
       - record: respraft:removal
         expr: >-
-          group by (job, namespace, group, instance) (respraft_is_removed == 1 or respraft:duplicate)
+          group by (job, namespace, group, instance) (respraft_is_removed == 1)
           or group by (job, namespace, group, instance) (respraft:serving) * 0
           or group by (job, namespace, group, instance) (
           (respraft:up unless respraft_members == 0) and on (job, namespace, group) respraft:complete)

@@ -65,17 +65,9 @@ def _found(*kinds: Kind) -> str:
     return f'respraft_finding{{name=~"{"|".join(kind.label for kind in kinds)}"}} == 1'
 
 
-_DUPLICATE: Final = recorded("respraft:duplicate")
-
-
-def _once(series: str) -> str:
-    """Leave out the further addresses under which a node is scraped."""
-    return f"({series}) unless on ({NODE}) ({_DUPLICATE})"
-
-
 def _present(series: str) -> str:
-    """Leave out those, and the nodes that were removed from their cluster."""
-    return f"({series}) unless on ({NODE}) (respraft_is_removed == 1 or respraft:removed or ({_DUPLICATE}))"
+    """Leave out the nodes that were removed from their cluster."""
+    return f"({series}) unless on ({NODE}) (respraft_is_removed == 1 or respraft:removed)"
 
 
 _UP: Final = recorded("respraft:up")
@@ -91,7 +83,7 @@ def _unknown_without(series: str) -> str:
 def _quorum() -> Tile:
     # A group without slots serves no clients, but its nodes vote.
     unready = f"respraft_is_ready == 0 unless on ({NODE}) {_found(Kind.AWAITS_SLOTS, Kind.NO_SLOTS)}"
-    ready = _each("count", _once(f"{_FOLLOWS} unless respraft_is_learner == 1 unless ({unready})"))
+    ready = _each("count", f"{_FOLLOWS} unless respraft_is_learner == 1 unless ({unready})")
     voters = _each("max", f"respraft_voters and {_FOLLOWS}")
     spare = f"clamp_min({ready} - floor({voters} / 2) - 1, -1)"
     return Tile(
@@ -107,7 +99,7 @@ def _quorum() -> Tile:
 
 def _leader() -> Tile:
     split = _each("group", _present(_found(Kind.SPLIT_BRAIN)))
-    leaders = _each("count", _once("respraft_is_leader == 1"))
+    leaders = _each("count", "respraft_is_leader == 1")
     return Tile(
         "Leader",
         "Whether each group has one leader. The table of nodes names it. There can be several for a moment, "

@@ -146,7 +146,11 @@ class Archiver:
     def needs_backup(self) -> bool:
         """Whether no backup is known from which the archived entries go on."""
         span, newest = self.span, self.newest
-        return self._checked_s is not None and (span is None or newest is None or newest.last < span.after)
+        return self._is_checked and (span is None or newest is None or newest.last < span.after)
+
+    @property
+    def _is_checked(self) -> bool:
+        return self._checked_s is not None and self._other_disk is None
 
     def note_snapshot(self, point: Point) -> None:
         """After a gap, go on behind the backup that has just begun."""
@@ -195,8 +199,7 @@ class Archiver:
             try:
                 if not await self._permits():
                     return
-                is_unknown = self._checked_s is None or self._other_disk is not None
-                if self.failure or is_unknown or await self._has_lost_quiet_end(files):
+                if self.failure or not self._is_checked or await self._has_lost_quiet_end(files):
                     await self._check(files)
                 await self._confirmed.renew()  # Also if no proof is due: at a stop, the quorum may be gone.
                 if self._is_due(may_rest=not is_last and not self.failure):
@@ -255,16 +258,16 @@ class Archiver:
                 self._outside.note_progress()
                 yield segment
 
-        if (backups := self._other_disk) is not None:  # The schedule may not have looked yet.
-            self.newest = backups[-1].point if backups and backups[-1].point.last != BEGINNING else None
-            self._other_disk = None
-        since, known = self.newest.last if self.newest else BEGINNING, self.span
+        # On another disk, `newest` may still be of the one before, or already be a new backup.
+        earlier = [each.point for each in self._other_disk or () if each.point.last != BEGINNING][-1:]
+        self._other_disk, known = None, self.span
+        since = next((each.last for each in (*earlier, self.newest) if each), BEGINNING)
         found = await self._outside.call(lambda: spans_of(archived())[-1:])
         was_reported = self._checked_s is not None and (known is None or known.after == known.last)
         self._checked_s = asyncio.get_running_loop().time()
         if self.span is not known:
             return  # A backup has begun meanwhile.
-        others = [spans_of([segment_of(each)])[0] for each in (self.newest, self._begun) if each]
+        others = [spans_of([segment_of(each)])[0] for each in (*earlier, self.newest, self._begun) if each]
         # If disks were set back, the files have entries that the log lacks. No segment may pass them by.
         others = [span for span in others if not found or span.last >= found[0].last]
         self.span = next((span for span in found + others if self._log.continues(*span.last)), None)
@@ -293,7 +296,7 @@ class Archiver:
             files.append(segment, entries, before_ms)
             return True
 
-        if not await self._permits() or self._other_disk is not None or not await self._outside.call(write):
+        if not await self._permits() or not self._is_checked or not await self._outside.call(write):
             return False
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)

@@ -241,9 +241,19 @@ def test_a_mount_that_returns_during_a_start_gets_the_entries_that_it_has_missed
     world.wait(10)
     world.write()
     world.wait(15)
-    assert world.store.files is mounted
+    assert world.store.files is mounted and len(world.backups()) == 1
     [history] = Reader(world.store.copy().root, at_once=1).whole_catalog().histories.values()
     assert [span.last.entry for span in history.spans] == [max(world.cluster.log.states)]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_directory_that_becomes_empty_gets_one_backup_of_each_node(world, nodes):
+    world.start(nodes)
+    world.write()
+    world.wait(3)
+    world.store.files, world.cluster.allowed = {}, {"missing"}
+    world.wait(20)
+    assert len(world.backups()) == nodes
 
 
 def test_a_node_that_cannot_compare_its_backups_is_not_green_for_long(world, monkeypatch):
