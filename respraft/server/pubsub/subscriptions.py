@@ -271,7 +271,7 @@ class Subscriptions(EffectReceiver):
             for names, name in [(self.channels, SWITCH_MASTER), *matching]
             for client in names.by_name.get(name, ())
             if names_the_switch(name)
-            or not is_standalone(self._held[client].client if client in self._held else client)
+            or not is_standalone(client.client if isinstance(client, HeldMessages) else client)
         ]
         outgoing: _Outgoing = defaultdict(list)
         for client, names, name in [*listed, *self._at_sentinel]:

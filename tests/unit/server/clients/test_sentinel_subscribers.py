@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from respraft.server.pubsub.remote_subscribers import PATTERN
+from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE
 from tests.unit.server.commands.fakes import CONFIG, FakeServer
 
 
@@ -65,6 +67,17 @@ def test_a_driver_counts_on_either_port_until_it_leaves(name: str, at_sentinel: 
 @pytest.mark.parametrize("name", APPLICATIONS)
 def test_an_application_does_not_count(name: str) -> None:
     assert not counts(FakeServer(), APPLICATIONS[name])
+
+
+def test_the_announcement_passes_a_client_that_has_left_while_it_subscribed() -> None:
+    server = FakeServer()
+    subscriptions, asked = server.subscriptions, []
+    subscriptions.hold(server.caller)
+    names = [*[b"%d" % number for number in range(NAMES_AT_ONCE)], b"*"]
+    subscriptions.expect(server.caller, [(PATTERN, name) for name in names])
+    subscriptions.disconnected(server.caller)
+    subscriptions.announce(asked.append, [b"mymaster"])
+    assert asked == [server.caller]
 
 
 def test_on_the_sentinel_port_each_matching_pattern_counts() -> None:
