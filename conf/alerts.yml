@@ -15,15 +15,24 @@ groups:
           or on (job, namespace, instance) (last_over_time(respraft_has_leader[1d]) * 0 unless on (namespace, instance) respraft_has_leader)
           or on (job, namespace, instance) (max_over_time(up{job=~".*respraft.*"}[3d]) == 0 and up)
 
+      # 1 for each node that answers. The targets of one node have the same label `member`, unless its release is older.
+      - record: respraft:member
+        expr: >-
+          respraft_member_info
+          or on (job, namespace, instance) label_join(respraft_has_leader * 0 + 1, "member", "", "instance")
+
       # Exists for each member that answers and knows a leader. The next two rules must agree on that, so they do not ask
       # the metrics again: a scrape can end between two rules.
       - record: respraft:serving
-        expr: respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1
+        expr: >-
+          respraft:member
+          and on (job, namespace, instance) (respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1)
 
       # Exists while all members of a cluster answer and know a leader.
       - record: respraft:complete
         expr: >-
-          count by (job, namespace, group) (respraft:serving) == max by (job, namespace, group) (respraft_members and respraft:serving)
+          count by (job, namespace, group) (group by (job, namespace, group, member) (respraft:serving))
+          == max by (job, namespace, group) (respraft_members and on (job, namespace, instance) respraft:serving)
 
       # 1: the node says that it was removed, or its cluster is complete without it. 0: it takes part. Absent: unknown.
       - record: respraft:removal
@@ -70,9 +79,10 @@ groups:
 
       - alert: RespraftQuorumLost
         expr: >-
-          sum by (job, namespace, group) (
-          respraft:up unless respraft_is_learner == 1 unless respraft_members == 0
-          unless on (job, namespace, instance) respraft:removed)
+          sum by (job, namespace, group) (max by (job, namespace, group, member) (
+          (respraft:member or on (job, namespace, instance) respraft:up)
+          and on (job, namespace, instance) (respraft:up unless respraft_is_learner == 1 unless respraft_members == 0)
+          unless on (job, namespace, instance) respraft:removed))
           <= (max by (job, namespace, group) (respraft_voters unless on (job, namespace, instance) respraft:removed)
           or count by (job, namespace, group) (respraft:up unless on (job, namespace, instance) respraft:removed)) / 2
         for: 30s
@@ -466,7 +476,8 @@ groups:
       - alert: RespraftPlanStalled
         expr: >-
           max by (job, namespace, group) (
-          respraft_shard_planned_slots and resets(respraft_shard_planned_slots[5m]) == 0 and respraft:serving) > 0
+          respraft_shard_planned_slots and resets(respraft_shard_planned_slots[5m]) == 0
+          and on (job, namespace, instance) respraft:serving) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

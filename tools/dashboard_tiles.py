@@ -70,6 +70,12 @@ def _present(series: str) -> str:
     return f"({series}) unless on ({NODE}) (respraft_is_removed == 1 or respraft:removed)"
 
 
+def _count(series: str) -> str:
+    """Count the nodes of each cluster that have a series. One that is scraped twice counts once."""
+    targets = f"({recorded('respraft:member')}) and on ({NODE}) ({series})"
+    return _each("count", _each("group", targets, "member"))
+
+
 _UP: Final = recorded("respraft:up")
 _CLUSTERS: Final = _each("group", _UP)
 _FOLLOWS: Final = "respraft_has_leader == 1"
@@ -83,7 +89,7 @@ def _unknown_without(series: str) -> str:
 def _quorum() -> Tile:
     # A group without slots serves no clients, but its nodes vote.
     unready = f"respraft_is_ready == 0 unless on ({NODE}) {_found(Kind.AWAITS_SLOTS, Kind.NO_SLOTS)}"
-    ready = _each("count", f"{_FOLLOWS} unless respraft_is_learner == 1 unless ({unready})")
+    ready = _count(f"{_FOLLOWS} unless respraft_is_learner == 1 unless ({unready})")
     voters = _each("max", f"respraft_voters and {_FOLLOWS}")
     spare = f"clamp_min({ready} - floor({voters} / 2) - 1, -1)"
     return Tile(
@@ -99,7 +105,7 @@ def _quorum() -> Tile:
 
 def _leader() -> Tile:
     split = _each("group", _present(_found(Kind.SPLIT_BRAIN)))
-    leaders = _each("count", "respraft_is_leader == 1")
+    leaders = _count("respraft_is_leader == 1")
     return Tile(
         "Leader",
         "Whether each group has one leader. The table of nodes names it. There can be several for a moment, "
@@ -115,9 +121,9 @@ def _leader() -> Tile:
 def _nodes_down() -> Tile:
     answering = _present("respraft_members > 0")
     members = _first(_each("max", f"respraft_members and {_FOLLOWS}"), _each("max", answering))
-    missing = f"clamp_min(({members}) - {_each('count', answering)}, 0)"
+    missing = f"clamp_min(({members}) - {_count(answering)}, 0)"
     # Only the targets are left to count if no member answers.
-    silent = _each("count", _present(f"({_UP}) == 0"))
+    silent = _each("count", _each("group", _present(f"({_UP}) == 0"), "instance"))
     return Tile(
         "Nodes down",
         "Members that Prometheus cannot scrape, including learners. The table of nodes names them.",

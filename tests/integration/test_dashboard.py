@@ -117,7 +117,6 @@ def test_nodes_that_are_scraped_twice_hide_no_dead_one(make_cluster: ClusterFact
             ports = sorted({int(each.rpartition(":")[2]) for each in down})
             return [shown["Quorum"][0], shown["Leader"][0], shown["Nodes down"][0], ports]
 
-        eventually(lambda: len(monitor.query("respraft:removed")) == 3)
         eventually(lambda: counts() == [1, "Elected", 0, []])
         cluster.kill(3)
         eventually(lambda: counts() == ["None to spare", "Elected", 1, [cluster.nodes[3].http_port]])

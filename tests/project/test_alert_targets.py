@@ -67,7 +67,9 @@ SITUATIONS: Final = (
     ("kv", "33 33 33 =33", [], 0),  # The last target is another address of the first node.
     ("kv", "33 33 3x =33", [f"{DOWN} c"], 1),
     ("kv", "3x 33 33 =33", [], 0),
-    ("kv", "3x 33 3x =3x", [LOST, f"{DOWN} a", f"{DOWN} c"], 2),
+    ("kv", "3x 33 3x =3x", [LOST, f"{DOWN} a", f"{DOWN} c", f"{DOWN} d"], 2),
+    ("kv", "3xxn 3333 3333 =33xn", [f"{ALONE} d"], 0),
+    ("kv", "3xxn 3333 333x =33xn", [f"{ALONE} d", f"{DOWN} c"], 1),
 )
 
 
@@ -83,18 +85,16 @@ def series_of(job: str, histories: str, labels: str, instances: str) -> Iterator
             }
 
 
-def promtool_test(job: str, histories: str, alerts: list[str], down: int, label: str) -> dict[str, Any]:
+def promtool_test(
+    job: str, histories: str, alerts: list[str], down: int, label: str, services: str
+) -> dict[str, Any]:
     end = f"{len(histories.partition(' ')[0]) * MINUTES - 1}m"
     [panel] = [each["targets"][0]["expr"] for each in panels() if each["title"] == "Nodes down"]
     firing = [
         f'{{alertname="{name}", instance="{node}"}}' for name, _, node in (a.partition(" ") for a in alerts)
     ]
-    fired = 'ALERTS{alertstate="firing"}'
-    if "=" in histories:  # An alert may name either address.
-        fired = f'label_replace({fired}, "node", "$1", "instance", "(.*)")'
-        fired = f'label_replace({fired}, "instance", "a", "instance", "d")'
     expected = {
-        f"count by (alertname, instance) ({fired})": [
+        'group by (alertname, instance) (ALERTS{alertstate="firing"})': [
             {"labels": re.sub(r', instance=""', "", labels), "value": 1} for labels in firing
         ],
         chosen(panel, job=job): [{"labels": "{}", "value": down}],
@@ -104,7 +104,11 @@ def promtool_test(job: str, histories: str, alerts: list[str], down: int, label:
         "interval": "1m",
         # A sound cluster in another namespace or group of the job hides nothing.
         "input_series": [
-            *series_of(job, histories, f'{label}="1"', "abcdefg"),
+            *[
+                series
+                for service in services
+                for series in series_of(job, histories, f'{label}="1", service="{service}"', "abcdefg")
+            ],
             *series_of(job, "3333 3333 3333", f'{label}="2"', "abc" if label == "namespace" else "xyz"),
         ],
         "promql_expr_test": [
@@ -114,9 +118,10 @@ def promtool_test(job: str, histories: str, alerts: list[str], down: int, label:
     }
 
 
+@pytest.mark.parametrize("services", ["p", "pq"], ids=["one service", "two services for the same pods"])
 @pytest.mark.parametrize("label", ["namespace", "group"])
-def test_each_situation_has_its_alerts(tmp_path: Path, label: str) -> None:
-    tests = [promtool_test(*situation, label) for situation in SITUATIONS]
+def test_each_situation_has_its_alerts(tmp_path: Path, label: str, services: str) -> None:
+    tests = [promtool_test(*situation, label, services) for situation in SITUATIONS]
     file = tmp_path / "tests.yml"
     file.write_text(json.dumps({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)

@@ -191,6 +191,13 @@ def test_a_healthy_cluster_hides_no_fault_of_another(tmp_path: Path, name: str, 
     assert evaluate(tmp_path, series, rules=[]).items() >= expected.items()
 
 
+@pytest.mark.parametrize("name", ["with a learner", "one down", "two down", "all down"])
+def test_two_services_for_the_same_pods_change_no_tile(tmp_path: Path, name: str) -> None:
+    nodes, expected = (SOUND | FAULTS)[name]
+    series = [each for service in "pq" for each in series_of(nodes, f'job="kv", service="{service}"')]
+    assert evaluate(tmp_path, series, rules=[str(ALERTS)]).items() >= expected.items()
+
+
 def test_each_namespace_can_be_chosen(tmp_path: Path) -> None:
     series = [
         *series_of(cluster(DEAD, DEAD, DEAD), 'job="kv", namespace="a"'),

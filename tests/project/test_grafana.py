@@ -41,6 +41,7 @@ def exposed_names() -> set[str]:
     for gauge in (metrics.SHARD_OWN, metrics.SHARD_SLOTS, metrics.SHARD_READY_NODES):
         gauge.labels("1").set(1)
     metrics.SHARD_MOVE_AGE_SECONDS.labels("frozen", "1", "2", "0-9").set(0)
+    metrics.MEMBER_INFO.labels("a1-1").set(1)
     metrics.SHARD_MOVES.labels("given").inc(0)
     metrics.SHARD_COMMANDS.labels("moved").inc(0)
     for counter in (metrics.PEER_SENT_BYTES, metrics.PEER_RECEIVED_BYTES, metrics.PEER_DROPPED):
