@@ -146,10 +146,11 @@ class Archiver:
     def needs_backup(self) -> bool:
         """Whether no backup is known from which the archived entries go on."""
         span, newest = self.span, self.newest
-        return self._is_checked and (span is None or newest is None or newest.last < span.after)
+        return self._checked_s is not None and (span is None or newest is None or newest.last < span.after)
 
     @property
-    def _is_checked(self) -> bool:
+    def is_checked(self) -> bool:
+        """Whether `span` is that of the disk which is there now."""
         return self._checked_s is not None and self._other_disk is None
 
     def note_snapshot(self, point: Point) -> None:
@@ -199,7 +200,7 @@ class Archiver:
             try:
                 if not await self._permits():
                     return
-                if self.failure or not self._is_checked or await self._has_lost_quiet_end(files):
+                if self.failure or not self.is_checked or await self._has_lost_quiet_end(files):
                     await self._check(files)
                 await self._confirmed.renew()  # Also if no proof is due: at a stop, the quorum may be gone.
                 if self._is_due(may_rest=not is_last and not self.failure):
@@ -296,7 +297,7 @@ class Archiver:
             files.append(segment, entries, before_ms)
             return True
 
-        if not await self._permits() or not self._is_checked or not await self._outside.call(write):
+        if not await self._permits() or not self.is_checked or not await self._outside.call(write):
             return False
         self._emptied, self._ruled = [], ahead[-1].index if ahead else self._ruled
         span.extend(segment)

@@ -338,7 +338,7 @@ class BackupSchedule(Service):
         if not has_moved:
             self._matched_s = now_s
         is_settled = now_s - self._moved_s >= SETTLED_S or now_s - self._matched_s >= UNSETTLED_S_MAX
-        has_gap = self._archiver is not None and self._archiver.needs_backup
+        has_gap = self._archiver is not None and self._archiver.is_checked and self._archiver.needs_backup
         # A restore chooses its histories by the groups that the backups know.
         is_regrouped = self._config.archive and (share and share.histories()) != (saved and saved.histories())
         return now_s >= self._rested_s and (has_gap or is_regrouped or (has_moved and is_settled))
