@@ -75,8 +75,14 @@ class Watchers:
         return f"No node is ready for over {limit_s:.0f} s while its commands fail", failed, wrong
 
     def _repeat(self, step: Callable[[int], None], number: int) -> threading.Thread:
+        """Make no pause after a slow step. A node may work for just that moment between two elections."""
+
         def run() -> None:
-            while number in self._world.members and not self._world.over.wait(PAUSE_S):
+            began_s = time.monotonic()
+            while not self._world.over.wait(began_s + PAUSE_S - time.monotonic()):
+                if number not in self._world.members:
+                    return
+                began_s = time.monotonic()
                 step(number)
 
         thread = threading.Thread(target=run, name=f"watcher-{number}", daemon=True)
