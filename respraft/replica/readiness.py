@@ -6,6 +6,7 @@ second it tries what a command needs. This *trial* has passed when
 * a read barrier has passed that was requested after the trial began,
 * the leader has answered a `ForwardRequest` without batches, which queues behind the batches of this node,
 * the entries and own batches that were under way at the beginning are applied, or wait for a long write.
+  So are the batches that have waited for the present leader, which may hardly last longer than the barrier.
 
 The request and its answer are padded to more than one packet, so they fail on a link that carries only small
 ones. A trial appends no entry, and leaders of all releases answer it.
@@ -85,6 +86,8 @@ class Readiness:
         self._is_trying = False
         self._began_ms = -math.inf  # Of the present or the last trial.
         self._last_index: Index = 0  # At that time.
+        self._led: tuple[NodeId, Term] = (NOBODY, 0)
+        self._led_ms = -math.inf  # When that last changed.
         self._asked: tuple[NodeId, Term] = (NOBODY, 0)
         self._asked_ms = 0.0
         self._is_answered = False
@@ -125,6 +128,8 @@ class Readiness:
         """End a trial that has passed, begin one that is due, and send what it needs."""
         if self._is_proven:
             self._proven_tick = self._core.ticks
+        if (led := (self._core.leader, self._core.term)) != self._led:
+            self._led, self._led_ms = led, now_ms
         if self._is_trying:
             in_time = now_ms - self._began_ms <= self._limit_ms
             self._is_trying = not self._has_passed()
@@ -158,8 +163,12 @@ class Readiness:
             self._is_answered
             and self._barrier.fresh_ms >= self._began_ms
             and self._gate.readable_index >= min(self._last_index, self._core.last_index)
-            and (self._gate.is_closed or self._proposer.oldest_sent_ms >= self._began_ms)
+            and (self._gate.is_closed or self._has_applied_own())
         )
+
+    def _has_applied_own(self) -> bool:
+        proposer = self._proposer
+        return proposer.oldest_sent_ms >= self._began_ms and proposer.oldest_created_ms >= self._led_ms
 
     def _what_is_missing(self) -> str:
         """Say why the trial does not pass."""

@@ -86,6 +86,21 @@ def test_a_node_whose_batch_does_not_arrive_is_unready() -> None:
     assert "do not get through to the leader" in node.replica.readiness.check()[1]
 
 
+@pytest.mark.parametrize("arrives", [True, False])
+def test_a_trial_across_an_election_passes_only_with_the_writes_that_have_waited(arrives: bool) -> None:
+    cluster = ready_cluster()
+    node, client = cluster.followers()[0], object()
+    cluster.lose = lambda sent: node.id in (sent.to, sent.sender)
+    cluster.advance(2500)
+    cluster.submit(node.id, client, ["SET k v"])
+    cluster.advance(TICK_MS)
+    assert is_ready(node) and not node.core.leader
+    cluster.lose = lambda sent: not arrives and bool(getattr(sent.message, "payloads", None))
+    cluster.advance(NOTICED_MS - 2500)
+    assert node.core.leader
+    assert (is_ready(node), node.replies(client)) == ((True, [OK]) if arrives else (False, []))
+
+
 def test_no_node_is_ready_while_heartbeats_pass_and_nothing_is_committed() -> None:
     cluster = ready_cluster()
     leader = cluster.leader()
