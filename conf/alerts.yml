@@ -28,11 +28,15 @@ groups:
           respraft:member
           and on (job, namespace, instance) (respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1)
 
-      # Exists while all members of a cluster answer and know a leader.
+      # Exists while all members of a cluster answer and know a leader. If one node has two addresses, so may a node of an
+      # older release. Its second address would then stand in for a member that is down.
       - record: respraft:complete
         expr: >-
           count by (job, namespace, group) (group by (job, namespace, group, member) (respraft:serving))
           == max by (job, namespace, group) (respraft_members and on (job, namespace, instance) respraft:serving)
+          unless on (job, namespace, group) (
+          count by (job, namespace, group, member) (group by (job, namespace, group, member, instance) (respraft:serving)) > 1
+          and on (job, namespace, group) (respraft:serving unless on (job, namespace, instance) respraft_member_info))
 
       # 1: the node says that it was removed, or its cluster is complete without it. 0: it takes part. Absent: unknown.
       - record: respraft:removal

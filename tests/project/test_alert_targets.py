@@ -30,6 +30,7 @@ METRICS: Final = (
 STATES: Final[dict[str, tuple[int | None, ...]]] = {
     "3": (1, 1, 3, 3, 0, 1, 1, 100, 1),  # One of three members.
     "4": (1, 1, 4, 4, 0, 1, 1, 100, 1),
+    "7": (1, 1, 3, 3, 0, 1, 1, 100, None),  # Runs 0.7.0, which does not say who it is.
     "F": (1, 1, 3, 3, 0, 1, 99, 100, 1),  # Has few file descriptors left.
     "n": (1, 0, 3, 3, 0, 1, 1, 100, 1),  # Knows no leader.
     "r": (1, 0, 4, 4, 1, 1, 1, 100, None),  # Knows that it was removed.
@@ -70,6 +71,8 @@ SITUATIONS: Final = (
     ("kv", "3x 33 3x =3x", [LOST, f"{DOWN} a", f"{DOWN} c", f"{DOWN} d"], 2),
     ("kv", "3xxn 3333 3333 =33xn", [f"{ALONE} d"], 0),
     ("kv", "3xxn 3333 333x =33xn", [f"{ALONE} d", f"{DOWN} c"], 1),
+    ("kv", "33 77 33 3x", [], 0),  # A removal is still seen during an upgrade.
+    ("kv", "33 77 3x =33 77", [f"{DOWN} c"], None),  # The tile cannot tell that e is b.
 )
 
 
@@ -86,7 +89,7 @@ def series_of(job: str, histories: str, labels: str, instances: str) -> Iterator
 
 
 def promtool_test(
-    job: str, histories: str, alerts: list[str], down: int, label: str, services: str
+    job: str, histories: str, alerts: list[str], down: int | None, label: str, services: str
 ) -> dict[str, Any]:
     end = f"{len(histories.partition(' ')[0]) * MINUTES - 1}m"
     [panel] = [each["targets"][0]["expr"] for each in panels() if each["title"] == "Nodes down"]
@@ -97,8 +100,9 @@ def promtool_test(
         'group by (alertname, instance) (ALERTS{alertstate="firing"})': [
             {"labels": re.sub(r', instance=""', "", labels), "value": 1} for labels in firing
         ],
-        chosen(panel, job=job): [{"labels": "{}", "value": down}],
     }
+    if down is not None:
+        expected[chosen(panel, job=job)] = [{"labels": "{}", "value": down}]
     return {
         "name": f"{job}: {histories}",
         "interval": "1m",
