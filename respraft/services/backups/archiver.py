@@ -129,7 +129,7 @@ class Archiver:
         self._is_same_place: Callable[[], bool]
         self._checked_s: float | None = None
         self._begun: Point | None = None  # The last backup that has begun.
-        self._other_disk: Sequence[Saved] | None = None  # Its backups, until the next check.
+        self._other_disk: Sequence[Saved] | None = None  # Its backups, until a check has succeeded.
         self._has_warned = False
         self._one_step = asyncio.Lock()
         skipped = filter(None, map(log.entry, skipped_indexes(node.config.node.data_dir)))
@@ -161,7 +161,7 @@ class Archiver:
 
     def note_other_disk(self, backups: Sequence[Saved]) -> None:
         """A mount has come or gone. The archive there may end at another entry."""
-        self._other_disk = backups
+        self._other_disk = list(backups)
 
     def forget(self) -> None:
         """Prepare for a `run` in another history."""
@@ -260,10 +260,12 @@ class Archiver:
                 yield segment
 
         # On another disk, `newest` may still be of the one before, or already be a new backup.
-        earlier = [each.point for each in self._other_disk or () if each.point.last != BEGINNING][-1:]
-        self._other_disk, known = None, self.span
+        disk, known = self._other_disk, self.span
+        earlier = [each.point for each in disk or () if each.point.last != BEGINNING][-1:]
         since = next((each.last for each in (*earlier, self.newest) if each), BEGINNING)
         found = await self._outside.call(lambda: spans_of(archived())[-1:])
+        if self._other_disk is disk:  # Otherwise a mount has changed meanwhile, and needs another check.
+            self._other_disk = None
         was_reported = self._checked_s is not None and (known is None or known.after == known.last)
         self._checked_s = asyncio.get_running_loop().time()
         if self.span is not known:

@@ -1,5 +1,6 @@
 """What nodes ask of their backup directory, with production's times."""
 
+import asyncio
 import errno
 from collections import Counter
 from itertools import count
@@ -216,14 +217,20 @@ def test_a_mount_that_returns_owes_none_of_the_backups_below_it(world):
         assert bool(world.status().missing) == (files is not mounted)
 
 
+@pytest.mark.parametrize("check", ["quick", "slow", "fails once"])
 @pytest.mark.parametrize("has_segments", [True, False])
 @pytest.mark.parametrize("calls", range(1, 20))
 def test_a_mount_that_returns_during_a_start_gets_the_entries_that_it_has_missed(
-    world, monkeypatch, calls, has_segments
+    world, monkeypatch, calls, has_segments, check
 ):
     async def call(host, work):
         if next(counter) == calls:
             world.store.files = mounted
+        if world.store.files is mounted and "Archiver._check" in repr(work):
+            if check == "slow":
+                await asyncio.sleep(3)
+            elif check == "fails once" and not next(checks):
+                raise OSError(errno.EIO, "Input/output error")
         return await usual(host, work)
 
     world.start()
@@ -236,7 +243,7 @@ def test_a_mount_that_returns_during_a_start_gets_the_entries_that_it_has_missed
     world.write()
     world.wait(3)
     world.stop()
-    usual, counter = SimulatedHost.call, count(1)
+    usual, counter, checks = SimulatedHost.call, count(1), count()
     monkeypatch.setattr(SimulatedHost, "call", call)
     world.wait(10)
     world.write()
