@@ -21,7 +21,7 @@ from respraft import assembly, output_buffer, signals
 from respraft.bootstrap import arrival
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.own import own_addresses
-from respraft.cli import health
+from respraft.cli import health, orphans
 from respraft.cli.node import repair
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
@@ -198,6 +198,7 @@ async def _run(
     """Run the node. `settings` are as the operator has given them, and `note` is that of a repair."""
     config = node.config
     asyncio.get_running_loop().set_exception_handler(on_loop_error)
+    orphans.start_reaping()
     lifecycle, guard, services = Lifecycle(node), ClusterGuard(node), Services(node)
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)

@@ -22,7 +22,7 @@ from typing import Final
 
 import uvloop
 
-from respraft.cli import health
+from respraft.cli import health, orphans
 from respraft.cli.proxy.client_sockets import KernelSockets
 from respraft.cli.proxy.dialer import Dialer, Tls, tls_of
 from respraft.cli.proxy.inherited import Inherited
@@ -170,6 +170,7 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, signals.put_nowait, number)
     loop.add_signal_handler(signal.SIGHUP, partial(tls.poll.begin, forced=True) if tls else lambda: None)
+    orphans.start_reaping()
     proxy = Proxy(
         addresses,
         _AsyncioEnvironment(Dialer(tls, _own_addresses(arguments))),
