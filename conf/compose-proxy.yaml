@@ -21,6 +21,7 @@ services:
       node-1:7001 node-2:7001 node-3:7001
     volumes: ["proxy:/run/respraft"]
     restart: unless-stopped
+    stop_grace_period: 10s  # Without it, podman 4.3 kills the proxy before it has delivered its replies.
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]

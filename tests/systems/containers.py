@@ -202,6 +202,8 @@ def compose(it: Project) -> None:
 
     step("down and up")
     before = time.time()
+    it.compose("stop proxy")
+    assert it.engine.inspect(it.container("proxy"))["State"]["ExitCode"] == 0, "the proxy was killed"
     it.compose("down")
     it.shell(command)
     it.wait_until_it_counts()
@@ -308,7 +310,7 @@ def upgrade(it: Project) -> None:
 
     step("upgrade the proxy, and confirm")
     with _replacing(it, "proxy"):
-        follow("sh conf/compose.sh up -d --no-deps proxy")
+        follow("sh conf/compose.sh up -d --no-deps --timeout 10 proxy")
     follow("ask member confirm-upgrade")
     eventually(lambda: levels() == {str(FEATURE_LEVEL)})
     step(f"the count is exact at {_assert_exact(it, was_cut=True)}")
