@@ -72,7 +72,7 @@ class Podman(Docker):
             run("mount", "--mkdir", "-t", "tmpfs", "none", path)
         # The store goes away with the run, also after a failure.
         (store := directory / "store").mkdir()
-        undo.callback(run, "sh", "-c", 'umount --recursive "$0/overlay"; rm -rf "$0"', store)
+        undo.callback(eventually, lambda: _remove_store(store), what="the store is removed")
         run("ip", "link", "set", "lo", "up")
         self._configure()
         self.client = ("podman", "--url", os.environ["DOCKER_HOST"])
@@ -84,7 +84,8 @@ class Podman(Docker):
         eventually(lambda: "Server" in self("version", check=False))
         self._import_base()
         self._ended = threading.Event()
-        threading.Thread(target=self._check_health, daemon=True).start()
+        (checks := threading.Thread(target=self._check_health, daemon=True)).start()
+        undo.callback(checks.join)
         undo.callback(self._ended.set)
 
     def build(self, context: Path, *options: str, **more) -> None:
@@ -150,6 +151,12 @@ class Podman(Docker):
         while not self._ended.wait(2):
             for name in self("ps", "--quiet", "--filter", "health=starting", check=False).split():
                 self("healthcheck", "run", name, check=False)
+
+
+def _remove_store(store: Path) -> bool:
+    """Each process of podman mounts it, also one that still cleans up after a container."""
+    run("sh", "-c", 'umount --recursive "$0/overlay"; rm -rf "$0"', store, check=False)
+    return not store.exists()
 
 
 def _in_host_network(*words, **options) -> None:
