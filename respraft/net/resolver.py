@@ -10,7 +10,8 @@ A proxy dials thousands of times in a failover. It uses `resolve_cached`, which 
 
 A failed lookup does not show that DNS is at fault. A container has a name only while it runs, and its engine
 passes an unknown name on to other name servers, so any error or a timeout may follow. `NameCheck` therefore
-judges only by the names of those that run.
+judges only by the names of those that run. It needs two bad lookups, because one query may be lost: an engine
+can drop it when any container starts or stops.
 """
 
 import logging
@@ -52,7 +53,7 @@ CHECK_S: Final = 5.0
 """While any lookup has a problem, `NameCheck` looks up the names of those that run this often."""
 
 LOOKUPS_MAX: Final = 3
-"""Lookups of one name at a time. A further one begins only if the others have reached their timeout."""
+"""Lookups of one name at a time. A request begins a further one only if the others have timed out."""
 
 NAMES_MAX: Final = 256
 
@@ -75,8 +76,11 @@ class _Name:
     """When the last lookup began."""
     problem: str = ""
     problem_s: float = 0.0
-    problem_began_s: float = 0.0
-    """When the lookup with the problem began."""
+    bad_s: list[float] = field(default_factory=list)
+    """When the last two lookups with a problem began, the older first. A good answer empties it."""
+
+    def bad_since(self, since_s: float) -> list[float]:
+        return [each for each in self.bad_s if each >= since_s]
 
 
 def ask_system(host: str) -> list[str]:
@@ -152,29 +156,38 @@ class Resolver:
     def problems(self, since_s: Mapping[str, float] | None = None) -> list[str]:
         """Return a sentence for each name whose last lookup has failed or was slow, a short time ago.
 
-        With `since_s`, only its names count, each with the lookups that began at its time or later.
+        With `since_s`, only its names count, each if two such lookups began at its time or later.
         """
         with self._lock:
-            oldest_s = self._clock() - REPORTED_S
             return sorted(
                 each.problem
                 for host, each in self._names.items()
-                if each.problem and each.problem_s > oldest_s
-                if since_s is None or each.problem_began_s >= since_s.get(host, math.inf)
+                if self._has_problem(each)
+                if since_s is None or len(each.bad_since(since_s.get(host, math.inf))) == 2
             )
 
     def fails(self, address: str) -> bool:
         """Tell whether the last lookup for host:port has a problem."""
-        return bool(self.problems(dict.fromkeys(_names_in([address]), -math.inf)))
+        with self._lock:
+            names = [self._names[host] for host in _names_in([address]) if host in self._names]
+            return any(map(self._has_problem, names))
 
-    def check(self, host: str) -> None:
-        """Look a name up in the background, at most every `CHECK_S`. `problems` has the outcome."""
+    def check(self, host: str, since_s: float) -> None:
+        """Look a name up in the background every `CHECK_S`, and at once after its first problem since then.
+
+        `problems` has the outcome.
+        """
         with self._lock, suppress(LookupFailed):
             name, now_s = self._name(host), self._clock()
             if now_s - (began_s := max(name.running.values(), default=now_s)) > SLOW_S:
                 self._report(host, name, _NO_ANSWER, began_s)
-            if now_s - name.asked_s >= CHECK_S:
+            if name.bad_since(since_s) == [name.asked_s] and len(name.running) < LOOKUPS_MAX:
+                self._start_thread(host, name, Future())
+            elif now_s - name.asked_s >= CHECK_S:
                 self._begin(host, name)
+
+    def _has_problem(self, name: _Name) -> bool:
+        return bool(name.problem) and self._clock() - name.problem_s < REPORTED_S
 
     def _name(self, host: str) -> _Name:
         name = self._names[host] = self._names.pop(host, _Name())
@@ -228,7 +241,7 @@ class Resolver:
 
     def _report(self, host: str, name: _Name, problem: str, began_s: float) -> None:
         name.problem, name.problem_s = problem and f"the DNS lookup of {host} {problem}", self._clock()
-        name.problem_began_s = began_s
+        name.bad_s = sorted({*name.bad_s, began_s})[-2:] if problem else []
         if problem and name.addresses:  # Otherwise the caller gets an error.
             self._limited_log.log(logging.INFO, f"{name.problem}. {', '.join(name.addresses)} stays in use")
 
@@ -258,7 +271,7 @@ class NameCheck:
         hosts = _names_in(answering) or _names_in(own)
         self._since_s = {host: self._since_s.get(host, self._clock()) for host in hosts}
         for host in hosts if self._resolver.problems() else ():
-            self._resolver.check(host)
+            self._resolver.check(host, self._since_s[host])
         # Only now is it known who answers. By the next look, a host may have stopped, and lost its name.
         self._problems = self._resolver.problems(self._since_s)
         for problem in self._problems:
@@ -266,7 +279,7 @@ class NameCheck:
             self._limited_log.log(self._grace.level(), text)
 
     def problems(self) -> list[str]:
-        """Return a sentence for each host that ran at the last look, but whose lookup failed or was slow."""
+        """Return a sentence for each host that ran at the last look, but whose lookups fail or are slow."""
         return self._problems
 
 

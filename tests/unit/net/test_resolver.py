@@ -185,6 +185,7 @@ def test_dns_is_blamed_only_if_the_name_of_a_running_host_fails(server, caplog, 
     server.now_s += GRACE_S
     assert checked.look(answering, ["127.0.0.1"]) == checked.look(answering, ["127.0.0.1"]) == []
     assert "name servers" not in caplog.text
+    assert checked.look(answering, FAILURE) == []
     assert checked.look(answering, FAILURE) == [f"the DNS lookup of {asked} has failed: {FAILURE.strerror}"]
     assert checked.look(answering, FAILURE)
     assert [each.levelname for each in caplog.records if "name servers" in each.message] == ["WARNING"]
@@ -193,8 +194,25 @@ def test_dns_is_blamed_only_if_the_name_of_a_running_host_fails(server, caplog, 
 
 def test_a_name_server_that_does_not_answer_is_blamed(server):
     checked = Checked(server)
-    assert checked.look([f"{NAME}:1"], None) == []
+    assert checked.look([f"{NAME}:1"], None) == checked.look([f"{NAME}:1"], None) == []
     assert checked.look([f"{NAME}:1"], None) == [f"the DNS lookup of {NAME} gets no answer in time"]
+
+
+@pytest.mark.parametrize(("took_s", "answer"), [(0.1, FAILURE), (5.0, ["127.0.0.1"])])
+@pytest.mark.parametrize("second", [["127.0.0.1"], FAILURE])
+def test_one_lost_query_is_repeated_at_once_and_blames_nobody(server, caplog, took_s, answer, second):
+    """The name server of a container engine can drop a query when any container starts or stops."""
+    checked, answering = Checked(server), [f"{NAME}:1"]
+    checked.look(answering, None)
+    server.now_s += took_s
+    server.answer_all(answer)
+    checked.check.look(answering)
+    assert checked.check.problems() == [] and "name servers" not in caplog.text
+    assert len(server.lookups()) == 1
+    server.answer_all(second)
+    checked.check.look(answering)
+    assert bool(checked.check.problems()) == (second is FAILURE)
+    assert not server.lookups()
 
 
 def test_a_node_that_has_stopped_since_the_last_look_does_not_count(server):
