@@ -11,7 +11,7 @@ import tempfile
 import textwrap
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ from redis.cluster import RedisCluster
 
 from respraft import manual
 from respraft.compat import FEATURE_LEVEL
+from respraft.monitoring.finding_log import PASSING_S
 from respraft.version import VERSION
 from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
@@ -32,6 +33,7 @@ from tests.systems.engines import run
 
 STARTED: Final = time.monotonic()
 PASSWORD: Final = os.urandom(16).hex()
+FINDING: Final = re.compile(r"\[(\w+)\]")
 
 EDITED: Final = (
     *("conf/compose.yaml", "conf/compose-proxy.yaml", "conf/containers/node-1.toml", "conf/alerts.yml"),
@@ -94,7 +96,7 @@ def _alone(it: Project, inner: int, *arguments: str) -> None:
     try:
         with container():
             eventually(lambda: ask(port, PASSWORD, "SET", "a", "1"), PATIENCE_S)
-            assert "The cluster works" in engine("exec", name, "respraft", "status")
+            _settled(partial(engine, "exec", name, "respraft", "status"))
             if inner == 7001:
                 assert "\nrespraft_is_leader 1" in fetch(http_port, "/metrics")
                 eventually(lambda: engine.inspect(name)["State"]["Health"]["Status"] == "healthy")
@@ -119,6 +121,21 @@ def _time_of_compiling(it: Project) -> str:
     """Build the first stage, and return when its wheel was made."""
     it.build(tag := it.tag(), "--target=build")
     return it.engine("run", "--rm", tag, "sh", "-c", "stat -c %y /wheel/*.whl")
+
+
+def _settled(status: Callable[[], str]) -> str:
+    """Return what `respraft status` says when it exits with 0. A start may cause findings for a moment."""
+    deadline_s = time.monotonic() + PASSING_S
+    while True:
+        try:
+            text = status()
+            break
+        except AssertionError as error:
+            if time.monotonic() > deadline_s:
+                raise
+            step(f"not settled yet: {FINDING.findall(str(error))}")
+    assert "The cluster works." in text, text
+    return text
 
 
 def _assert_no_warning(lines: list[str]) -> None:
@@ -156,7 +173,7 @@ def compose(it: Project) -> None:
     if it.engine.has_registry:
         eventually(lambda: fetch(it.grafana_port, "/api/dashboards/uid/respraft"), PATIENCE_S, what="Grafana")
     for node in NODES:
-        assert "The cluster works" in it.compose(f"exec -T {node} respraft status")
+        _settled(partial(it.compose, f"exec -T {node} respraft status"))
     for service in (*NODES, "proxy"):
         _assert_no_warning(it.log(service))
 
@@ -305,7 +322,7 @@ def upgrade(it: Project) -> None:
         step("upgrade all nodes")
         roll("node-2", "node-3", "node-1")
     assert versions() == [VERSION] * 3 and levels() == {"7"}
-    assert follow("ask status").count(VERSION) >= 3
+    assert _settled(partial(follow, "ask status")).count(VERSION) >= 3
     step(f"the count is exact at {_assert_exact(it)}, and its longest pause was {it.longest_pause_s():.2f} s")
 
     step("upgrade the proxy, and confirm")
