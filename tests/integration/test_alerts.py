@@ -69,7 +69,8 @@ def test_alerts_fire_for_a_large_collection_and_a_slow_script(
             return monitor.firing("RespraftLargeCollection") == {""}
 
         eventually(queue_is_noticed, what="an alert for a queue that only grows")
-        client.eval("for i = 1, 900000 do end redis.call('SET', KEYS[1], 'done')", 1, "slow")
+        # This stays on the event loop, and takes several times the 10 ms of the alert.
+        client.eval("for i = 1, 2500 do redis.call('ZADD', KEYS[1], i, i) end", 1, "slow")
         nodes = {address(cluster, node_id) for node_id in cluster.nodes}  # Each node executes the script.
         eventually(lambda: monitor.firing("RespraftSlowCommands") == nodes)
     assert "the list 'queue' in database 0 is large" in cluster.log_text(2)
