@@ -16,9 +16,9 @@ import pytest
 
 from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
+from tests.integration.forked import state_of
 from tests.integration.ports import free_base
 from tests.support.containers import first_process
-from tests.support.processes import sleeps
 
 pytestmark = pytest.mark.requires_tool("unshare")
 
@@ -80,7 +80,7 @@ def test_a_tool_that_has_begun_still_cleans_up(tmp_path: Path) -> None:
     words = [*PROGRAM, "restore", tmp_path / "pipe.backup", "--dir", tmp_path / "restored"]
     with first_process(words, cwd=REPOSITORY) as (engine, pid), (tmp_path / "pipe.backup").open("w"):
         # If a signal comes just before a read, Python runs its handler only after that read.
-        eventually(lambda: sleeps(pid), what="the read of the pipe")
+        eventually(lambda: state_of(pid) == "S", what="the read of the pipe")
         os.kill(pid, signal.SIGTERM)
         assert engine.communicate(timeout=STOP_S)[1] == "respraft: stopped. Nothing was changed\n"
     assert engine.returncode == 1

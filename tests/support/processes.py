@@ -19,11 +19,6 @@ def has_ended(pid: int) -> bool:
     return True
 
 
-def sleeps(pid: int) -> bool:
-    """Tell whether the main thread waits in a system call that a signal can interrupt."""
-    return _fields_of(pid)[0] == "S"
-
-
 def title_of(pid: int) -> str:
     """Return the command line as `ps` shows it; nothing if the process has ended."""
     with contextlib.suppress(OSError):
