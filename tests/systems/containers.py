@@ -33,7 +33,6 @@ from tests.systems.engines import run
 
 STARTED: Final = time.monotonic()
 PASSWORD: Final = os.urandom(16).hex()
-FINDING: Final = re.compile(r"\[(\w+)\]")
 
 EDITED: Final = (
     *("conf/compose.yaml", "conf/compose-proxy.yaml", "conf/containers/node-1.toml", "conf/alerts.yml"),
@@ -125,15 +124,15 @@ def _time_of_compiling(it: Project) -> str:
 
 def _settled(status: Callable[[], str]) -> str:
     """Return what `respraft status` says when it exits with 0. A start may cause findings for a moment."""
-    deadline_s = time.monotonic() + PASSING_S
-    while True:
+
+    def attempt() -> str | None:
         try:
-            text = status()
-            break
+            return status()
         except AssertionError as error:
-            if time.monotonic() > deadline_s:
-                raise
-            step(f"not settled yet: {FINDING.findall(str(error))}")
+            step(f"not settled yet: {error}")
+            return None
+
+    text = eventually(attempt, PASSING_S, what="`respraft status` exits with 0")
     assert "The cluster works." in text, text
     return text
 
