@@ -20,7 +20,8 @@ import redis
 from benchmarks.load import Volume, measure, write_commands, write_keys
 from benchmarks.machine import QUIET_TIMEOUT_S
 from benchmarks.peers import Peer
-from benchmarks.workload import BULLMQ, IDLE, KEYS, VALUE_BYTES, Endpoint, Measurement, Workload
+from benchmarks.watched import QUEUE
+from benchmarks.workload import BULLMQ, IDLE, KEYS, VALUE_BYTES, WATCHED, Endpoint, Measurement, Workload
 from respraft.cli.inspection.bench import LoadFailed
 from tests.integration.cluster import Settings
 from tests.integration.eventually import eventually
@@ -120,6 +121,7 @@ def workloads(many_keys: int = MANY_KEYS) -> list[Workload]:
         replace(row("LPUSH", "list", ("LPUSH", "list", _VALUE), "to one growing list"), extra=True),
         replace(row("Lua rate limiter", "limiter", limiter, "(3 calls)", cost=2), once=True),
         replace(row("Lua job", "job", job, "(9 calls and cjson)", cost=4), extra=True),
+        Workload(WATCHED, 20, 1, detail="(3 round trips)", cost=4, once=True, scene="watched"),
         many,
         replace(many, command="SET", extra=True),
         replace(many, command="SET", pipeline=16),
@@ -261,6 +263,7 @@ _SCENES: Final = {
     "job": Scene(
         lambda client, _: client.script_load(JOB), done=lambda client: client.zcard("jobs:completed")
     ),
+    "watched": Scene(done=lambda client: client.zcard(QUEUE)),
     "bullmq": Scene(done=lambda client: client.zcard("bull:jobs:completed")),
     "idle": Scene(),
 }

@@ -18,11 +18,13 @@ from typing import Final
 
 import redis
 
+from benchmarks.load import run_generator
 from benchmarks.machine import end_servers_on_sigterm
 from benchmarks.peers import installation
 from benchmarks.table import markdown
+from benchmarks.workload import WATCHED, Endpoint
 from tests.integration.clocks import clocks_slower
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import LOOPBACK, Cluster
 
 SLOWER: Final = 25
 
@@ -40,6 +42,7 @@ ROWS: Final = {
     "SET 50 clients": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
     "HSET 50 clients": (50, 5000, ["HSET", "hash:__rand_int__", "field", VALUE]),
     "Lua rate limiter 50 clients": (50, 1000, ["EVALSHA", "SHA", "1", "limit:__rand_int__"]),
+    f"{WATCHED} 20 clients": (20, 1000, [WATCHED]),
     "SET 50 clients, with a subscriber": (50, 5000, ["SET", "key:__rand_int__", VALUE]),
     "Lua rate limiter 50 clients, with a subscriber": (
         50,
@@ -51,6 +54,14 @@ ROWS: Final = {
 
 def _control(pids: list[int], *words: str) -> None:
     subprocess.run(["callgrind_control", *words, *map(str, pids)], check=True, capture_output=True)
+
+
+def _send(port: int, clients: int, count: int, words: list[str]) -> None:
+    if words == [WATCHED]:
+        run_generator("watched", Endpoint(LOOPBACK, port), f"--clients={clients}", f"--requests={count}")
+    else:
+        command = ["redis-benchmark", *f"-p {port} -c {clients} -n {count} -r 100".split(), *words]
+        subprocess.run(command, check=True, capture_output=True)
 
 
 def _figure(dumps: list[Path], requests: int) -> str:
@@ -89,9 +100,7 @@ def measure(home: Path, installed: Path | None, only: str) -> dict[str, list[str
                 subscriber.execute_command("SUBSCRIBE", "news")
             for count in (requests // 5, requests):  # The first run warms up.
                 _control(pids, "--zero")
-                command = ["redis-benchmark", *f"-p {port} -c {clients} -n {count} -r 100".split()]
-                command += [sha if word == "SHA" else word for word in words]
-                subprocess.run(command, check=True, capture_output=True)
+                _send(port, clients, count, [sha if word == "SHA" else word for word in words])
             _control(pids, "--dump")
             subscriber.close()
             dumps = {node_id: node.directory / f"counts.{dump}" for node_id, node in cluster.nodes.items()}

@@ -1,8 +1,8 @@
 """Running one workload on one peer: which generator sends it, and what it cost the servers.
 
-redis-benchmark drives what speaks Redis, except where whole pipelines are timed; `pipeline.py`, `etcd.py` and
-`bullmq.js` do the rest. Each runs as a process of its own. A generator that saw an error gives `LoadFailed`,
-no figure.
+redis-benchmark drives what speaks Redis, except where whole pipelines are timed; `pipeline.py`, `watched.py`,
+`etcd.py` and `bullmq.js` do the rest. Each runs as a process of its own. A generator that saw an error gives
+`LoadFailed`, no figure.
 """
 
 import json
@@ -34,6 +34,7 @@ from benchmarks.workload import (
     IDLE,
     KEYS,
     VALUE_BYTES,
+    WATCHED,
     WHOLE_ELEMENTS,
     Endpoint,
     Measurement,
@@ -245,10 +246,10 @@ def _send(
         return Sent(whole_s, Figures(rps=0.0, p50_ms=0.0, p99_ms=0.0))
     if workload.command == BULLMQ:
         return bullmq(endpoints[0], workload, requests, seconds)
-    if protocol == "redis" and not workload.whole:
+    if protocol == "redis" and not workload.whole and workload.command != WATCHED:
         return _redis_benchmarks(endpoints, workload, requests, seconds)
     [endpoint] = endpoints
-    module = "pipeline" if protocol == "redis" else "etcd"
+    module = "watched" if workload.command == WATCHED else "pipeline" if protocol == "redis" else "etcd"
     options = (
         *("--command", workload.command, "--clients", str(workload.clients)),
         *("--pipeline", str(workload.pipeline), "--requests", str(requests), "--seconds", str(seconds)),

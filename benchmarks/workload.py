@@ -18,6 +18,8 @@ IDLE: Final = "idle"
 """In place of a command: nobody sends anything. A request is one second, and only its CPU time counts."""
 BULLMQ: Final = "BullMQ job"
 """In place of a command: a request is one job, from `Queue.add` until a worker has completed it."""
+WATCHED: Final = "WATCH and MULTI"
+"""In place of a command: a request is one transaction of `watched.py`."""
 
 
 @dataclass(frozen=True, slots=True)
