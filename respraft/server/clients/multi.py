@@ -21,6 +21,8 @@ from respraft.resp.replies import QUEUED, Reply, SimpleString
 HELD: Final = b"(held)"
 """Name of a command that waits because of CLIENT PAUSE."""
 
+OF_TRANSACTIONS: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"UNWATCH"])
+
 AT_ONCE: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"QUIT", b"RESET", HELD])
 """Commands that are executed inside a transaction, and not queued."""
 

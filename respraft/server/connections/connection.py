@@ -26,7 +26,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from respraft.engine.catalog.definition import Definition
+from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.net.socket_state import cork, has_peer_closed, input_age_s
 from respraft.proxy.wire import GREETING
@@ -44,7 +44,7 @@ from respraft.server.clients.auth import still_allowed
 from respraft.server.clients.drivers import Driver
 from respraft.server.clients.held import Hold, first_held
 from respraft.server.clients.login_check import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
-from respraft.server.clients.multi import Transaction, Watch
+from respraft.server.clients.multi import OF_TRANSACTIONS, Transaction, Watch
 from respraft.server.clients.switchover import SILENT_MS
 from respraft.server.clients.tracking import Tracking
 from respraft.server.clients.waiting import may_wait
@@ -134,6 +134,7 @@ class ClientConnection(ClientSocket):
         self.tracking: Tracking | None = None
         self._pending: Pending | None = None
         self._may_wait = False  # The last local command blocks or subscribes (`clients/waiting.py`).
+        self._keeps_check = False  # The last local command cannot change what the client may send.
         self._hold = Hold()
         self._changes: SubscriptionChanges | None = None  # While commands wait for their place in the log.
         self._requeued = 0  # So many commands in front of the queue were taken before. MONITOR has them.
@@ -635,7 +636,7 @@ class ClientConnection(ClientSocket):
             return None
         self._hold.since_ms = None
         if isinstance(definition, ReplyError):
-            self._may_wait = False
+            self._may_wait = self._keeps_check = False
             if args[0].upper() == b"PSYNC":  # A Redis tries SYNC next.
                 self._server.admin.syncs.replicas.add(self)
             reply: LocalReply = definition
@@ -646,13 +647,23 @@ class ClientConnection(ClientSocket):
                 return self.hang_up()
             if definition.name in CHANGES and not self.at_sentinel and self._waits_for_place(args):
                 return None
+            self._keeps_check = self._leaves_connection_alone(definition)
             reply = execute(self._server, self, args, definition)
-            if definition.waits is None:  # BLPOP and the like change nothing in the connection.
+            if not self._keeps_check:
                 self.renew_check()
         if self._changes is not None:
             reply = self._changes.finish(args, reply)
             self._changes = None if self._changes.is_done else self._changes
         return self._conclude(reply)
+
+    def _leaves_connection_alone(self, definition: Definition) -> bool:
+        """Tell whether a local command changes nothing on which `renew_check` depends, which is slow."""
+        if definition.waits is not None:
+            return True
+        transaction = self._queue.transaction
+        if self.driver.is_opening or (transaction is not None and transaction.local):
+            return False
+        return definition.kind is Kind.ANYWHERE or definition.name in OF_TRANSACTIONS
 
     def _waits_for_place(self, args: Command) -> bool:
         """Let a change of subscriptions wait for the earlier messages. Tell whether it does."""
@@ -792,7 +803,8 @@ class ClientConnection(ClientSocket):
         self._server.accounts.audit.note_index(self, answer.index)
         self.answered_at = answer.index, answer.position
         data = self._conclude(ask.answered(replies, answer.unrun) if error is None else ask.refused(error))
-        self.renew_check()
+        if not self._keeps_check:
+            self.renew_check()
         return data
 
     def _holds(self, pending: Submitted, replies: Sequence[Reply]) -> bool:
