@@ -14,7 +14,6 @@ import contextlib
 import logging
 import math
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -150,7 +149,7 @@ class ClusterGuard(Service):
         if self._yielded is not None:
             return view
         decision = self._decide(self._heard())
-        return replace(view, rivals=decision.rivals, unjoined=decision.unjoined)
+        return view.amended(rivals=decision.rivals, unjoined=decision.unjoined)
 
     def claim(self, client: str, listed_as: NodeId) -> None:
         """Take RAFT.CLUSTER CLAIM: the member at a client address has a node with that id at this address."""

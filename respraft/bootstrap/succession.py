@@ -16,7 +16,6 @@ can remove the recovered member. Then it serves again.
 
 import asyncio
 import contextlib
-import dataclasses
 import logging
 import math
 import time
@@ -132,11 +131,7 @@ class Succession(Service):
 
     def in_view(self, view: NodeView) -> NodeView:
         membership = self._node.replica.membership
-        return (
-            dataclasses.replace(view, superseded=membership.refused or "")
-            if membership.is_superseded
-            else view
-        )
+        return view.amended(superseded=membership.refused or "") if membership.is_superseded else view
 
     def findings(self) -> Iterator[Finding]:
         if self._successor is not None and self._node.replica.leading.active:

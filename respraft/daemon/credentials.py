@@ -50,7 +50,7 @@ class Credentials(Service):
 
     def in_view(self, view: NodeView) -> NodeView:
         is_outdated = self._differs and self._server.accounts.has_configured_password
-        return replace(view, old_password_ms=self._outdated.look(holds=is_outdated))
+        return view.amended(old_password_ms=self._outdated.look(holds=is_outdated))
 
     async def _compare(self) -> None:
         """An unusable file has no other password."""

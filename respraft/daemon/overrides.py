@@ -7,7 +7,6 @@ import asyncio
 import logging
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -51,7 +50,7 @@ class Overrides(Service):
         jobs.repeat(LOOK_S, self._look)
 
     def in_view(self, view: NodeView) -> NodeView:
-        return replace(view, overridden=self._find(), raft_users=self._raft_users)
+        return view.amended(overridden=self._find(), raft_users=self._raft_users)
 
     async def _look(self) -> None:
         await self._configured.applied.wait()

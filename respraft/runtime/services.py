@@ -6,7 +6,6 @@ and stopped in the opposite one. CONTRIBUTING.md shows how to add one.
 
 from collections.abc import Iterable
 from contextlib import AsyncExitStack
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -138,7 +137,7 @@ class Services:
             view = self._runner.attempt(job, partial(service.in_view, view)) or view
         found: list[Finding] = self._gather("findings")
         own = [(each.kind.label, each.text[:DETAIL_CHARACTERS_MAX]) for each in found[:FINDINGS_MAX]]
-        return replace(view, findings=tuple(own), failed_jobs=tuple(self._runner.failed()))
+        return view.amended(findings=tuple(own), failed_jobs=tuple(self._runner.failed()))
 
     def pins(self) -> list[Pin]:
         return self._gather("pins")

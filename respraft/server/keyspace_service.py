@@ -53,8 +53,7 @@ class KeyspaceService(Service):
 
     def in_view(self, view: NodeView) -> NodeView:
         keyspace, time_ms = self._keyspace, self._server.replica.next_log_time_ms
-        return replace(
-            view,
+        return view.amended(
             full_disks=keyspace.full_disks(time_ms),
             quarantined=tuple(keyspace.quarantined(time_ms)[-LONG_COMMANDS_SHOWN:]),
             failed_indexes=len(keyspace.failed_indexes()),

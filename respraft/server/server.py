@@ -8,7 +8,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -267,8 +266,7 @@ class Server(Service):
             self.clients.close_waiting()
 
     def in_view(self, view: NodeView) -> NodeView:
-        return replace(
-            view,
+        return view.amended(
             pause_ms=round(self.pause.remaining_s() * 1000),
             clients_full=not self.clients.room(),
             outdated_logins=len(self.accounts.outdated),

@@ -177,7 +177,7 @@ class Groups(Service, EffectReceiver):
         if slots is None or not self.standing().has_slots:  # Otherwise its leader does not ask the others.
             return view
         silent = tuple((group, slots.map.count_slots(group)) for group in slots.map.silent)
-        return dataclasses.replace(view, silent_groups=silent)
+        return view.amended(silent_groups=silent)
 
     def accept(self, link: GroupLink) -> None:
         """Serve a link that another group has dialled."""

@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import math
 import time
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -58,7 +57,7 @@ class LagWatch(Service):
         lags, replica = self._lags(), self._node.replica
         if view.id not in lags and replica.leader == NOBODY and replica.log_time_ms:
             lags[view.id] = age_ms(replica.log_time_ms + (self._node.machine.wall_offset_ms or 0))
-        return replace(view, lags_ms=tuple((each, round(ms)) for each, ms in lags.items() if ms < math.inf))
+        return view.amended(lags_ms=tuple((each, round(ms)) for each, ms in lags.items() if ms < math.inf))
 
     def _lags(self) -> dict[NodeId, float]:
         """Return the known lags of the learners, and that of this node."""

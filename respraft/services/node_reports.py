@@ -10,7 +10,6 @@ last one of its receiver, which learns the round trip time from that. The delay 
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from typing import Final, TypeAlias
 
 import msgspec
@@ -125,9 +124,9 @@ class Reports(Service):
                 state = _state_without_report(peer)
                 report = Report(NodeView(member.id, member.client, state=state, clock_ms=own.node.clock_ms))
             clock_ms = report.node.clock_ms - own.node.clock_ms
-            node = replace(report.node, address=member.client, voter=member.voter, clock_ms=clock_ms)
+            node = report.node.amended(address=member.client, voter=member.voter, clock_ms=clock_ms)
             if peer is not None and peer.level and not node.level_max:  # It runs an older release.
-                node = replace(node, level_max=peer.level, version=VERSION_OF_LEVEL.get(peer.level, ""))
+                node = node.amended(level_max=peer.level, version=VERSION_OF_LEVEL.get(peer.level, ""))
             found.append(msgspec.structs.replace(report, node=node))
         return found
 
@@ -137,7 +136,7 @@ class Reports(Service):
         """Return what is known of all members, and of this node even if it is none."""
         nodes = [report.node for report in self.nodes(Report(own), members, peers)]
         if all(node.id != own.id for node in nodes):
-            nodes.append(replace(own, voter=not nodes, clock_ms=0))
+            nodes.append(own.amended(voter=not nodes, clock_ms=0))
         return nodes
 
     def backups(self) -> list[BackupStatus] | None:
@@ -191,7 +190,7 @@ class Reports(Service):
         known = self._known.setdefault(report.node.id, _Known())
         error_ms = min(UNKNOWN_MS, report.node.clock_error_ms + trip_ms // 2)
         lags_ms = tuple((each, ms + trip_ms) for each, ms in report.node.lags_ms if ms + trip_ms < UNKNOWN_MS)
-        known.report, known.direct = Report(replace(report.node, lags_ms=lags_ms), report.write_ms), direct
+        known.report, known.direct = Report(report.node.amended(lags_ms=lags_ms), report.write_ms), direct
         known.made_s = self._monotonic_s() - report.node.age_ms / 1000
         known.own_index = self._applied_index()
         delay_ms = trip_ms // 2 if error_ms < UNKNOWN_MS else 0
@@ -204,8 +203,7 @@ class Reports(Service):
         """Return a report as it would be now. Otherwise its sender would look as if it were behind."""
         node, since = known.report.node, self._applied_index() - known.own_index
         error_ms, behind_ms = min(known.clocks_ms)
-        node = replace(
-            node,
+        node = node.amended(
             clock_ms=self._wall_ms() - behind_ms,
             clock_error_ms=error_ms,
             last_index=node.last_index + since,
@@ -223,11 +221,11 @@ def views_by_links(
     own: NodeView, members: Sequence[MemberStatus], peers: Mapping[NodeId, PeerStatus]
 ) -> list[NodeView]:
     """Like `Reports.views`, for nodes that send no reports, and may have no client port."""
-    nodes = {own.id: replace(own, voter=not members, clock_ms=0)}
+    nodes = {own.id: own.amended(voter=not members, clock_ms=0)}
     for member in members:
         state = CONNECTED if member.connected else _state_without_report(peers.get(member.id))
         node = nodes.get(member.id) or NodeView(member.id, "", state=state)
-        nodes[member.id] = replace(node, address=member.peer, voter=member.voter)
+        nodes[member.id] = node.amended(address=member.peer, voter=member.voter)
     return list(nodes.values())
 
 

@@ -4,7 +4,8 @@
 name and type, and a new field has a default that means "nothing is wrong". Services fill the fields.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
+from operator import attrgetter
 from typing import Final
 
 from respraft.node.transfers import TransferStatus
@@ -117,9 +118,9 @@ class FilesStatus:
     has_saved_nothing: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class NodeView:
-    """What is known of one member."""
+    """What is known of one member. Never change one. It is not frozen, because that is slow to copy."""
 
     id: int
     address: str
@@ -236,6 +237,13 @@ class NodeView:
     stuck_in: Stall | None = None
     """What its watchdog has told `respraft status`."""
 
+    def amended(self, **changes: object) -> "NodeView":
+        """Return what `dataclasses.replace` does, which is slow for so many fields."""
+        view = NodeView(*_values_of(self))
+        for name, value in changes.items():
+            setattr(view, name, value)
+        return view
+
     @property
     def name(self) -> str:
         return f"node {self.id}"
@@ -268,3 +276,6 @@ class NodeView:
         if self.takes_part and self.unready:
             return "not ready"
         return self.state if self.state != UP else self.role if self.leader else "no leader"
+
+
+_values_of: Final = attrgetter(*[each.name for each in fields(NodeView)])

@@ -74,7 +74,7 @@ class Stats(Service):
 
     def in_view(self, view: NodeView) -> NodeView:
         risks = (*view.risks, *risks_of(self._node.config))
-        return replace(view, had_internal_error=self._defects.look(), refusal=self.refusal.name, risks=risks)
+        return view.amended(had_internal_error=self._defects.look(), refusal=self.refusal.name, risks=risks)
 
     def uptime_s(self) -> float:
         return time.monotonic() - self._started_s

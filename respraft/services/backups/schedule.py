@@ -10,7 +10,6 @@ network mount, so only a thread touches it (`config/outside.py`).
 """
 
 import asyncio
-import dataclasses
 import logging
 import math
 import threading
@@ -171,7 +170,7 @@ class BackupSchedule(Service):
     def in_view(self, view: NodeView) -> NodeView:
         status = self.status()
         unsaved_ms = self._unsaved.look(holds=status.age_ms is None and not view.unready)
-        return dataclasses.replace(view, backups=status, unsaved_ms=unsaved_ms)
+        return view.amended(backups=status, unsaved_ms=unsaved_ms)
 
     def status(self) -> BackupStatus:
         archiver, now_ms = self._archiver, self._confirmed.now_ms()

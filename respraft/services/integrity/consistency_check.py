@@ -351,7 +351,7 @@ class ConsistencyCheck(Service):
         return replace(status, data_differs=True) if self.undecided else status
 
     def in_view(self, view: NodeView) -> NodeView:
-        return replace(view, data_differed=self._differences.look())
+        return view.amended(data_differed=self._differences.look())
 
     async def _look(self) -> None:
         """Begin a comparison if one is due, or have a wrong state replaced."""

@@ -1,6 +1,5 @@
 """Carries out SAVE and RAFT.SNAPSHOT, and reports on the dump and the AOF that a node keeps for Redis."""
 
-from dataclasses import replace
 from typing import Any
 
 from respraft.config import StorageConfig
@@ -79,7 +78,7 @@ class Persistence(Service):
             renews_aof=file.renews_aof,
             has_saved_nothing=self.has_saved_nothing and not keeps_dump,
         )
-        return replace(view, files=files)
+        return view.amended(files=files)
 
     def save(self, *, compact_all: bool = False) -> Deferred:
         """Flush the state and compact the log. The reply is OK when that is done.
