@@ -129,6 +129,8 @@ class Driver:
         self.deliver = deliver
         self.after_apply: Callable[[], None] | None = None
         """Is called after each turn that may have applied entries."""
+        self.withholds_effects = False
+        """Answers are being delivered, and the effects of their turn are not reported yet."""
         self._report = report
         self._die = die
         self.turns = 0
@@ -316,13 +318,15 @@ class Driver:
             self._timings.apply_s.append(self._monotonic_s() - apply_s)
         if outcome.peers is not None:  # After the messages: a node that was removed is still told so.
             self._links.set_peers(outcome.peers)
+        self.withholds_effects = bool(outcome.effects) or outcome.effects_missed
         if outcome.answers or outcome.applied or outcome.effects_missed or self._replica.gate.is_closed:
             self._worked_ms = self._now_ms
             self.deliver(outcome.answers)
             if self.after_apply is not None:
                 self.after_apply()
-        if outcome.effects or outcome.effects_missed:  # After the answers: an effect must not overtake them.
+        if self.withholds_effects:  # After the answers: an effect must not overtake them.
             self._report(outcome.effects, outcome.effects_missed)
+            self.withholds_effects = False
         if outcome.flush is not None:
             self._states.flush(outcome.flush)
         for peer in outcome.snapshots:

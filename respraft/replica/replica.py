@@ -31,6 +31,7 @@ import msgspec
 
 from respraft.compat import Compat, at_level
 from respraft.config import TICK_MS, Config
+from respraft.raft import vouching
 from respraft.raft.message import (
     KIND_NORMAL,
     NOBODY,
@@ -359,6 +360,13 @@ class Replica:
     def fresh_ms(self) -> float:
         """The state has all writes that were acknowledged before this monotonic time."""
         return self._barrier.fresh_ms
+
+    def leads_and_has_applied(self) -> bool:
+        """Tell whether a read barrier would bring no entry, unless this leader has been replaced."""
+        core = self._core
+        if core.role is not Role.LEADER or self._effects_missed:
+            return False
+        return core.knows_commits and self._applier.index >= vouching.read_index(core)
 
     def follows_since(self, since_ms: float) -> bool:
         """Tell whether this node has not led since a monotonic time; see `Reads.follows_since`."""

@@ -73,6 +73,12 @@ class EffectQueue:
         self._marks: deque[tuple[int, Deferred]] = deque()  # Each waits until so many effects are delivered.
         self._missed = False  # True: listeners must be told that effects were lost.
         self._scheduled = False
+        self._is_delivering = False
+
+    @property
+    def has_delivered(self) -> bool:
+        """Whether the listeners have all effects that the queue has got."""
+        return not (self._queue or self._missed or self._is_delivering)
 
     @property
     def first_new_revision(self) -> int:
@@ -157,7 +163,7 @@ class EffectQueue:
     def _deliver(self) -> None:
         self._scheduled = False
         if self._missed:
-            self._missed = False
+            self._missed, self._is_delivering = False, True
             for listener in list(self._listeners):
                 listener.on_effects_missed()
         self._deliver_portion()
@@ -172,6 +178,7 @@ class EffectQueue:
     def _deliver_portion(self) -> None:
         queue = self._queue
         portion: list[Effect] = []
+        self._is_delivering = True
         if not self._packs:
             portion = [queue.popleft() for _ in range(min(PORTION, len(queue)))]
         elif type(queue[0]) is PackedEffects:
@@ -184,3 +191,4 @@ class EffectQueue:
             effects = [effect for effect in portion if effect.kind & kinds]
             if effects:
                 listener.on_effects(portion if unfiltered else effects)
+        self._is_delivering = False

@@ -174,6 +174,8 @@ class Server(Service):
             newest_revision=self.newest_revision,
             log_checks_absence=lambda: self.replica.compat.exact_revisions,
             time_ms=lambda: self.replica.log_time_ms if self.replica.compat.exact_watch else 0,
+            leads_and_has_applied=self.replica.leads_and_has_applied,
+            withholds_effects=lambda: self.node.driver.withholds_effects,
         )
         self.tracking = TrackingTable(
             self.effects,

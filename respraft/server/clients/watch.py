@@ -156,9 +156,22 @@ class WatchedKeys:
         newest_revision: Callable[[], int],
         log_checks_absence: Callable[[], bool],
         time_ms: Callable[[], int] = int,
+        leads_and_has_applied: Callable[[], bool] = bool,
+        withholds_effects: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`log_checks_absence` tells whether the log can check that a key has stayed absent. `time_ms`
-        returns `Watched.time_ms` for the next revision."""
+        """Begin without keys.
+
+        Args:
+            effects: Of this node.
+            holders_of: See `AbsentKeys`.
+            newest_revision: Of this node.
+            log_checks_absence: Tells whether the log can check that a key has stayed absent.
+            time_ms: Returns `Watched.time_ms` for the next revision.
+            leads_and_has_applied: See `Replica.leads_and_has_applied`.
+            withholds_effects: See `Driver.withholds_effects`.
+        """
+        self._leads_and_has_applied = leads_and_has_applied
+        self._withholds_effects = withholds_effects
         self._effects = effects
         self._absent = AbsentKeys(effects, holders_of)
         self._newest_revision = newest_revision
@@ -175,11 +188,23 @@ class WatchedKeys:
                 watch.absent_since[name] = newest + 1, self._time_ms()
                 self._absent.add(watch, client.database, key, newest)
 
-    def settle(self, client: Watcher) -> Deferred:
-        """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
+    def needs_barrier(self, client: Watcher) -> bool:
+        """Tell whether this node must catch up before `settle`, so that the log has little left to check.
+
+        A leader that has been replaced unawares is behind, too. The log then checks more, and still exactly.
+        """
+        if 0 not in client.watch.revisions.values():
+            return False
+        return not (self._time_ms() and self._leads_and_has_applied())
+
+    def settle(self, client: Watcher) -> Deferred | None:
+        """Return a reply that comes when `client.watch` shows all applied entries. None: it does."""
+        if 0 not in client.watch.revisions.values():
+            return None
         if self._log_checks_absence():
             client.watch.unseen, client.watch.unseen_ms = self._newest_revision() + 1, self._time_ms()
-        return self._effects.when_delivered()
+        is_settled = self._effects.has_delivered and not self._withholds_effects()
+        return None if is_settled else self._effects.when_delivered()
 
     def forget(self, client: Watcher) -> None:
         """Carry out UNWATCH."""

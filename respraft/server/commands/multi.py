@@ -77,11 +77,16 @@ def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise ReplyError("EXECABORT", f"Transaction discarded because of: {reason}")
     if transaction is None:
         raise ReplyError("ERR", "EXEC without MULTI")
-    run = partial(_run, server, client, transaction)
-    if 0 not in client.watch.revisions.values():
-        return run(OK)
-    # Only effects show that an absent key came and went. This node may be behind, so it catches up first.
-    return after(Ask(lambda _replies: server.watches.settle(client)), run)
+    # Effects show that an absent key came and went. A node that may be behind catches up first.
+    if server.watches.needs_barrier(client):
+        first: LocalReply = Ask(partial(_settle, server, client))
+    elif (first := server.watches.settle(client)) is None:
+        return _run(server, client, transaction, OK)
+    return after(first, partial(_run, server, client, transaction))
+
+
+def _settle(server: ServerView, client: ClientView, _replies: Sequence[Reply]) -> LocalReply:
+    return server.watches.settle(client)
 
 
 def _run(server: ServerView, client: ClientView, transaction: Transaction, caught_up: Reply) -> LocalReply:
