@@ -5,6 +5,7 @@ The list has the modules that work for each command or batch. Their source is th
 modules cannot be compiled (tests/project/test_build.py checks that):
 
 * Modules that define msgspec structs, because mypyc ignores the options of such a class (tags, `array_like`).
+  It also drops the types of the items from a field such as `list[Watched]`, which a decoder would need.
 * Modules whose classes are the base of an interpreted class, unless they allow that (`respraft/native.py`).
 
 A command must have the same result on compiled and on interpreted nodes, and mypyc has bugs: version 2.4
@@ -37,7 +38,10 @@ COMPILERS_MAX: Final = 16
 BUNDLE_BYTES: Final = 3 << 19
 """So much C is compiled as one file. Each file costs the parsing of a megabyte of headers."""
 
-RELEASE_FLAGS: Final = ("-O2", "-flto=auto", "-fno-plt")
+FLAGS: Final = ("-Wno-misleading-indentation", "-fvisibility=hidden", "-fno-plt")
+"""GCC is slow to look at the indentation of long files. The others spare each call a jump through a table."""
+
+RELEASE_FLAGS: Final = ("-O2", "-flto=auto")
 """For RESPRAFT_COMPILE=release. docs/performance.md has their gain, and their cost."""
 
 MODULES: Final = (
@@ -79,10 +83,13 @@ MODULES: Final = (
     "respraft/engine/key_scan.py",
     "respraft/engine/key_stats.py",
     "respraft/engine/ledger.py",
+    "respraft/engine/multi.py",
     "respraft/engine/outcomes.py",
     "respraft/engine/parsing/arguments.py",
     "respraft/engine/parsing/numbers.py",
+    "respraft/engine/ready_keys.py",
     "respraft/engine/resolver.py",
+    "respraft/engine/revisions.py",
     "respraft/engine/scripts/publishers.py",
     "respraft/engine/scripts/scripting.py",
     "respraft/engine/slot_check.py",
@@ -218,6 +225,10 @@ MODULES: Final = (
     "respraft/server/clients/blocking.py",
     "respraft/server/clients/multi.py",
     "respraft/server/clients/wait_queues.py",
+    "respraft/server/clients/waiting.py",
+    "respraft/server/clients/watch.py",
+    "respraft/server/commands/dispatch.py",
+    "respraft/server/commands/multi.py",
     "respraft/server/connections/connection.py",
     "respraft/server/connections/continuity.py",
     "respraft/server/connections/link.py",
@@ -266,8 +277,7 @@ def extensions() -> list[Any]:
     )
     library = extensions[0]  # The others only import it.
     library.sources = bundled(library.sources, Path(directory))
-    # GCC is slow to look for that in long files.
-    library.extra_compile_args = [*library.extra_compile_args, "-Wno-misleading-indentation"]
+    library.extra_compile_args = [*library.extra_compile_args, *FLAGS]
     if os.environ.get("RESPRAFT_COMPILE") == "release":
         library.extra_compile_args = library.extra_link_args = [*library.extra_compile_args, *RELEASE_FLAGS]
     return extensions

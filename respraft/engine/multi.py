@@ -47,10 +47,11 @@ class Transaction(NamedTuple):
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(Transaction).decode
+# Once compiled, `Transaction` lacks the types of the items.
+_decode: Final = msgspec.msgpack.Decoder(tuple[list[Args], list[int], list[Watched]]).decode
 _split: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], msgspec.Raw, msgspec.Raw]).decode
 
-_LENGTH_BYTES: Final = {b"\xdc": 2, b"\xdd": 4, b"\xc4": 1, b"\xc5": 2, b"\xc6": 4}
+_LENGTH_BYTES: Final = {0xDC: 2, 0xDD: 4, 0xC4: 1, 0xC5: 2, 0xC6: 4}
 """By the first byte of an array or of binary data in MessagePack. A short array has its length there."""
 
 
@@ -72,7 +73,8 @@ def decode_transaction(args: Args) -> Transaction:
     Raises:
         msgspec.DecodeError: Another node has sent something else.
     """
-    return _decode(args[1])
+    commands, databases, watched = _decode(args[1])
+    return Transaction(commands, databases, watched)
 
 
 # A million commands take a second to decode. These functions look at an encoded transaction.
@@ -107,7 +109,9 @@ def is_slow_to_decode(args: Args) -> bool:
 
 def _header(encoded: bytes, at: int) -> tuple[int, int]:
     """Return the length of an array or of binary data, and where its contents begin. It never raises."""
-    size = _LENGTH_BYTES.get(encoded[at : at + 1], 0)
-    if not size:
-        return int.from_bytes(encoded[at : at + 1], "big") & 15, at + 1
-    return int.from_bytes(encoded[at + 1 : at + 1 + size], "big"), at + 1 + size
+    first = encoded[at] if at < len(encoded) else 0
+    end = at + 1 + _LENGTH_BYTES.get(first, 0)
+    length = first & 15 if end == at + 1 else 0
+    for place in range(at + 1, min(end, len(encoded))):
+        length = length << 8 | encoded[place]
+    return length, end
