@@ -10,7 +10,7 @@ There are two parsers, which return the same commands (a test compares them):
 * **The fast parser** splits the received bytes at line ends, and compares all announced lengths with the real
   ones. It handles complete commands as client libraries write them, which is nearly everything. If anything
   is unusual, for example a line end within a value, it returns nothing and leaves the bytes to the other
-  parser. Bytes that look like a single command are split at the announced lengths instead.
+  parser. Bytes that look like one or a few commands are split at the announced lengths instead.
 * **The exact parser** works step by step. It handles everything else, and a command whose end has not
   arrived. It detects invalid requests, and reports them with the texts of Redis 7.0. A large value is copied
   twice, into the buffer and out of it, however many pieces it arrives in.
@@ -43,7 +43,7 @@ ends would be a noticeable part of the work for such a SET.
 
 _SHORT_BYTES: Final = 512
 _SHORT_HEADER_BYTES: Final = 2
-"""So few received bytes that begin with so short a header (`*9`) are usually one command."""
+"""So few received bytes that begin with so short a header (`*9`) are usually one command, or a few."""
 
 _ARRAY: Final = 0x2A  # *
 _BULK: Final = 0x24  # $
@@ -211,10 +211,11 @@ class RequestParser:
         # Without another line end near the last one, this is one command with a large value.
         is_large = size >= _LARGE_BYTES and data.rfind(b"\r\n", size - _LARGE_BYTES // 2, size - 2) < 0
         if is_large or (size <= _SHORT_BYTES and _ends_line(data, _SHORT_HEADER_BYTES)):
-            command = _split_one(data)
-            if command is not None:
-                self.steps += 2 * (len(command) + 1) // _PARTS_A_STEP
-                return [command], b""
+            few = _split_few(data)
+            if few is not None:
+                for command in few:
+                    self.steps += 2 * (len(command) + 1) // _PARTS_A_STEP
+                return few, b""
         parts = data.split(b"\r\n")
         self.steps += len(parts) // _PARTS_A_STEP
         rest = parts.pop()  # The bytes after the last line end: an incomplete line, or nothing.
@@ -389,20 +390,24 @@ def split_inline(line: bytes) -> list[bytes] | None:
     return args
 
 
-def _split_one(data: bytes) -> list[bytes] | None:
-    """Return the command if `data` is exactly one, or None. Its values are not searched for line ends."""
-    count, start = _header_at(data, 0, _ARRAY)
-    if not 0 < count <= _SPLIT_ARGUMENTS_MAX:
-        return None
-    values: list[bytes] = []
-    for _ in range(count):
-        length, start = _header_at(data, start, _BULK)
-        end = start + length
-        if length < 0 or end + 2 > len(data):
+def _split_few(data: bytes) -> list[list[bytes]] | None:
+    """Return the commands if `data` has only whole ones, or None. No value is searched for line ends."""
+    commands: list[list[bytes]] = []
+    start: i64 = 0
+    while start < len(data):
+        count, start = _header_at(data, start, _ARRAY)
+        if not 0 < count <= _SPLIT_ARGUMENTS_MAX:
             return None
-        values.append(data[start:end])
-        start = end + 2
-    return values if start == len(data) else None
+        values: list[bytes] = []
+        for _ in range(count):
+            length, start = _header_at(data, start, _BULK)
+            end = start + length
+            if length < 0 or end + 2 > len(data):
+                return None
+            values.append(data[start:end])
+            start = end + 2
+        commands.append(values)
+    return commands
 
 
 def _header_at(data: bytes, start: "i64", kind: "i64") -> tuple["i64", "i64"]:
