@@ -25,7 +25,8 @@ between its reads. If the disk hangs, these calls end, and the other nodes elect
 
 **Short turns.** Half of all messages change nothing or need only an answer: heartbeats, their responses, and
 acknowledgements of entries that are committed already. If a pass of the loop brings nothing else, the turn
-ends as soon as the answers are sent (`_answer_peers`).
+ends as soon as the answers are sent (`_answer_peers`). Reads wait for the echo of a heartbeat, so that leaves
+without waiting for the end of the pass.
 
 **Rest.** An idle node would spend most of its processor time on ticks that do nothing. So it leaves them out
 until its next heartbeat or timeout is due (`Replica.idle_ticks`), and counts them when input arrives. Any
@@ -119,6 +120,7 @@ class Driver:
         """
         self._now_ms = 0.0
         self._loop = loop
+        self._schedule_pass = partial(loop.call_soon, self._next_pass)
         self._monotonic_s = clocks.monotonic_s
         self._wall_ns = clocks.wall_ns
         self._replica = replica
@@ -210,7 +212,7 @@ class Driver:
             self._observe()
             if not self._scheduled:
                 self._scheduled = True
-                self._loop.call_soon(self._next_pass)
+                self._schedule_pass()
 
     def submit(self, bundle: Bundle) -> Refusal | None:
         """Give a client's bundle of commands to the replica.
@@ -239,19 +241,25 @@ class Driver:
         """
         kind = type(message)
         self.catch_up()
-        if kind is HeartbeatRequest or kind is HeartbeatResponse or kind is AppendResponse:
+        if kind is HeartbeatRequest:
+            if not self._resting:  # The promise to the leader counts from now, not from the start of a pass.
+                self._observe()
+        elif kind is HeartbeatResponse or kind is AppendResponse:
             self._wake()
         elif kind is not HealthReport or not self._resting:
             self.wake()
         self._heard_peer = True
-        if kind is HeartbeatRequest:
-            self._observe()  # The promise to the leader counts from now, not from the start of a long pass.
         try:
             self._replica.receive(sender, incarnation, message)
         except Violation:
             raise
         except BaseException:
             self._die()
+        if kind is HeartbeatRequest and not self._awake:
+            # The node must note a rollback on its disk before the echo tells of it.
+            waits = self._whole_turn or self._stopped or self._replica.membership.rollback is not None
+            if waits or not self._answer_peers():
+                self._wake()
 
     def keep_alive(self) -> None:
         """Tell the peers that this node is alive, if it has held the loop for a heartbeat interval."""

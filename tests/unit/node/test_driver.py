@@ -328,9 +328,21 @@ def test_a_heartbeat_is_answered_in_a_short_turn() -> None:
     driver.take_timings()
     beat = heartbeat(cluster, cluster.nodes[node_id].core.term)
     driver.received(leader_id, cluster.nodes[leader_id].incarnation, beat)
-    machine.one_pass()
     assert machine.events == [HeartbeatResponse.__name__]
+    machine.one_pass()
     assert driver.take_timings().turn_s == []
+
+
+def test_the_echo_that_tells_of_a_rollback_waits_so_that_the_node_can_note_it() -> None:
+    cluster = Cluster(3)
+    leader = cluster.leader()
+    node = cluster.nodes[leader.id % 3 + 1]
+    driver, machine = drive(cluster, node.id)
+    lost = HeartbeatRequest(leader.id, node.core.term, node.core.last_index + 5, 1000, WALL_MS)
+    driver.received(leader.id, leader.incarnation, lost)
+    assert node.core.rollback is not None and machine.events == []
+    machine.one_pass()
+    assert HeartbeatResponse.__name__ in machine.events
 
 
 def test_an_entry_that_is_committed_by_a_heartbeat_is_applied_without_a_tick() -> None:
