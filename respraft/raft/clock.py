@@ -54,6 +54,9 @@ SPEED_MAX: Final = 1.1
 """Where no offset corrects large errors, the speed changes by the error divided by `CORRECTION_MS`, within
 these limits. An error of 2 s changes it by 0.1 %."""
 
+SPEED_LASTS_MS: Final = 10.0
+"""A busy leader compares the wall clocks so often, and not for each request."""
+
 SLOWER_MAX: Final = 0.25
 """A steady leader's time may fall behind a follower's count by this share. It is far above any drift, so that
 no follower runs ahead. A stall of any length costs this share of one heartbeat interval."""
@@ -83,6 +86,8 @@ class LogClock:
         """The offset follows the wall clocks, so the speed corrects only small errors."""
         self._time_ms = 0.0  # While leading: the log's time at `_time_at`.
         self._time_at = 0.0  # On the monotonic clock.
+        self._led_speed = 1.0
+        self._speed_until_ms = 0.0
         self._term: Term = 0  # The node's term.
         self._followed_ms = 0  # The log's time that was last heard from a leader.
         self._followed_at: float | None = None  # When it was so, on the monotonic clock. None: never.
@@ -269,7 +274,7 @@ class LogClock:
         if last_term and last_term != self._followed_term:
             time_ms = min(time_ms, latest_ms - self.offset_ms)
         self._time_ms = max(float(last_time_ms), time_ms)
-        self._time_at = self.monotonic_ms
+        self._time_at = self._speed_until_ms = self.monotonic_ms
         self._followed_term = self._term
         self.leading = True
         lag_ms = int(earliest_ms - self.offset_ms - self._time_ms)
@@ -293,7 +298,10 @@ class LogClock:
         """While leading: advance the log's time to the present and return it."""
         elapsed_ms = self.monotonic_ms - self._time_at
         if elapsed_ms > 0:
-            self._time_ms += elapsed_ms * self._speed(self._error_ms(self._time_ms + elapsed_ms))
+            if self.monotonic_ms >= self._speed_until_ms:
+                self._led_speed = self._speed(self._error_ms(self._time_ms + elapsed_ms))
+                self._speed_until_ms = self.monotonic_ms + SPEED_LASTS_MS
+            self._time_ms += elapsed_ms * self._led_speed
             self._time_at = self.monotonic_ms
         return self._time_ms
 
