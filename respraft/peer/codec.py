@@ -41,6 +41,7 @@ GROUP: Final = 0
 HEADER_BYTES: Final = 13
 
 _LENGTH_MIN: Final = 5  # Kind, group, and an empty body.
+_COPIED_BYTES_MAX: Final = 4096  # A copy of so many bytes is cheaper than a view.
 _LENGTH_AND_CRC: Final = struct.Struct("<II")
 _KIND_AND_GROUP: Final = struct.Struct("<BI")
 _HEADER: Final = struct.Struct("<IIBI")
@@ -50,8 +51,8 @@ _pack_header: Final = _HEADER.pack
 _unpack_header: Final = _HEADER.unpack_from
 
 Buffer: TypeAlias = bytes | bytearray | memoryview
-Frame: TypeAlias = tuple[int, int, memoryview]
-"""Kind, group, body. The body is a view of the bytes given to `FrameReader.feed`: copy what you keep."""
+Frame: TypeAlias = tuple[int, int, Buffer]
+"""Kind, group, body. A long body is a view of the bytes given to `FrameReader.feed`: copy what you keep."""
 
 
 T = TypeVar("T")
@@ -104,7 +105,7 @@ def encode_frame_head(kind: int, prefix: bytes, rest: Buffer) -> bytes:
 
 
 class FrameReader:
-    """Splits a stream of bytes into frames. Copies only frames that arrive in several pieces."""
+    """Splits a stream of bytes into frames. Of long ones, it copies only those that arrive in pieces."""
 
     def __init__(self, frame_bytes_max: int) -> None:
         """Begin at the start of a frame.
@@ -124,18 +125,19 @@ class FrameReader:
                 frames before it are lost as well, and the reader cannot be used any more.
         """
         frames: list[Frame] = []
-        view = memoryview(data)
-        position = self._complete_split(view, frames) if self._split else 0
+        position = self._complete_split(memoryview(data), frames) if self._split else 0
         end = len(data)
         while end - position >= HEADER_BYTES:
-            length, crc, kind, group = _unpack_header(data, position)
-            stop = position + _UNCOUNTED_BYTES + self._checked(length)
+            header: tuple[int, int, int, int] = _unpack_header(data, position)
+            length, crc, kind, group = header
+            start, stop = position + HEADER_BYTES, position + _UNCOUNTED_BYTES + self._checked(length)
             if stop > end:
                 break
-            frames.append(_frame(crc, kind, group, view[position + HEADER_BYTES : stop]))
+            body = data[start:stop] if length <= _COPIED_BYTES_MAX else memoryview(data)[start:stop]
+            frames.append(_frame(crc, kind, group, body))
             position = stop
         if position < end:
-            self._split += view[position:]
+            self._split += memoryview(data)[position:]
         return frames
 
     def _checked(self, length: int) -> int:
@@ -164,7 +166,7 @@ class FrameReader:
         return used + missing
 
 
-def _frame(crc: int, kind: int, group: int, body: memoryview) -> Frame:
+def _frame(crc: int, kind: int, group: int, body: Buffer) -> Frame:
     of_head = _CRC_OF_KIND[kind] if group == GROUP else crc32(_KIND_AND_GROUP.pack(kind, group))
     if crc32(body, of_head) != crc:
         raise PeerProtocolError("wrong CRC in a frame")

@@ -125,7 +125,7 @@ class Reassembly:
         self._number = 0  # Number of the incomplete message, or of the last one if `_pieces` is empty.
         self._pieces = bytearray()
 
-    def add(self, body: memoryview) -> bytearray | None:
+    def add(self, body: Buffer) -> bytearray | None:
         """Take the body of a FRAGMENT frame. Return the body of the whole message after its last fragment.
 
         Raises:

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import Final, Generic, Protocol, Self, TypeVar, cast
 
 from respraft.config import PeerConfig
-from respraft.peer.codec import FRAGMENT, HANDSHAKE, MESSAGE, Codec, FrameReader, PeerProtocolError
+from respraft.peer.codec import FRAGMENT, HANDSHAKE, MESSAGE, Buffer, Codec, FrameReader, PeerProtocolError
 from respraft.peer.fragments import Reassembly, SendQueue
 from respraft.peer.handshake import (
     HANDSHAKE_FRAME_BYTES_MAX,
@@ -209,7 +209,7 @@ class Link(asyncio.Protocol):
     def _on_data(self, data: bytes) -> None:
         raise NotImplementedError
 
-    def _on_late_refusal(self, body: memoryview) -> None:
+    def _on_late_refusal(self, body: Buffer) -> None:
         self.refusal = decode_refused(body)
         self.end(self.refusal.text)
 

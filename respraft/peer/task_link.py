@@ -113,7 +113,7 @@ class TaskLink(Link, Generic[T]):
                 return
             if kind != self._kind:
                 raise PeerProtocolError(f"unexpected frame of kind {kind} on a link for kind {self._kind}")
-            self._waiting.append(self._decode(body))
+            self._waiting.append(self._decode(memoryview(body)))
         self._news.set()
         if len(self._waiting) >= WAITING_MAX and self._reading:
             self._reading = False

@@ -64,9 +64,9 @@ def test_frames_can_arrive_in_any_pieces(bodies: list[bytes], sizes: list[int]) 
     assert received == bodies
 
 
-def test_a_whole_frame_is_a_view_of_the_input() -> None:
-    data = encode_frame(MESSAGE, b"x" * 500)
-    [(_, _, body)] = FrameReader(FRAME_BYTES_MAX).feed(data)
+def test_a_long_frame_is_a_view_of_the_input() -> None:
+    data = encode_frame(MESSAGE, b"x" * 5000)
+    [(_, _, body)] = FrameReader(len(data)).feed(data)
     assert body.obj is data
 
 
