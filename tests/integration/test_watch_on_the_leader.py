@@ -48,6 +48,15 @@ def test_exec_fails_if_the_key_came_and_went_in_the_entry_of_the_command_before_
         assert [watcher.read() for _ in range(4)] == [b"OK", b"OK", b"QUEUED", None]
 
 
+def test_the_replies_in_front_of_exec_leave_with_its_own(steady_cluster) -> None:
+    with connect(steady_cluster) as stream:
+        for request in (b"SET done 0\r\n", b"WATCH absent\r\n"):
+            stream.sendall(request)
+            assert stream.recv(100) == b"+OK\r\n"
+        stream.sendall(b"MULTI\r\nSET done 1\r\nEXEC\r\n")
+        assert stream.recv(100) == b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n"
+
+
 def test_a_large_flush_through_a_follower_does_not_fail_exec(steady_cluster, watcher) -> None:
     """The log cannot tell what it has deleted, and the follower may reply before the leader commits."""
     with steady_cluster.client(steady_cluster.followers()[0]) as client:

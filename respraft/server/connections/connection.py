@@ -67,6 +67,9 @@ LOCAL_COMMANDS_MAX: Final = 64
 NAME_BYTES_MAX: Final = 256
 """A connection keeps so much of the name of its last command. Only unknown commands have longer names."""
 
+WITHHELD_BYTES_MAX: Final = 4096
+"""So many bytes of replies to MULTI and the queued commands wait for that to EXEC, and share its write."""
+
 GIVEN_UP_MS: Final = 50.0
 """A client that stops sending after it has waited so long for a long read has gone. One that only closes its
 side of the connection, as `nc` does, does so at once."""
@@ -558,7 +561,11 @@ class ClientConnection(ClientSocket):
             self._scheduler.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
             self._server.subscriptions.remote.tell_changes()  # Before SUBSCRIBE has its reply.
         if out and self._transport is not None:
-            self.send(self._transport, b"".join(out))
+            data = b"".join(out)
+            if self._keeps_check and len(data) <= WITHHELD_BYTES_MAX and self._awaits_exec:
+                self._withheld += data
+            else:
+                self.send(self._transport, data)
         self.commands_total += taken
         if taken:
             self.last_command = commands[taken - 1][0][:NAME_BYTES_MAX]
@@ -568,6 +575,13 @@ class ClientConnection(ClientSocket):
         queue.drop(taken)
         if self._closing and not self.in_flight:
             self._when_idle()
+
+    @property
+    def _awaits_exec(self) -> bool:
+        """Whether the transaction of a direct connection is in flight."""
+        pending = self._pending
+        is_asking = isinstance(pending, Submitted) and pending.ask is not None
+        return is_asking and self.last_local == b"EXEC" and not self._queue.is_proxied
 
     def _submit(
         self, bundle: Bundle, count: int, sent: list[Command] | None, ask: Ask | None
@@ -858,7 +872,7 @@ class ClientConnection(ClientSocket):
         if self.is_leaving:
             self._begins_to_leave()
         self.output_bytes_total += len(data)
-        if data:
+        if data or self._withheld:
             self.send(self._transport, data)
         if not self._queue.empty and not self._closing:
             self.advance()

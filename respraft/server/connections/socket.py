@@ -114,6 +114,7 @@ class ClientSocket(asyncio.Protocol):
         self._sending: tuple[int, int] | None = None  # `sending_state` at the last look.
         self._unsent = 0  # `output_bytes` at the last look.
         self._messages: bytearray | None = None  # Held until the reply is sent. None: send at once.
+        self._withheld = b""  # Replies that leave in front of the next write.
         self._closing = False  # True: execute no more commands, and close when all replies are written.
         self._ended = False  # True: the client sends nothing more. Close when all commands are answered.
 
@@ -309,6 +310,8 @@ class ClientSocket(asyncio.Protocol):
         self._write_socket(transport, data)
 
     def _write_socket(self, transport: asyncio.Transport, data: bytes) -> None:
+        if self._withheld:
+            data, self._withheld = self._withheld + data, b""
         transport.write(data)
         if self._behind:
             self._unread.add(len(data))
