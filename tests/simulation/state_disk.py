@@ -72,7 +72,7 @@ class SimulatedWaits(DiskWaits):
     """Lookups are cold by chance. Simulated reads make few, so the first one can already end a slice."""
 
     def __init__(self, node: "SimulatedNode", keep_alive: Callable[[], None]) -> None:
-        super().__init__(keep_alive, self._draw)
+        super().__init__(keep_alive, self._draw, lambda: 0.0)
         self._node = node
         self._drawn = 0
 

@@ -5,7 +5,8 @@ once. That is cheaper than a worker, which needs a copy of the state. If the key
 read begins anew, because a reply shows the state at one moment.
 
 Any read also ends its turn when it has waited too long for the disk (`storage/disk_waits.py`). In the next
-turn it runs from its beginning, finds those rows cached, and gets further.
+turn it runs from its beginning, finds those rows cached, and gets further. The more it has to repeat, the
+further it may get, so its tries cost in proportion to its rows.
 
 Nested commands and the reads in a log entry are not sliced, because the state must not change around them.
 """

@@ -25,6 +25,8 @@ def names(prefix, count=600):
 
 KEYS, LONG_KEYS, STRINGS, DOCUMENTS = names(b"k"), names(b"x" * 300), names(b"long"), names(b"doc")
 SCRIPT = b"local n = 0 for _, key in ipairs(%b) do n = n + #redis.pcall('GET', key) end return n"
+FAST, SLOW = 1, 100
+"""The latency of a disk, as a multiple of the time for a cached row."""
 
 
 class Disk(MemoryStateStore):
@@ -33,8 +35,14 @@ class Disk(MemoryStateStore):
     def __init__(self):
         super().__init__()
         self.cached, self.reads, self.forgets = set(), 0, False
+        self.rows, self.latency = 0, SLOW
+
+    def clock(self):
+        """The unit is the time for a cached row."""
+        return float(self.rows + self.latency * self.reads)
 
     def _touch(self, key):
+        self.rows += 1
         self.reads += self.forgets or key not in self.cached
         self.cached.add(key)
 
@@ -61,8 +69,6 @@ def opened(store):
 
 @pytest.fixture(scope="module")
 def disk():
-    disk = Disk()
-    machine = opened(disk)
     writes = [
         b"FT.CREATE index PREFIX 1 doc SCHEMA n NUMERIC".split(),
         *[[b"SET", key, b"1"] for key in KEYS + LONG_KEYS],
@@ -73,6 +79,12 @@ def disk():
         [b"SADD", b"set", *names(b"k", 10_500)],
         [b"RPUSH", b"list", *KEYS],
     ]
+    return disk_with(writes)
+
+
+def disk_with(writes):
+    disk = Disk()
+    machine = opened(disk)
     for index, write in enumerate(writes, 1):
         machine.apply(CommittedBatch(index, 1, [write]))
         machine.expire(index, 1)
@@ -82,12 +94,13 @@ def disk():
 
 
 class Node:
-    def __init__(self, disk):
+    def __init__(self, disk, latency=SLOW):
         self.disk, self.threads = disk, ByHand()
-        ahead, waits = ReadAhead(disk.cached.update, self.threads), DiskWaits(None, lambda: disk.reads)
+        ahead = ReadAhead(disk.cached.update, self.threads)
+        waits = DiskWaits(None, lambda: disk.reads, disk.clock)
         self.machine = opened(ThreadedStateStore(disk, ByHand(), ahead, waits))
         disk.cached.clear()
-        disk.reads, disk.forgets = 0, False
+        disk.reads, disk.rows, disk.forgets, disk.latency = 0, 0, False, latency
         waits.begin()
 
     def is_cold(self, commands):
@@ -176,6 +189,44 @@ def test_other_reads_wait_for_the_disk_in_slices(node, command):
     cold, turns = node.read(command)
     assert max(turns) < 300 < sum(turns)
     assert checksum([cold], 0) == checksum([node.read(command)[0]], 0)
+
+
+MANY = names(b"k", 4000)
+LARGE_READS = [
+    *map(bytes.split, [b"XRANGE stream - +", b"XREVRANGE stream + -", b"XREAD STREAMS stream 0"]),
+    *map(bytes.split, [b"LRANGE list 0 -1", b"HGETALL hash", b"SMEMBERS set", b"ZRANGE zset 0 -1"]),
+    *map(bytes.split, [b"SCAN 0 COUNT 4000", b"HSCAN hash 0 COUNT 4000", b"KEYS *", b"DUMP hash"]),
+    *map(bytes.split, [b"SORT_RO set BY nosort GET *", b"FT.SEARCH index * LIMIT 0 4000"]),
+    [b"MGET", *MANY],
+    [b"EVAL_RO", b"return #redis.call('XRANGE', 'stream', '-', '+')", b"0"],
+    encode_transaction([[b"HGETALL", b"hash"], [b"SMEMBERS", b"set"]], [0, 0]),
+]
+
+
+@pytest.fixture(scope="module")
+def large_disk():
+    writes = [
+        b"FT.CREATE index PREFIX 1 doc SCHEMA n NUMERIC".split(),
+        [b"MSET", *[word for key in MANY for word in (key, b"1")]],
+        [b"HSET", b"hash", *[word for key in MANY for word in (key, b"1")]],
+        [b"ZADD", b"zset", *[word for key in MANY for word in (b"1", key)]],
+        [b"SADD", b"set", *MANY],
+        [b"RPUSH", b"list", *[bytes(4000)] * len(MANY)],
+        *[[b"XADD", b"stream", b"*", b"field", bytes(4000)]] * len(MANY),
+        *[[b"HSET", b"doc" + key, b"n", b"1"] for key in MANY],
+    ]
+    return disk_with(writes)
+
+
+@pytest.mark.parametrize("latency", [FAST, SLOW])
+@pytest.mark.parametrize("command", LARGE_READS, ids=lambda command: command[0].decode())
+def test_all_tries_of_a_cold_read_cost_in_proportion_to_its_rows(large_disk, command, latency):
+    node = Node(large_disk, latency)
+    cold, turns = node.read(command)
+    all_tries, large_disk.rows = large_disk.clock(), 0
+    assert checksum([cold], 0) == checksum([node.read(command)[0]], 0)
+    assert all_tries < 3.5 * large_disk.clock() and sum(turns) >= len(MANY) - 1
+    assert latency == FAST or max(turns) < 300, "others wait for a slow disk no longer than for one slice"
 
 
 @pytest.mark.parametrize("rules", [b"~* &* +@all", b"~k* +get +eval_ro"])
