@@ -278,6 +278,8 @@ class Compat:
         """A server tells its peers for how long a quorum has run (`bootstrap/succession.py`)."""
         self.wraps_struct_sizes: Final = level >= 8
         """In `struct.unpack`, a size of 2^64 or more before `c0` counts as 0 (`lua/libraries/struct.lua`)."""
+        self.samples_memory: Final = level >= 8
+        """MEMORY USAGE samples a stream, and takes the size of a list from its record."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -190,6 +190,10 @@ PAGE_WORK: Final = 30
 NODE_WORK: Final = 10
 """Deleting a node of a stream costs as much as changing this many elements."""
 
+SAMPLED_BYTES_PER_ELEMENT: Final = 256
+"""Of the nodes that MEMORY USAGE reads in a first try. Key browsers send SAMPLES 0, so a worker takes over
+early."""
+
 NODE_BYTES_PER_WORK: Final = 2 << 10
 """Reading so many bytes of nodes costs as much as changing one element."""
 

@@ -39,6 +39,9 @@ from respraft.resp.replies import OK, Reply, SimpleString
 
 _WRONG_FOOTER: Final = "DUMP payload version or checksum are wrong"
 
+_SAMPLES: Final = 5
+"""The default of MEMORY USAGE, as in Redis."""
+
 _HELP: Final = (
     "ENCODING <key>",
     "    Return the kind of internal representation used in order to store the value",
@@ -104,15 +107,16 @@ def object_help(ctx: Context, _args: Args) -> Reply:
 
 @command("MEMORY|USAGE", arity=-3, flags=READONLY, keys=SECOND, differs=True)
 def usage(ctx: Context, args: Args) -> int | None:
-    """Estimate the memory that a key would take if all of it were cached. SAMPLES is ignored."""
+    """Estimate the memory that a key would take if all of it were cached. Only streams need SAMPLES."""
     if len(args) not in (3, 5) or (len(args) == 5 and args[3].upper() != b"SAMPLES"):
         raise syntax_error()
-    if len(args) == 5 and parse_int64(args[4]) < 0:
+    samples = parse_int64(args[4]) if len(args) == 5 else _SAMPLES
+    if samples < 0:
         raise syntax_error()
     record = ctx.find(args[2])
     if record is None:
         return None
-    return ROW_OVERHEAD_BYTES + len(args[2]) + TYPES[record.type].size(ctx, args[2], record)
+    return ROW_OVERHEAD_BYTES + len(args[2]) + TYPES[record.type].size(ctx, args[2], record, samples)
 
 
 @command("MOVE", arity=3, flags=WRITE | FAST, keys=FIRST)

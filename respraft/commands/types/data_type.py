@@ -30,8 +30,11 @@ class DataType:
         """Return the reply of OBJECT ENCODING."""
         return b"raw"
 
-    def size(self, ctx: Context, key: bytes, record: Record) -> int:
-        """Return the memory of the value if all of it were cached, for MEMORY USAGE."""
+    def size(self, ctx: Context, key: bytes, record: Record, samples: int) -> int:
+        """Return the memory of the value if all of it were cached, for MEMORY USAGE.
+
+        This reads all rows. A type that can have many reads only `samples` of them, unless that is 0.
+        """
         size = len(record.value)
         for rows in self._maps(ctx, int.from_bytes(record.reference[1:], "big")) if record.reference else ():
             for row, value in rows.items(held=False):

@@ -21,7 +21,7 @@ class JsonType(DataType):
     name: ClassVar[str] = "ReJSON-RL"
     forms: ClassVar[Container[int]] = frozenset([Form.MODULE])
 
-    def size(self, ctx: Context, key: bytes, record: Record) -> int:
+    def size(self, ctx: Context, key: bytes, record: Record, samples: int) -> int:
         return length_of(record)
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:

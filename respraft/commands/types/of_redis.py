@@ -1,13 +1,14 @@
 """The data types of Redis 7.4."""
 
 from collections.abc import Callable, Container, Iterable, Iterator
+from functools import partial
 from itertools import chain
 from typing import ClassVar, Final, TypeVar
 
 from respraft.byte_strings import uint64_at
 from respraft.commands.types.data_type import DataType
 from respraft.commands.types.stream_dump import create_stream, describe_stream, read_stream
-from respraft.costs import RESTORED_TTL_ELEMENTS
+from respraft.costs import RESTORED_TTL_ELEMENTS, SAMPLED_BYTES_PER_ELEMENT
 from respraft.engine.context import Context
 from respraft.engine.effects import (
     HASH_EVENT,
@@ -66,6 +67,10 @@ def _number(record: Record) -> int:
     return uint64_at(record.reference, 1) if len(record.reference) else 0
 
 
+def _spend_on_sample(ctx: Context, size: int) -> None:
+    ctx.budget.spend(1 + (size // SAMPLED_BYTES_PER_ELEMENT if ctx.budget.is_first_try else 0))
+
+
 def _encode_pair(pair: tuple[bytes, bytes]) -> bytes:
     return encode_string(pair[0]) + encode_string(pair[1])
 
@@ -86,7 +91,7 @@ class StringType(DataType):
             return b"int"
         return b"embstr" if length_of(record) <= EMBEDDED_BYTES_MAX else b"raw"
 
-    def size(self, ctx: Context, key: bytes, record: Record) -> int:
+    def size(self, ctx: Context, key: bytes, record: Record, samples: int) -> int:
         return length_of(record)
 
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
@@ -120,6 +125,11 @@ class ListType(DataType):
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return ctx.open(List, key).encoding if ctx.compat.listpacks else b"quicklist"  # Opening is a charge.
 
+    def size(self, ctx: Context, key: bytes, record: Record, samples: int) -> int:
+        if not (record.reference and ctx.compat.samples_memory):
+            return super().size(ctx, key, record, samples)
+        return len(record.value) + List(ctx.data, _number(record), record.value).memory_of_chunks()
+
     def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
         return self._whole(ctx, ctx.open(List, key), portable=ctx.compat.portable_listpacks)
 
@@ -149,7 +159,7 @@ class _MembersType(DataType):
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return ctx.open(self.collection, key).encoding
 
-    def size(self, ctx: Context, key: bytes, record: Record) -> int:
+    def size(self, ctx: Context, key: bytes, record: Record, samples: int) -> int:
         if not record.reference:
             return len(record.value)
         found = ctx.open(self.collection, key)
@@ -311,6 +321,12 @@ class StreamType(DataType):
 
     def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
         return b"stream"
+
+    def size(self, ctx: Context, key: bytes, record: Record, samples: int) -> int:
+        if not (record.reference and ctx.compat.samples_memory):
+            return super().size(ctx, key, record, samples)
+        found = Stream(ctx.data, _number(record), record.value)
+        return len(record.value) + found.memory_of_rows(samples, partial(_spend_on_sample, ctx))
 
     def _maps(self, ctx: Context, collection: int) -> list[Rows]:
         return [

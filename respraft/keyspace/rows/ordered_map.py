@@ -23,7 +23,7 @@ class's part of that step.
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterator
-from itertools import repeat
+from itertools import islice, repeat
 from typing import Final, Protocol, TypeAlias
 from zlib import crc32
 
@@ -508,6 +508,14 @@ class Rows:
     ) -> Iterator[bytes]:
         """Yield the keys that `items` would yield, without reading values."""
         return _charged_keys(self._iterate(low, high, reverse=reverse, values=False), self.budget, held=held)
+
+    def estimate(self, prefix: bytes, count: int, samples: int) -> int:
+        """Estimate the memory of the `count` rows with a prefix from the first `samples`. 0: from all."""
+        if not count:
+            return 0
+        first = islice(self.items(prefix, end_of(prefix), held=False), samples or None)
+        sizes = [_memory(key, value) for key, value in first]
+        return sum(sizes) * count // max(len(sizes), 1)
 
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
         """Undo one change."""

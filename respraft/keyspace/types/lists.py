@@ -28,7 +28,7 @@ from typing import ClassVar, Final
 from respraft.byte_strings import BYTE, total_length, uint64_at
 from respraft.costs import CHANGE_WORK, ELEMENTS_PER_WORK, PAGE_WORK
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN
+from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES
 from respraft.keyspace.rows.rank_index import PAGE_PARTS_MAX, Place, RankIndex
 from respraft.keyspace.rows.record import LIST
 from respraft.keyspace.types import list_chunks
@@ -118,6 +118,12 @@ class List(Value):
     def extent(self) -> tuple[int, int]:
         """Return the number of elements and their bytes."""
         return len(self), self.size
+
+    def memory_of_chunks(self) -> int:
+        """Estimate the memory of all chunks, and read none."""
+        size = self._bytes + LENGTH_BYTES * self._size
+        chunks = 1 + max(self._size // CHUNK_ELEMENTS_MAX, size // CHUNK_BYTES_MAX)
+        return size + ROW_OVERHEAD_BYTES * min(chunks, self._size)
 
     # The ends.
 

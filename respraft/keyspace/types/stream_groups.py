@@ -21,7 +21,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, Rows, end_of
+from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows, end_of
 from respraft.keyspace.types.stream_queues import NO_PLACE, Queue, make_place, shifted_end, time_at
 from respraft.keyspace.unix_time import UnixTime, shifted
 
@@ -192,6 +192,14 @@ class Group:
             self._delete_all(kind + self._number, unread=in_bulk and self.consumers >= RANGE_ROWS_MIN)
         for kind in (_PENDING, _INDEX) if self._times is None else (_PENDING, _INDEX, _RELEASED, _BY_TIME):
             self._delete_all(kind + self._number, unread=in_bulk and self.pending >= RANGE_ROWS_MIN)
+
+    def memory(self, samples: int) -> int:
+        """Estimate the memory of its rows from so many consumers. The rows of pending entries are alike."""
+        size = ROW_OVERHEAD_BYTES + len(self.name) + _group.size
+        for kind in (_NAMES, _CONSUMERS):
+            size += self._rows.estimate(kind + self._number, self.consumers, samples)
+        rows: int = self.pending * (2 if self._times is None else 3) - self.released
+        return size + rows * (ROW_OVERHEAD_BYTES + _ID_BYTES + _pending.size)
 
     # Consumers.
 

@@ -93,6 +93,13 @@ class Producers:
         self._by_time = Queue(self._rows, _BY_TIME)
         self._producers = self.iids = 0
 
+    def memory(self, samples: int) -> int:
+        """Estimate the memory of the rows from so many iids and producers. An iid has three similar rows."""
+        rows = self._rows
+        return 3 * rows.estimate(_IIDS, self.iids, samples) + rows.estimate(
+            _PRODUCERS, self._producers, samples
+        )
+
     def find(self, producer: bytes, iid: bytes, now_ms: int) -> bytes | None:
         """Return the id of the entry that was added for an iid; None if the iid is new or has expired."""
         stored = self._rows.get(_IIDS + _pair(producer, iid))

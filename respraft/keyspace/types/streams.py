@@ -17,7 +17,7 @@ from typing import ClassVar, Final
 from respraft.byte_strings import BYTE
 from respraft.costs import NODE_BYTES_PER_WORK, NODE_WORK
 from respraft.keyspace.database import Database
-from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, Rows
+from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
 from respraft.keyspace.rows.record import STREAM
 from respraft.keyspace.types import stream_nodes as nodes
 from respraft.keyspace.types.collection import Value
@@ -132,6 +132,22 @@ class Stream(Value):
     def nodes(self) -> int:
         """Return the number of nodes, which XINFO reports."""
         return self._stored_nodes + (self._node != b"")
+
+    def memory_of_rows(self, samples: int, spend: Callable[[int], None]) -> int:
+        """Estimate the memory of all rows from so many of each kind. 0: from all.
+
+        `spend` gets the size of each node that is read, and 0 for each group.
+        """
+        size = count = 0
+        for node in self._sampled_nodes(samples):
+            spend(len(node))
+            size, count = size + ROW_OVERHEAD_BYTES + nodes.ID_BYTES + len(node), count + 1
+        size = size * self._stored_nodes // max(count, 1)
+        for group in self.groups():
+            spend(0)
+            size += group.memory(samples)
+        producers = self.producers()
+        return size if producers is None else size + producers.memory(samples)
 
     # Entries.
 
@@ -426,6 +442,24 @@ class Stream(Value):
                 yield node
                 if key <= low:
                     return
+
+    def _sampled_nodes(self, count: int) -> Iterator[bytes]:
+        """Yield up to so many stored nodes, or all for 0. Entries change over time, so the ids are spread."""
+        if not self._stored_nodes:
+            return
+        rows, low = self._rows(), self._front
+        if not 0 < count < self._stored_nodes:
+            for _, node in rows.items(low, held=False):
+                yield node
+            return
+        first, last = int.from_bytes(low, "big"), int.from_bytes(self._row_with(HIGHEST_ID), "big")
+        for number in range(count):
+            middle = first + (last - first) * (2 * number + 1) // (2 * count)
+            row = next(rows.items(max(low, middle.to_bytes(nodes.ID_BYTES, "big")), held=False), None)
+            if row is None:
+                return
+            low = _behind(row[0])
+            yield row[1]
 
     def _node_behind(self, key: bytes) -> bytes:
         """Return the first node whose first id is higher than a key; b"" if there is none."""
