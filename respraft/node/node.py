@@ -181,7 +181,8 @@ class ConsensusNode(Generic[M]):
                 stored.ids() if stored else set()
             )
             self._rollback_note = RollbackNote(config.node.data_dir, self.replica.membership)
-            self._states.clean(number)
+            self._interrupted = self._states.interrupted(number)
+            self._states.clean(number, self._interrupted)
             self._opened = opened.pop_all()
         self.lacks_hard_links: Final = lacks_hard_links(config.node.data_dir)
         """Whether the file system of the data directory refuses them. Every checkpoint needs them."""
@@ -546,6 +547,7 @@ class ConsensusNode(Generic[M]):
             open_store=self._open_state,
             replaced=self._state_replaced,
             die=self.fail_of_storage,
+            interrupted=self._interrupted,
         )
 
     def _close_state(self) -> None:
@@ -621,6 +623,7 @@ class ConsensusNode(Generic[M]):
         with contextlib.suppress(OSError):  # If the disk has failed, the next write fails as well.
             free = shutil.disk_usage(self.config.node.data_dir).free
             room = room_for_log(log_bytes, free, self.config.storage.free_bytes_min)
+            self.states.review_interrupted(is_disk_short=free < self.config.storage.free_bytes_min)
         disk = Disk(self._store.size().file_bytes, log_bytes, room)
         if snapshots.observe(disk):
             self.driver.wake()

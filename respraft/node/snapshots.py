@@ -14,14 +14,17 @@ But a voter does not get that of a learner, whose slow link may have let it grow
 
 A transfer stops as soon as the log behind its snapshot is given up. A failed transfer is logged. It is
 repeated after a pause, if the peer still needs one. A failed flush ends the node, like a failed log write.
+
+The files of an interrupted transfer to this node stay for the next one, also over a restart (`Interrupted`).
 """
 
 import asyncio
 import contextlib
 import logging
 import secrets
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,10 +33,10 @@ from typing import Any, Final
 import msgspec
 
 from respraft.node.interface import States, StatesOwner
-from respraft.node.transfers import Transfer, TransferStatus
+from respraft.node.transfers import Interrupted, Transfer, TransferStatus
 from respraft.peer.network import PeerNetwork
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotOwner, SnapshotTarget
-from respraft.peer.snapshot_transfer import Offer
+from respraft.peer.snapshot_transfer import Offer, worth_keeping
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint, Term
 from respraft.raft.ready import Role
 from respraft.raft.status import RaftStatus
@@ -44,7 +47,7 @@ from respraft.replica.state_machine import META_PREFIX, Machine
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.pacing import end_rests_until
 from respraft.storage.state_directory import StateDirectories, remove_state
-from respraft.storage.state_files import ArrivingState, StateFiles
+from respraft.storage.state_files import ArrivingState, StateFiles, reusable_files
 from respraft.storage.state_interface import StateStore
 
 INSTALL_S: Final = 30.0
@@ -119,7 +122,7 @@ class StateCounters(msgspec.Struct):
     """Totals since the start of the process, for metrics."""
 
     sent: int = 0
-    sent_bytes: int = 0
+    sent_bytes: int = 0  # Over the network, also in transfers that have failed.
     received: int = 0  # Complete transfers, whether the snapshot was then installed or not.
     received_bytes: int = 0
     failed: int = 0  # Failed transfers from this node, and received snapshots that could not be opened.
@@ -150,6 +153,7 @@ class StateThread(States, SnapshotOwner):
         open_store: Callable[[int], StateStore],
         replaced: Callable[[StateStore], None],
         die: Callable[[], object],
+        interrupted: int = 0,
     ) -> None:
         """Begin with the node's current state.
 
@@ -166,6 +170,7 @@ class StateThread(States, SnapshotOwner):
                 caller closes the new store in the end.
             die: Called on the thread while the exception of a failed flush is handled. If it returns, the
                 flush is not reported, so no other flush begins.
+            interrupted: See `StateDirectories.interrupted`.
         """
         self.counters = StateCounters()
         self.flushed_s = int(time.time())
@@ -194,6 +199,10 @@ class StateThread(States, SnapshotOwner):
         self._shared: _Snapshot | None = None  # For all peers that need one now.
         self._arrivals: set[asyncio.Task[None]] = set()
         self._stopped = False
+        self._interrupted: Interrupted | None = None
+        self._interrupted_lock = threading.Lock()  # The network's threads take and leave the files.
+        if interrupted:
+            self._leave(interrupted, replica.status().raft.last_index + 1)
 
     @property
     def path(self) -> Path:
@@ -237,11 +246,22 @@ class StateThread(States, SnapshotOwner):
     def report_arrival(self) -> None:
         """Tell the peers about the snapshot that this node receives, so that they keep the log behind it."""
         target, health = self._target, self._replica.health
-        if target is None or target.is_discarded or (target.has_arrived and not self.installing):
+        if target is None or target.has_ended or (target.has_arrived and not self.installing):
             health.snapshot_index, health.is_receiving = 0, False
         else:
             health.snapshot_index = target.index
             health.is_receiving = target.has_arrived or time.monotonic() - target.written_s < RECEIVING_S
+
+    def review_interrupted(self, *, is_disk_short: bool) -> None:
+        """Remove the files of an interrupted transfer if they are no longer worth their space."""
+        with self._interrupted_lock:
+            left = self._interrupted
+            if left is None or self._stopped:
+                return
+            if reason := left.why_over(self._replica.status(), time.monotonic(), is_disk_short=is_disk_short):
+                _log.info("removing the files of an interrupted snapshot: %s", reason)
+                self._interrupted = None
+                self._thread.submit(_remove, self._directories.path(left.number))
 
     def take_flush_seconds(self) -> list[float]:
         """Return the duration of each flush since the last call."""
@@ -278,7 +298,7 @@ class StateThread(States, SnapshotOwner):
         # Read the term after the snapshot was taken. All entries in the snapshot were committed by then, so
         # every leader of this term or a newer one has them. That need not be true for an earlier term.
         term = self._replica.status().raft.term
-        return Offer(self._node_id, secrets.randbits(63), term, index, sizes), files
+        return Offer(self._node_id, secrets.randbits(63), term, index, sizes, vouches=True), files
 
     def remove_snapshot(self, files: StateFiles) -> None:
         """Remove the files of a snapshot, on the thread."""
@@ -343,17 +363,30 @@ class StateThread(States, SnapshotOwner):
         return None
 
     def snapshot_target(self, offer: Offer) -> SnapshotTarget:
-        self._target = _Target(ArrivingState(self._directories, offer.files), offer.index)
+        with self._interrupted_lock:
+            left, self._interrupted = self._interrupted, None
+        number = left.number if left else 0
+        kept = worth_keeping(offer, reusable_files(self._directories.path(number))) if left else {}
+        try:
+            state = ArrivingState(self._directories, offer.files, number, kept)
+        except OSError:
+            if kept:
+                _remove(self._directories.path(number))
+            raise
+        self._target = _Target(state, offer.index, kept, self.counters, self._leave)
         return self._target
 
     def snapshot_arrived(self, peer: NodeId, offer: Offer, target: SnapshotTarget) -> None:
         assert isinstance(target, _Target), "`snapshot_target` has created it"
         target.has_arrived = True
         self.counters.received += 1
-        self.counters.received_bytes += offer.size
         task = self._loop.create_task(self._install(peer, offer, target.state))
         self._arrivals.add(task)
         task.add_done_callback(self._arrivals.discard)
+
+    def _leave(self, number: int, index: Index) -> None:
+        with self._interrupted_lock:
+            self._interrupted = Interrupted(number, index, time.monotonic())
 
     # -- On the loop ---------------------------------------------------------------------------------
 
@@ -384,9 +417,12 @@ class StateThread(States, SnapshotOwner):
             owner.snapshot_ended(peer)
 
     async def _transfer(self, transfer: Transfer, snapshot: "_Snapshot") -> None:
-        peer, begin_s = transfer.peer, time.monotonic()
+        peer, begin_s, counted = transfer.peer, time.monotonic(), 0
 
-        def progress(position: int) -> None:
+        def progress(position: int, sent_bytes: int) -> None:
+            nonlocal counted
+            self.counters.sent_bytes += sent_bytes - counted
+            counted = sent_bytes
             transfer.advance(position, time.monotonic())
             self._check_log(peer)
             if transfer.obstacle:
@@ -413,7 +449,6 @@ class StateThread(States, SnapshotOwner):
             self._release(snapshot)
         transfer.advance(offer.size, time.monotonic())
         self.counters.sent += 1
-        self.counters.sent_bytes += offer.size
         _log.info("node %d has received the snapshot in %.1f s", peer, time.monotonic() - begin_s)
 
     def _check_log(self, peer: NodeId) -> None:
@@ -538,21 +573,40 @@ class StateThread(States, SnapshotOwner):
 class _Target(SnapshotTarget):
     """Passes the network's calls on to an `ArrivingState`."""
 
-    def __init__(self, state: ArrivingState, index: Index) -> None:
+    def __init__(
+        self,
+        state: ArrivingState,
+        index: Index,
+        kept: Mapping[str, int],
+        counters: StateCounters,
+        leave: Callable[[int, Index], None],
+    ) -> None:
         self.state = state
         self.index = index
+        self.kept = kept
+        self._counters = counters
+        self._leave = leave
         self.written_s = time.monotonic()
-        self.has_arrived = self.is_discarded = False
+        self.has_arrived = self.has_ended = False
+
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        return StateFiles(self.state.path).read(name, offset, size)
 
     def write(self, name: str, offset: int, data: bytes, last: bool) -> None:
         self.state.write(name, offset, data, last)
+        self._counters.received_bytes += len(data)
         self.written_s = time.monotonic()
 
     def seal(self) -> None:
         self.state.seal()
 
+    def leave(self) -> None:
+        self.has_ended = True
+        self._leave(self.state.number, self.index)
+        self.state.close()
+
     def discard(self) -> None:
-        self.is_discarded = True
+        self.has_ended = True
         self.state.discard()
 
 

@@ -1,9 +1,16 @@
-"""The progress and the failures of the snapshots that a node sends, as `respraft status` shows them."""
+"""The progress and the failures of the snapshots that a node sends, as `respraft status` shows them.
+
+And how long a node keeps the files of a snapshot that it has received in part.
+"""
 
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.raft.message import NodeId
+from respraft.raft.message import Index, NodeId
+from respraft.replica.status import ReplicaStatus
+
+KEPT_S: Final = 3600.0
+"""How long a running node keeps the files of an interrupted transfer if no other one begins."""
 
 SPEED_S: Final = 15.0
 """The time that is left follows from the speed in the last one or two such periods."""
@@ -15,11 +22,33 @@ FAILURE_CHARACTERS_MAX: Final = 500
 
 
 @dataclass(frozen=True, slots=True)
+class Interrupted:
+    """A transfer to this node whose files wait for the next one."""
+
+    number: int
+    """Of the state in which they are."""
+    index: Index
+    """The last entry of its snapshot. After a restart: the first one that the log lacks."""
+    since_s: float
+
+    def why_over(self, status: ReplicaStatus, now_s: float, *, is_disk_short: bool) -> str:
+        """Return why the files must go, or "". A node that has become the leader has caught up."""
+        if status.applied_index >= self.index and not status.state_is_wrong:
+            return "this node has caught up without them"
+        if status.removed:
+            return "this node was removed"
+        if is_disk_short:
+            return "less than storage.free_bytes_min is free"
+        return f"no node has sent a snapshot for {KEPT_S:.0f} s" if now_s - self.since_s >= KEPT_S else ""
+
+
+@dataclass(frozen=True, slots=True)
 class TransferStatus:
     """A part of `NodeView`."""
 
     peer: int
     sent_bytes: int = 0
+    """With those that the peer had kept, as far as they are compared."""
     size_bytes: int = 0
     """0: nothing is being sent at present."""
     left_ms: int | None = None

@@ -227,7 +227,7 @@ class PeerNetwork(Generic[M]):
         to: NodeId,
         offer: Offer,
         read: Callable[[str, int, int], bytes],
-        progress: Callable[[int], None] = lambda _: None,
+        progress: Callable[[int, int], None] = lambda _position, _sent: None,
     ) -> None:
         """Send a snapshot to a peer, and return when it is durable there. May be cancelled at any time.
 
@@ -235,7 +235,8 @@ class PeerNetwork(Generic[M]):
             to: The peer. This node must be dialling it.
             offer: The files of the snapshot. An interrupted transfer of the same offer is continued.
             read: Reads a part of a file: name, offset, size. Called on a thread. May raise OSError.
-            progress: Is told again and again how many bytes have arrived. May raise SnapshotFailed.
+            progress: Is told again and again how many bytes the peer has, and how many were sent. May raise
+                SnapshotFailed.
 
         Raises:
             SnapshotFailed: The transfer has failed. The text says why.

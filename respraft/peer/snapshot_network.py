@@ -1,9 +1,9 @@
 """Transfers snapshots between nodes: the connections, tasks and threads for `snapshot_transfer.py`.
 
 A coroutine sends a snapshot to one peer. After a lost connection it dials again, as long as the transfer
-makes progress. A node receives one snapshot at a time. After a lost connection it keeps the incomplete
-snapshot for `RESUME_S`. Files are read and written on threads, so that the event loop never waits for the
-disk.
+makes progress. A node receives one snapshot at a time. After a lost connection it waits for `RESUME_S`,
+or for another offer. Then it leaves the files to its owner, who may keep them for the next transfer. Files
+are read, hashed and written on threads, so that the event loop never waits for the disk.
 
 An error ends only the transfer: a peer that breaks the protocol, or a disk that is full or fails during the
 transfer. Both nodes log it, and the receiver continues with its current state.
@@ -12,7 +12,7 @@ transfer. Both nodes log it, and the receiver continues with its current state.
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
@@ -26,7 +26,17 @@ from respraft.peer.handshake import Handshake
 from respraft.peer.interface import Introduction, Objection
 from respraft.peer.link import Link
 from respraft.peer.snapshot_link import SnapshotLink
-from respraft.peer.snapshot_transfer import Decline, Done, Offer, Read, SnapshotReceiver, SnapshotSender
+from respraft.peer.snapshot_transfer import (
+    Block,
+    Decline,
+    Done,
+    Offer,
+    Read,
+    SnapshotReceiver,
+    SnapshotSender,
+    check_offer,
+    digest_of,
+)
 from respraft.peer.task_link import LinkLost
 from respraft.raft.message import NodeId
 
@@ -40,7 +50,7 @@ FRUITLESS_MAX: Final = 10
 """The transfer fails after this many connections in a row without progress."""
 
 RESUME_S: Final = 60.0
-"""How long an incomplete snapshot is kept after its connection was lost."""
+"""How long a transfer whose connection was lost can continue without a comparison of its files."""
 
 _LOG: Final = logging.getLogger("respraft.peer")
 
@@ -55,6 +65,13 @@ class SnapshotFailed(Exception):
 class SnapshotTarget(Protocol):
     """Stores a snapshot that arrives. Called on threads, one call at a time. Methods may raise OSError."""
 
+    kept: Mapping[str, int]
+    """The files that it has from an interrupted transfer. See `worth_keeping`."""
+
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        """Return up to `size` bytes of a kept file."""
+        ...
+
     def write(self, name: str, offset: int, data: bytes, last: bool) -> None:
         """Write the next bytes of a file. After the `last` bytes the file must be durable."""
         ...
@@ -63,8 +80,12 @@ class SnapshotTarget(Protocol):
         """Make the complete snapshot durable, with the names of its files."""
         ...
 
+    def leave(self) -> None:
+        """End the use of the files: the transfer was interrupted. The next target may have them."""
+        ...
+
     def discard(self) -> None:
-        """Remove the files: the snapshot is not needed, or the transfer has failed."""
+        """Remove the files: the disk is full, or has failed."""
         ...
 
 
@@ -117,14 +138,14 @@ class SnapshotNetwork:
         self._tasks: set[asyncio.Task[None]] = set()
         self._links: set[SnapshotLink] = set()
         self._reception: _Reception | None = None
-        self._choosing = asyncio.Lock()  # Held while a task decides about an offer.
+        self._choosing = asyncio.Lock()  # Held while a task decides about an offer, or ends a reception.
 
     def adopt(self, own_id: NodeId) -> None:
         """Use another id for this node."""
         self._own_id = own_id
 
     async def close(self) -> None:
-        """Stop receiving. The next start removes the files. The callers of `send` must cancel it."""
+        """Stop receiving. The files stay. The callers of `send` must cancel it."""
         if self._reception is not None and self._reception.expiry is not None:
             self._reception.expiry.cancel()
         for task in self._tasks:
@@ -146,7 +167,7 @@ class SnapshotNetwork:
         offer: Offer,
         read: Callable[[str, int, int], bytes],
         new_handshake: Callable[[], Handshake],
-        progress: Callable[[int], None],
+        progress: Callable[[int, int], None],
     ) -> None:
         """Send a snapshot to a peer, and return when it is durable there.
 
@@ -169,7 +190,7 @@ class SnapshotNetwork:
         fruitless = 0
         while True:
             before = sender.position
-            progress(before)
+            progress(before, sender.sent_bytes)
             link = SnapshotLink(handshake=new_handshake(), config=self._config)
             self._links.add(link)
             try:
@@ -243,8 +264,9 @@ class SnapshotNetwork:
         if text := self._owner.snapshot_unwanted(peer, offer):
             self._decline(link, text)
             return None
-        receiver = SnapshotReceiver(self._own_id, offer)
-        self._forget()
+        check_offer(offer)
+        if known is not None:
+            await self._leave(known)
         try:
             target = await _in_thread(self._owner.snapshot_target, offer)
         except OSError as error:
@@ -253,8 +275,11 @@ class SnapshotNetwork:
         _LOG.info(
             "receiving a snapshot from node %d: %d bytes in %d files", peer, offer.size, len(offer.files)
         )
-        now_s = asyncio.get_running_loop().time()
-        self._reception = _Reception(peer, receiver, target, link, now_s)
+        if target.kept:
+            kept = sum(target.kept.values())
+            _LOG.info("%d bytes of an interrupted transfer are compared, and sent only if they differ", kept)
+        receiver = SnapshotReceiver(self._own_id, offer, target.kept)
+        self._reception = _Reception(peer, receiver, target, link, asyncio.get_running_loop().time())
         return self._reception
 
     async def _receive(self, reception: _Reception, link: SnapshotLink) -> None:
@@ -267,13 +292,16 @@ class SnapshotNetwork:
             try:
                 link.write(receiver.accept())
                 while not receiver.complete:
+                    while not link.ended and (block := receiver.next_block()):
+                        link.write(receiver.have(await _in_thread(_kept_digest, target, block)))
                     write = receiver.on_message(await link.next(SILENCE_S))
                     await _in_thread(target.write, *write)
                     link.write(receiver.written())
                 await _in_thread(target.seal)
             except OSError as error:
-                self._forget()
                 self._fail(link, f"node {self._own_id} cannot write the snapshot to its disk: {error}")
+                link.finish("the transfer has ended")
+                await self._end(target.discard)
                 return
             except (LinkLost, PeerProtocolError):
                 if reception.link is link:
@@ -298,22 +326,35 @@ class SnapshotNetwork:
         self._decline(link, text)
 
     def _expire(self, reception: _Reception) -> None:
-        """Remove the incomplete snapshot after `RESUME_S`."""
-        reception.expiry = asyncio.get_running_loop().call_later(RESUME_S, self._forget)
+        """End a reception after `RESUME_S`, unless it has a connection again."""
 
-    def _forget(self) -> None:
-        """Remove the incomplete snapshot, if there is one."""
-        known, self._reception = self._reception, None
-        if known is None:
-            return
-        if known.expiry is not None:
-            known.expiry.cancel()
-        _LOG.info(
-            "removing an incomplete snapshot from node %d, with %d bytes",
-            known.peer,
-            known.receiver.position,
-        )
-        self._spawn(_discard(known))
+        async def leave() -> None:
+            async with self._choosing:
+                if reception.link.ended:
+                    await self._leave(reception)
+
+        reception.expiry = asyncio.get_running_loop().call_later(RESUME_S, lambda: self._spawn(leave()))
+
+    async def _leave(self, reception: _Reception) -> None:
+        """End a reception without a connection, after its last write. That write may complete it."""
+        async with reception.busy:
+            if reception.expiry is not None:
+                reception.expiry.cancel()
+            if reception is self._reception:
+                _LOG.info(
+                    "the snapshot from node %d was interrupted after %d bytes",
+                    reception.peer,
+                    reception.receiver.position,
+                )
+                await self._end(reception.target.leave)
+
+    async def _end(self, end_target: Callable[[], None]) -> None:
+        try:
+            await _in_thread(end_target)
+        except OSError as error:
+            _LOG.warning("the files of an incomplete snapshot stay until the next start: %s", error)
+        finally:
+            self._reception = None
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
@@ -325,7 +366,7 @@ async def _stream(
     link: SnapshotLink,
     sender: SnapshotSender,
     read: Callable[[str, int, int], bytes],
-    progress: Callable[[int], None],
+    progress: Callable[[int, int], None],
 ) -> None:
     """Send the snapshot on one connection until it is complete."""
     loop = asyncio.get_running_loop()
@@ -339,17 +380,20 @@ async def _stream(
             return
         if link.ended:
             raise LinkLost(link.reason)
-        progress(sender.position)
+        progress(sender.position, sender.sent_bytes)
         want = math.inf if link.full else sender.next_read(loop.time())
         if isinstance(want, Read):
-            link.write(sender.chunk(await _read(read, want)))
+            link.write(sender.chunk(await _in_thread(_read, read, want)))
+        elif isinstance(want, Block):
+            if vouch := sender.compared(await _in_thread(_own_digest, read, want)):
+                link.write(vouch)
         elif not await link.wait(min(want, SILENCE_S)) and want > SILENCE_S:
             link.end(f"no message for {SILENCE_S:.0f} s")
 
 
-async def _read(read: Callable[[str, int, int], bytes], want: Read) -> bytes:
+def _read(read: Callable[[str, int, int], bytes], want: Read | Block) -> bytes:
     try:
-        data = await _in_thread(read, *want)
+        data = read(*want)
     except OSError as error:
         raise SnapshotFailed(f"reading {want.name} failed: {error}") from error
     if len(data) != want.size:
@@ -357,12 +401,15 @@ async def _read(read: Callable[[str, int, int], bytes], want: Read) -> bytes:
     return data
 
 
-async def _discard(reception: _Reception) -> None:
-    async with reception.busy:
-        try:
-            await _in_thread(reception.target.discard)
-        except OSError as error:
-            _LOG.warning("removing an incomplete snapshot failed, the next start tries again: %s", error)
+def _own_digest(read: Callable[[str, int, int], bytes], block: Block) -> bytes:
+    return digest_of(_read(read, block))
+
+
+def _kept_digest(target: SnapshotTarget, block: Block) -> bytes:
+    try:
+        return digest_of(target.read(*block))
+    except OSError:
+        return b""  # It matches nothing, so the block is written anew.
 
 
 async def _in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:

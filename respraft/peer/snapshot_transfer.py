@@ -2,31 +2,41 @@
 
     sender                                    receiver
       Offer(snapshot, index, files)     -->
-                                        <--   Accept(held, crc)      or Decline(text)
+                                        <--   Accept(held, crc, kept)      or Decline(text)
+                                        <--   Have(position, size, digest) ...
       Chunk(position, crc, data) ...    -->
+      or Vouch(position, digest) ...    -->
                                         <--   Ack(position) ...
                                         <--   Done                   all files are checked and durable
 
 The files are sent one after the other, in the order of the offer. So one number describes the progress of a
 transfer: the *position*, in bytes of all files together. A chunk is a part of one file. It carries the CRC-32
-of that file from its beginning to the end of the chunk, so each chunk also checks the chunks before it.
+of that file from its beginning or its last Vouch, so each chunk also checks the chunks before it.
 
 * **A transfer continues after a lost connection.** Sender and receiver keep their progress. The next Accept
-  says what the receiver has. The sender must offer the same `snapshot`, which is a random number. After a
-  restart of either node the transfer begins again, because nobody knows which part of the files is on disk.
+  says what the receiver has. The sender must offer the same `snapshot`, which is a random number.
+* **Any other transfer uses the files that an interrupted one has left**, as far as its sender vouches for
+  them. They may be damaged, or come from another node, so names and sizes prove nothing. The receiver sends
+  the SHA-256 of each *block* of them, a little ahead of the position. The sender compares it with its own
+  bytes, and answers with a Vouch, or with chunks that overwrite the block. So both nodes read at the same
+  time, and neither is silent for longer than one block takes. Releases before 0.8.0 keep and vouch for
+  nothing.
 * **Flow control.** At most `WINDOW_BYTES` are sent and not written yet by the receiver, so a slow disk there
   needs no memory. The sender also keeps to a data rate, so that the transfer does not slow down clients.
+  Neither limit applies to blocks that are only compared.
 * **An offer is checked.** File names must be simple names, and numbers must be within limits. Otherwise a
   PeerProtocolError closes the connection.
 
 How to use it: give all messages to `on_message`. The sender says what to read next (`next_read`) and creates
-a chunk from the data (`chunk`). The receiver says what to write for each chunk, and acknowledges it
-(`written`).
+a chunk from the data (`chunk`), or compares its digest (`compared`). The receiver says which blocks to read
+(`next_block`, `have`) and what to write for each message, and acknowledges it (`written`).
 """
 
+import hashlib
 import math
 import re
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
@@ -37,6 +47,12 @@ from respraft.raft.message import Index, NodeId, Term
 
 WINDOW_BYTES: Final = 4 << 20
 """Most bytes that are sent and not acknowledged: 32 ms of transfer at 1 Gbit/s, so a disk may pause."""
+
+BLOCK_BYTES: Final = 4 << 20
+"""Most bytes of a kept file that one digest covers."""
+
+BLOCKS_AHEAD: Final = 16
+"""Most blocks whose digests the receiver has sent, and that the transfer has not passed."""
 
 FILES_MAX: Final = 1_000_000
 """Most files of one snapshot: enough for 20 TiB. Releases before 0.4.0 accept 10,000."""
@@ -60,6 +76,7 @@ class Offer(msgspec.Struct, tag=1, array_like=True, frozen=True):
     term: Term  # The current term of the sender.
     index: Index
     files: list[FileSize]
+    vouches: bool = False  # The sender understands `Accept.kept` and `Have`.
 
     @property
     def size(self) -> int:
@@ -73,6 +90,7 @@ class Accept(msgspec.Struct, tag=2, array_like=True, frozen=True):
     sender: NodeId
     held: int
     crc: int
+    kept: dict[str, int] = {}  # How many bytes it has from the beginning of these files, unchecked.
 
 
 class Decline(msgspec.Struct, tag=3, array_like=True, frozen=True):
@@ -87,7 +105,7 @@ class Chunk(msgspec.Struct, tag=4, array_like=True, frozen=True):
 
     sender: NodeId
     position: int
-    crc: int  # CRC of the file from its beginning to the end of `data`.
+    crc: int  # CRC of the file from its beginning or its last Vouch to the end of `data`.
     data: bytes
 
 
@@ -104,7 +122,24 @@ class Done(msgspec.Struct, tag=6, array_like=True, frozen=True):
     sender: NodeId
 
 
-SnapshotMessage: TypeAlias = Offer | Accept | Decline | Chunk | Ack | Done
+class Have(msgspec.Struct, tag=7, array_like=True, frozen=True):
+    """Receiver to sender: the next block of the kept files."""
+
+    sender: NodeId
+    position: int
+    size: int
+    digest: bytes
+
+
+class Vouch(msgspec.Struct, tag=8, array_like=True, frozen=True):
+    """Sender to receiver: its own block at `position` has this digest too, so it is not sent."""
+
+    sender: NodeId
+    position: int
+    digest: bytes
+
+
+SnapshotMessage: TypeAlias = Offer | Accept | Decline | Chunk | Ack | Done | Have | Vouch
 CODEC: Final[Codec[SnapshotMessage]] = Codec(SnapshotMessage)
 
 
@@ -116,8 +151,16 @@ class Read(NamedTuple):
     size: int
 
 
+class Block(NamedTuple):
+    """The part of a file whose digest a node must compute, with `digest_of`."""
+
+    name: str
+    offset: int
+    size: int
+
+
 class Write(NamedTuple):
-    """The data that the receiver must write."""
+    """The data that the receiver must write. There is none for a block that the sender vouches for."""
 
     name: str
     offset: int
@@ -176,6 +219,8 @@ class SnapshotSender:
         self.done = False
         self.declined: str | None = None
         """Why the receiver does not want the snapshot."""
+        self.sent_bytes = 0
+        """In chunks, on all connections."""
         self._offer = offer
         self._size = offer.size
         self._chunk_bytes = chunk_bytes
@@ -184,6 +229,9 @@ class SnapshotSender:
         self._acknowledged = 0
         self._accepted = False
         self._reading: Read | None = None
+        self._kept: Mapping[str, int] = {}
+        self._haves: deque[Have] = deque()
+        self._compared = 0  # The end of the last block that was compared.
         self._next_s = -math.inf  # The data rate allows the next chunk at this time.
 
     @property
@@ -195,6 +243,7 @@ class SnapshotSender:
         """Begin on a new connection. Return the first message to send."""
         self._accepted = False
         self._reading = None
+        self._haves.clear()
         return self._offer
 
     def on_message(self, message: SnapshotMessage) -> None:
@@ -210,8 +259,11 @@ class SnapshotSender:
                         f"the receiver says that it has {message.held} of {self._size} bytes"
                     )
                 self._accepted = True
-                self._acknowledged = message.held
+                self._acknowledged = self._compared = message.held
+                self._kept = message.kept
                 self._progress.seek(message.held, message.crc)
+            case Have() if self._accepted and len(self._haves) < BLOCKS_AHEAD:
+                self._haves.append(message)
             case Ack() if self._accepted:
                 if not self._acknowledged <= message.position <= self._progress.position:
                     raise PeerProtocolError(
@@ -226,19 +278,27 @@ class SnapshotSender:
             case _:
                 raise PeerProtocolError(f"unexpected {type(message).__name__}")
 
-    def next_read(self, now_s: float) -> Read | float:
-        """Return what to read for the next chunk, or the seconds until the next call.
+    def next_read(self, now_s: float) -> Read | Block | float:
+        """Return what to read for the next chunk, what to compare, or the seconds until the next call.
 
         Infinity means to call again after the next message. `now_s` is monotonic time.
+
+        Raises:
+            PeerProtocolError: The receiver has named another block than the next one.
         """
         progress = self._progress
         assert self._reading is None, "one chunk at a time"
-        in_flight = progress.position - self._acknowledged
-        if not self._accepted or not progress.left or in_flight >= WINDOW_BYTES:
+        if not self._accepted or not progress.left:
+            return math.inf
+        differing = self._compared - progress.position
+        if differing <= 0 and progress.offset < self._kept.get(progress.name, 0):
+            return self._next_block() if self._haves else math.inf
+        if progress.position - self._acknowledged >= WINDOW_BYTES:
             return math.inf
         if now_s < self._next_s:
             return self._next_s - now_s
-        read = Read(progress.name, progress.offset, min(self._chunk_bytes, progress.left))
+        size = min(self._chunk_bytes, differing if differing > 0 else progress.left)
+        read = Read(progress.name, progress.offset, size)
         # If the receiver was slow, do not exceed the data rate later to make up for it.
         self._next_s = max(self._next_s, now_s - read.size * self._seconds_per_byte)
         self._next_s += read.size * self._seconds_per_byte
@@ -252,20 +312,41 @@ class SnapshotSender:
         self._reading = None
         position, crc = progress.position, crc32(data, progress.crc)
         progress.advance(len(data), crc)
+        self.sent_bytes += len(data)
         return Chunk(self._offer.sender, position, crc, data)
+
+    def compared(self, digest: bytes) -> Vouch | None:
+        """Take the digest of the block of the last `next_read`. None: it differs, and is sent next."""
+        have = self._haves.popleft()
+        self._compared = have.position + have.size
+        if digest != have.digest:
+            return None
+        self._progress.advance(have.size, 0)
+        return Vouch(self._offer.sender, have.position, digest)
+
+    def _next_block(self) -> Block:
+        have, progress = self._haves[0], self._progress
+        if have.position != progress.position or not 0 < have.size <= min(progress.left, BLOCK_BYTES):
+            raise PeerProtocolError(
+                f"block of {have.size} bytes at position {have.position}; the next position is "
+                f"{progress.position}"
+            )
+        return Block(progress.name, progress.offset, have.size)
 
 
 class SnapshotReceiver:
     """The receiver of one transfer. Call `accept` on each new connection."""
 
-    def __init__(self, own_id: NodeId, offer: Offer) -> None:
-        """Prepare to receive an offer.
-
-        Raises:
-            PeerProtocolError: The offer is invalid.
-        """
-        _check_offer(offer)
+    def __init__(
+        self, own_id: NodeId, offer: Offer, kept: Mapping[str, int] = {}, block_bytes: int = BLOCK_BYTES
+    ) -> None:
+        """Prepare to receive an offer that has passed `check_offer`. `kept` comes from `worth_keeping`."""
         self.offer = offer
+        self._kept = dict(kept)
+        self._block_bytes = block_bytes
+        self._blocks: Iterator[tuple[int, Block]] = iter(())  # Those without a Have, with their positions.
+        self._reading: tuple[int, Block] | None = None
+        self._haves: deque[Have] = deque()  # Sent, and not passed.
         self._size = offer.size
         self._own_id = own_id
         self._progress = _Progress(offer.files)
@@ -291,16 +372,36 @@ class SnapshotReceiver:
     def accept(self) -> Accept:
         """Return the answer to the offer on a new connection. No write may be in progress."""
         assert self._writing is None
-        return Accept(self._own_id, self._progress.position, self._progress.crc)
+        self._blocks = self._blocks_from(self.position)
+        self._haves.clear()
+        return Accept(self._own_id, self._progress.position, self._progress.crc, self._kept)
+
+    def next_block(self) -> Block | None:
+        """Return a block whose digest is due. Ask until there is none, before each wait for a message."""
+        self._reading = next(self._blocks, None) if len(self._haves) < BLOCKS_AHEAD else None
+        return None if self._reading is None else self._reading[1]
+
+    def have(self, digest: bytes) -> Have:
+        """Return the message with the digest of the last `next_block`."""
+        assert self._reading is not None
+        position, block = self._reading
+        self._haves.append(Have(self._own_id, position, block.size, digest))
+        return self._haves[-1]
 
     def on_message(self, message: SnapshotMessage) -> Write:
-        """Take the next chunk and return what to write. Call `written` after the write.
+        """Take the next Chunk or Vouch, and return what to write. Call `written` after the write.
 
         Raises:
-            PeerProtocolError: The message is not a chunk, not the next one, or damaged.
+            PeerProtocolError: The message is neither, not the next one, or damaged.
         """
         assert self._writing is None, "one write at a time"
         progress = self._progress
+        if isinstance(message, Vouch) and self._haves:
+            have = self._haves[0]
+            if not message.position == have.position == progress.position or message.digest != have.digest:
+                raise PeerProtocolError(f"the block at position {message.position} is not the next one")
+            self._writing = have.size, 0
+            return Write(progress.name, progress.offset, b"", have.size == progress.left)
         if not isinstance(message, Chunk):
             raise PeerProtocolError(f"unexpected {type(message).__name__}")
         if message.position != progress.position or not 0 < len(message.data) <= progress.left:
@@ -321,7 +422,31 @@ class SnapshotReceiver:
         assert self._writing is not None
         self._progress.advance(*self._writing)
         self._writing = None
+        while self._haves and self._haves[0].position < self.position:
+            self._haves.popleft()
         return Ack(self._own_id, self._progress.position)
+
+    def _blocks_from(self, position: int) -> Iterator[tuple[int, Block]]:
+        begin = 0
+        for name, size in self.offer.files:
+            kept = self._kept.get(name, 0)
+            for offset in range(max(0, position - begin), kept, self._block_bytes):
+                yield begin + offset, Block(name, offset, min(self._block_bytes, kept - offset))
+            begin += size
+
+
+def worth_keeping(offer: Offer, left: Mapping[str, int]) -> dict[str, int]:
+    """Return those of the files of an interrupted transfer that may be the beginning of an offered one.
+
+    The receiver removes the others first. So it never has more bytes than one snapshot.
+    """
+    files = offer.files if offer.vouches else []
+    return {name: left[name] for name, size in files if 0 < left.get(name, 0) <= size}
+
+
+def digest_of(data: bytes) -> bytes:
+    """Return the digest of a block. Clients choose most of its bytes, so a CRC would not do."""
+    return hashlib.sha256(data).digest()
 
 
 def problem_of(files: Sequence[FileSize]) -> str | None:
@@ -341,7 +466,8 @@ def problem_of(files: Sequence[FileSize]) -> str | None:
     return None
 
 
-def _check_offer(offer: Offer) -> None:
+def check_offer(offer: Offer) -> None:
+    """Raise PeerProtocolError if an offer is invalid."""
     problem = problem_of(offer.files)
     if problem is not None:
         raise PeerProtocolError(f"snapshot with {problem}")

@@ -290,10 +290,12 @@ SNAPSHOTS_UNDER_WAY: Final = _gauge(
     "Number of nodes to which this node is sending a snapshot. The log after the snapshot is kept meanwhile.",
 )
 SNAPSHOT_SENT_BYTES: Final = _counter(
-    "respraft_snapshot_sent_bytes_total", "Size of the snapshots that were sent."
+    "respraft_snapshot_sent_bytes_total",
+    "Bytes of snapshots that were sent, without those that the receiver had kept.",
 )
 SNAPSHOT_RECEIVED_BYTES: Final = _counter(
-    "respraft_snapshot_received_bytes_total", "Size of the snapshots that were received."
+    "respraft_snapshot_received_bytes_total",
+    "Bytes of snapshots that were received, without those that this node had kept.",
 )
 BACKUPS: Final = _counter(
     "respraft_backups_total",

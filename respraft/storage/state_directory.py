@@ -2,7 +2,8 @@
 
 A state that arrives from another node gets the next number. It becomes the current state when the log names
 it, and it is durable by then. A crash may leave other directories behind. The next start removes them,
-but only if the current state is there: otherwise one of them may be the only copy of the data.
+but only if the current state is there: otherwise one of them may be the only copy of the data. It spares
+the files of an interrupted transfer, which releases before 0.8.0 remove too.
 """
 
 import shutil
@@ -44,9 +45,14 @@ class StateDirectories:
         """Return the copies of the state for other nodes, backups and workers."""
         return _numbered(self._checkpoints) + [path / File.STATES for path in _numbered(self._workers)]
 
-    def clean(self, current: int) -> list[Path]:
-        """Remove and return all directories except that of state `current`."""
-        left_over = [path for path in _numbered(self._states) if path != self.path(current)]
+    def interrupted(self, current: int) -> int:
+        """Return the number of the last state that has begun to arrive after `current`; 0: there is none."""
+        last = _next(self._states) - 1
+        return last if last > current and any(self.path(last).iterdir()) else 0
+
+    def clean(self, *spared: int) -> list[Path]:
+        """Remove and return all directories except those of these states."""
+        left_over = [path for path in _numbered(self._states) if path not in map(self.path, spared)]
         left_over += _numbered(self._checkpoints) + _numbered(self._workers)
         left_over += self._checkpoints.glob("[0-9]*.tmp")  # RocksDB builds a checkpoint under this name.
         for path in left_over:

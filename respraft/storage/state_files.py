@@ -6,7 +6,7 @@ has checked every byte and made it durable.
 
 import contextlib
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -55,6 +55,20 @@ def pinned_bytes(checkpoints: Iterable[Path], state: Path) -> int:
     return total
 
 
+def reusable_files(directory: Path) -> dict[str, int]:
+    """Return the sizes of the files of an interrupted transfer that another one may complete or correct.
+
+    Only table and blob files count, so that no mixture of two snapshots can be opened. A file with another
+    link belongs to somebody else too.
+    """
+    found = {}
+    for file in _with_rows(directory):
+        with contextlib.suppress(OSError):
+            if file.is_file(follow_symlinks=False) and file.stat().st_nlink == 1:
+                found[file.name] = file.stat().st_size
+    return found
+
+
 def _with_rows(directory: Path) -> list[os.DirEntry[str]]:
     try:
         with os.scandir(directory) as files:
@@ -66,17 +80,27 @@ def _with_rows(directory: Path) -> list[os.DirEntry[str]]:
 class ArrivingState:
     """Writes the files of a state that arrives. All methods may raise OSError."""
 
-    def __init__(self, states: StateDirectories, files: list[tuple[str, int]]) -> None:
-        """Create a directory for the state, with empty files.
+    def __init__(
+        self,
+        states: StateDirectories,
+        files: list[tuple[str, int]],
+        interrupted: int = 0,
+        kept: Mapping[str, int] = {},
+    ) -> None:
+        """Prepare a directory for the state, in which all files are empty or kept.
 
         Args:
             states: Where to create the directory.
             files: Name and size of each file. The names contain no path.
+            interrupted: The state of an interrupted transfer, whose place this one takes; 0: none.
+            kept: The sizes of its files that stay.
 
         Raises:
             OSError: The disk is full, or fails.
         """
-        size, free = sum(size for _, size in files), states.free_bytes()
+        if interrupted:
+            _remove_all_but(states.path(interrupted), kept)
+        size, free = sum(size for _, size in files) - sum(kept.values()), states.free_bytes()
         if size + FREE_BYTES_MIN > free:
             raise OSError(
                 f"not enough disk space for a snapshot: {free} bytes are free, but {size + FREE_BYTES_MIN} "
@@ -84,7 +108,7 @@ class ArrivingState:
             )
         self._states = states
         self._file: BinaryIO | None = None
-        self.number, self.path = states.new_state()
+        self.number, self.path = (interrupted, states.path(interrupted)) if kept else states.new_state()
         for name, _ in files:
             (self.path / name).touch(0o600)
 
@@ -98,7 +122,7 @@ class ArrivingState:
             view, offset = view[written:], offset + written
         if last:
             os.fsync(self._file.fileno())
-            self._close()
+            self.close()
 
     def seal(self) -> None:
         """Make the state durable."""
@@ -106,14 +130,27 @@ class ArrivingState:
 
     def discard(self) -> None:
         """Remove the state."""
-        self._close()
+        self.close()
         with contextlib.suppress(FileNotFoundError):
             remove_state(self.path)
 
-    def _close(self) -> None:
+    def close(self) -> None:
+        """Stop writing. The files stay."""
         if self._file is not None:
             self._file.close()
             self._file = None
+
+
+def _remove_all_but(directory: Path, kept: Mapping[str, int]) -> None:
+    if not kept:
+        with contextlib.suppress(FileNotFoundError):
+            remove_state(directory)
+        return
+    for path in sorted(directory.iterdir(), reverse=True):  # CURRENT goes before the files with rows.
+        if path.is_dir():
+            remove_state(path)
+        elif path.name not in kept:
+            path.unlink()
 
 
 def read_stopped(data_dir: Path, number: int, key: bytes) -> bytes | None:

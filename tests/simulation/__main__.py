@@ -179,6 +179,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     belonging: Counter[str] = Counter()
     quorums: Counter[str] = Counter()
     roles: Counter[str] = Counter()
+    resumes: Counter[str] = Counter()
     proxied: Counter[str] = Counter()
     restores: Counter[str] = Counter()
     full_disks: Counter[str] = Counter()
@@ -205,6 +206,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         belonging += result.belonging
         quorums += result.quorums
         roles += result.roles
+        resumes += result.resumes
         proxied += result.proxied
         restores += result.restores
         full_disks += result.full_disks
@@ -222,6 +224,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         f"{changes} configurations, {long_writes} long writes"
     )
     for title, counts in (
+        ("resumed snapshots", resumes),
         ("suspect entries", suspects),
         ("procedures", procedures),
         ("clusters", belonging),

@@ -124,7 +124,7 @@ class Faults:
     writes_at_once: float  # Share of writes that the event loop waits for.
     transfer_us: int  # Longest time to send a snapshot to a peer without interruptions.
     broken_transfers: float  # Share of a transfer's messages that break its connection.
-    opening_crashes: float  # Share of snapshots whose receiver dies while it opens them.
+    opening_crashes: float  # Share of snapshots whose receiver dies while it opens them, or before.
     garbled: float  # Share of a transfer's chunks that are damaged.
     failed_syncs: float  # Share of failed syncs. The node then stops.
     pauses: float

@@ -13,7 +13,15 @@ from respraft.keyspace.database import Database
 from respraft.keyspace.flusher import Flusher
 from respraft.keyspace.rows.record import VALUES
 from respraft.node.snapshots import InstallWait
-from respraft.peer.snapshot_transfer import Chunk, Offer, SnapshotMessage, SnapshotReceiver, Write
+from respraft.peer.snapshot_transfer import (
+    Chunk,
+    Offer,
+    SnapshotMessage,
+    SnapshotReceiver,
+    SnapshotSender,
+    Vouch,
+    Write,
+)
 from respraft.raft.log import RaftLog
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint
 from respraft.raft.progress import Progress
@@ -108,6 +116,9 @@ _ALL_TYPES: Final = {**_CUTS, "all_types": 0.9, "looks": 1.0}
 # Like `_TRANSFERS`, with few writes, so that two snapshots often have the same size.
 _ALIKE: Final = {**_TRANSFERS, "clients": 3, "think_ms": 100, "bundle_max": 1}
 
+RESUMES: Final = {**_TRANSFERS, "storage_crashes": 0.01, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)}
+"""Like `_TRANSFERS`, and nodes die between two chunks."""
+
 
 def _state_without_sessions() -> Sequence[Replacement]:
     def switch_state(self: Snapshots, install: InstallSnapshot) -> None:
@@ -173,8 +184,9 @@ def _cut_past_a_transfer() -> Sequence[Replacement]:
 
 def _damaged_chunks_are_taken() -> Sequence[Replacement]:
     def on_message(self: SnapshotReceiver, message: SnapshotMessage) -> Write:
-        assert isinstance(message, Chunk)
-        return original(self, replace(message, crc=crc32(message.data, self._progress.crc)))
+        if isinstance(message, Chunk):
+            message = replace(message, crc=crc32(message.data, self._progress.crc))
+        return original(self, message)
 
     original = SnapshotReceiver.on_message
     return [(SnapshotReceiver, "on_message", on_message)]
@@ -185,6 +197,14 @@ def _another_state_is_carried_on() -> Sequence[Replacement]:
         return self.offer.files == offer.files
 
     return [(SnapshotReceiver, "continues", continues)]
+
+
+def _kept_files_are_trusted() -> Sequence[Replacement]:
+    def compared(self: SnapshotSender, digest: bytes) -> Vouch | None:
+        return original(self, self._haves[0].digest)
+
+    original = SnapshotSender.compared
+    return [(SnapshotSender, "compared", compared)]
 
 
 def _state_is_not_asked_for() -> Sequence[Replacement]:
@@ -313,6 +333,13 @@ STATE_MUTATIONS: Final = (
         150,
         _another_state_is_carried_on,
         _ALIKE,
+    ),
+    Mutation(
+        "a sender vouches for kept files by name and size",
+        30,
+        _kept_files_are_trusted,
+        RESUMES,
+        shows="other files than were sent",
     ),
     Mutation("replaced values stay", 30, _replaced_values_stay),
     Mutation(

@@ -5,6 +5,7 @@ storage operation (`ProcessDied`).
 """
 
 import random
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -47,6 +48,7 @@ from tests.simulation.space import Space
 from tests.simulation.stalls import Hangs
 from tests.simulation.state_disk import SimulatedAhead, SimulatedThread, SimulatedWaits, StateDisk
 from tests.simulation.states import SimulatedStates
+from tests.simulation.transfer import PartialState
 
 TRIALS_FROM_SEED = 120
 """In odd seeds from this one on, nodes try their readiness, as servers do. Lower seeds are the first to find
@@ -66,6 +68,7 @@ class World(Protocol):
     faults: Faults
     switch: sizes.Switch
     long_commands: LongCommands
+    resumes: Counter[str]
     configuration: Configuration | None
     """The newest committed configuration."""
     core_type: "type[WatchedCore]"
@@ -245,6 +248,7 @@ class SimulatedNode:
         self.disk = LogDisk()
         self.states = {1: StateDisk()}  # By number. The log names the one in use.
         self.state_number = 1
+        self.partial: PartialState | None = None
         self.write: LogWrite | None = None
         self.world = world
         self.hangs = Hangs(self)
@@ -441,6 +445,7 @@ class SimulatedNode:
         self.has_claimed_more = True
         self.disk = LogDisk()
         self.states = {1: StateDisk()}
+        self.partial = None
         self.state_number = 1
 
     def set_back(self) -> None:

@@ -121,6 +121,7 @@ class Result:
     terms: int = 0  # Terms with a leader.
     lives: int = 0
     installs: int = 0  # Installed snapshots.
+    resumes: Counter[str] = field(default_factory=Counter)  # Of snapshots, and what became of kept files.
     changes: int = 0  # Committed configurations.
     verdicts: list[Verdict] = field(default_factory=list)  # Of the long writes.
     long_faults: set[tuple[Step, str]] = field(default_factory=set)  # The faults during them.
@@ -233,6 +234,7 @@ class Simulation:
         # Which leader's time a node knew when it voted for a candidate in a term.
         self._time_known: dict[tuple[NodeId, NodeId, Term], Term] = {}
         self.installs = 0
+        self.resumes: Counter[str] = Counter()
         self.changes = 0
         self._commands = 0
         self._asked = 0
@@ -302,6 +304,7 @@ class Simulation:
     def count_into(self, result: Result) -> None:
         """Add what the nodes have done."""
         result.installs += self.installs
+        result.resumes += self.resumes
         result.changes += self.changes
         result.roles += self.operator.roles_are_asked_for.counts
         result.verdicts += self.long_commands.verdicts.values()

@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 
 SECOND_US: Final = 1_000_000
 
+VOUCHES_FROM_LEVEL: Final = 8
+"""A node with a lower level stands for a release that resumes no snapshot."""
+
 
 class SimulatedStates(States):
     """The state thread of one life, and the snapshots that this life sends."""
@@ -121,7 +124,14 @@ class SimulatedStates(States):
     ) -> None:
         node, rng = self._node, self._node.world.rng
         files = files_of(snapshot, pieces=3)
-        offer = Offer(node.id, rng.getrandbits(62), term, index, sizes_of(files))
+        offer = Offer(
+            node.id,
+            rng.getrandbits(62),
+            term,
+            index,
+            sizes_of(files),
+            vouches=node.level >= VOUCHES_FROM_LEVEL,
+        )
         Sending(node, peer, offer, files, ended).connect()
 
     def _brought(self, peer: NodeId, index: Index, arrived: bool) -> None:

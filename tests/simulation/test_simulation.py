@@ -15,6 +15,7 @@ import pytest
 from tests.simulation import habits, sizes
 from tests.simulation.bad_entries import BadEntrySimulation
 from tests.simulation.faults import WITHOUT_NEWER
+from tests.simulation.mutations_states import RESUMES
 from tests.simulation.simulation import Simulation, run_seed
 
 SEEDS: Final = (
@@ -62,6 +63,18 @@ def test_simulated_clusters_pass_all_checks(seeds: range) -> None:
 def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
     result = run_seed(seed, overrides=WITHOUT_NEWER)
     assert result.passed, f"{result.failure or result.undecided}\n{_last(result.last_events)}"
+
+
+@pytest.mark.slow
+def test_snapshots_resume_with_other_sources_and_damaged_files() -> None:
+    wanted = {"after a lost connection", "after a restart", "from another node", "with another snapshot"}
+    wanted |= {"damaged files", "blocks vouched for", "blocks that differ", "given up"}
+    for seed in range(60):
+        result = run_seed(seed, overrides=RESUMES)
+        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
+        if not (wanted := wanted - set(result.resumes)):
+            break
+    assert not wanted
 
 
 @pytest.mark.slow

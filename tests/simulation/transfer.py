@@ -1,21 +1,26 @@
 """Transfers of snapshots between simulated nodes. The sender and the receiver are production code.
 
 Chunks and answers travel in order on a connection. Each message may break the connection. Then the sender
-connects again and continues where the receiver stopped. If the receiver dies, everything that it had received
-is lost. Connections, retries and timeouts are simulated here, because production uses asyncio for them
-(`peer/snapshot_network.py`).
+connects again and continues where the receiver stopped. If the receiver dies, or another node offers a
+snapshot, the files stay for the next transfer. A restart may find them damaged. Connections, retries and
+timeouts are simulated here, because production uses asyncio for them (`peer/snapshot_network.py`).
 """
 
 import math
+import random
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from respraft.node.transfers import Interrupted
 from respraft.peer.codec import PeerProtocolError
 from respraft.peer.snapshot_network import FRUITLESS_MAX
 from respraft.peer.snapshot_transfer import (
+    BLOCKS_AHEAD,
+    Block,
     Chunk,
     Decline,
     Done,
@@ -26,6 +31,8 @@ from respraft.peer.snapshot_transfer import (
     SnapshotReceiver,
     SnapshotSender,
     Write,
+    digest_of,
+    worth_keeping,
 )
 from respraft.raft.message import NodeId
 from respraft.raft.ready import Role
@@ -42,12 +49,23 @@ LOOK_US: Final = 20_000
 CHUNKS_MAX: Final = 12
 """Approximate number of chunks of a snapshot. More chunks give more opportunities for faults."""
 
+CRASHES_FROM_SEED: Final = 170
+"""From this seed on, receivers often die between two chunks. Lower seeds are the first to find mutations."""
+
 
 def files_of(snapshot: bytes, pieces: int) -> dict[str, bytes]:
     """Return a snapshot as files. One of them is empty."""
     size = len(snapshot) // pieces + 1
     files = {f"{at // size:06}.sst": snapshot[at : at + size] for at in range(0, len(snapshot), size)}
     return {"EMPTY": b"", **files}
+
+
+@dataclass
+class PartialState:
+    """The files of a snapshot that has not arrived completely. They are on disk, so they outlast a life."""
+
+    offer: Offer
+    files: dict[str, bytearray]
 
 
 class Connection:
@@ -128,7 +146,9 @@ class Sending:
         arriving = receiver.states_thread.arriving
         connection.carry(
             receiver,
-            lambda: arriving.offered(connection, offer, lambda message: self._answer(connection, message)),
+            lambda: arriving.offered(
+                connection, offer, self._files, lambda message: self._answer(connection, message)
+            ),
         )
         self._look(connection)
 
@@ -153,11 +173,17 @@ class Sending:
         if not connection.stands or receiver is None or self._ended is None:
             return
         want = self._sender.next_read(self._node.clock.monotonic_s())
-        if isinstance(want, Read):
+        if isinstance(want, Read | Block):
             data = self._files[want.name][want.offset : want.offset + want.size]
-            chunk = self._garbled(self._sender.chunk(data))
+            message: SnapshotMessage | None
+            if isinstance(want, Read):
+                message = self._garbled(self._sender.chunk(data))
+            else:
+                message = self._sender.compared(digest_of(data))
+                self._node.world.resumes["blocks vouched for" if message else "blocks that differ"] += 1
             arriving = receiver.states_thread.arriving
-            connection.carry(receiver, lambda: arriving.took(connection, chunk))
+            if message is not None:
+                connection.carry(receiver, lambda: arriving.took(connection, message))
             want = 0.0
         if want < math.inf:
             self._pumping = True
@@ -207,12 +233,19 @@ class Sending:
 class _Reception:
     """A snapshot that is being received, over one or several connections."""
 
-    def __init__(self, connection: Connection, receiver: SnapshotReceiver) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        receiver: SnapshotReceiver,
+        files: dict[str, bytearray],
+        source: dict[str, bytes],
+    ) -> None:
         self.connection = connection
         self.answer: Callable[[SnapshotMessage], None]
         self.receiver = receiver
         self.chunks: deque[SnapshotMessage] = deque()
-        self.files = {name: bytearray() for name, _ in receiver.offer.files}
+        self.files = files
+        self.source = source  # Only for the check of the result.
         self.writing = False
 
 
@@ -225,6 +258,10 @@ class Arriving:
         self._life = node.lives
         self._arrived = arrived
         self._reception: _Reception | None = None
+        self._rng = random.Random(f"kept {node.world.seed} {node.id} {node.lives}")
+        if node.partial is not None:
+            self._damage(node.partial.files)
+            self._review(node.partial, Interrupted(0, node.core.last_index + 1, node.clock.monotonic_s()))
 
     @property
     def index(self) -> int:
@@ -232,30 +269,82 @@ class Arriving:
         return self._reception.receiver.offer.index if self._reception else 0
 
     def offered(
-        self, connection: Connection, offer: Offer, answer: Callable[[SnapshotMessage], None]
+        self,
+        connection: Connection,
+        offer: Offer,
+        source: dict[str, bytes],
+        answer: Callable[[SnapshotMessage], None],
     ) -> None:
-        """A peer offers a snapshot. `answer` sends an answer."""
+        """A peer offers a snapshot of the files `source`. `answer` sends an answer."""
         known = self._reception
         if known is not None and known.receiver.continues(offer):
             self._node.say(f"continues the snapshot of n{offer.sender} at {known.receiver.position}")
+            self._node.world.resumes["after a lost connection"] += 1
             known.connection.end()
             known.connection = connection
         elif refusal := self._refusal(offer):
             answer(Decline(self._node.id, refusal))
             return
         else:
-            known = self._reception = _Reception(connection, SnapshotReceiver(self._node.id, offer))
+            known = self._reception = self._begin(connection, offer, source)
         known.answer = answer
         known.chunks.clear()
         if not known.writing:  # Otherwise it answers after the write.
             answer(known.receiver.accept())
+            self._send_digests(known)
 
-    def took(self, connection: Connection, chunk: Chunk) -> None:
-        """A chunk has arrived."""
+    def took(self, connection: Connection, chunk: SnapshotMessage) -> None:
+        """A Chunk or a Vouch has arrived."""
         known = self._reception
         if known is not None and known.connection is connection:
             known.chunks.append(chunk)
             self._write_next(known)
+
+    def _begin(self, connection: Connection, offer: Offer, source: dict[str, bytes]) -> _Reception:
+        node, before = self._node, self._node.partial
+        left = before.files if before else {}
+        kept = worth_keeping(offer, {name: len(data) for name, data in left.items()})
+        files = {name: left[name] if name in kept else bytearray() for name, _ in offer.files}
+        assert sum(map(len, files.values())) <= offer.size, f"n{node.id} keeps more than one snapshot"
+        if before and kept:
+            node.say(f"keeps {kept} for the snapshot of n{offer.sender}")
+            node.world.resumes["after a restart"] += self._reception is None
+            node.world.resumes["from another node"] += before.offer.sender != offer.sender
+            node.world.resumes["with another snapshot"] += before.offer.snapshot != offer.snapshot
+        node.partial = PartialState(offer, files)
+        blocks = self._rng.choice((1, 4, 6, CHUNKS_MAX, 2 * BLOCKS_AHEAD))
+        receiver = SnapshotReceiver(node.id, offer, kept, block_bytes=offer.size // blocks + 1)
+        return _Reception(connection, receiver, files, source)
+
+    def _damage(self, files: dict[str, bytearray]) -> None:
+        """Change what an earlier life has left."""
+        rng = self._rng
+        for data in files.values():
+            if data and rng.random() < 0.3:
+                self._node.world.resumes["damaged files"] += 1
+                at = rng.randrange(len(data))
+                flipped = bytes([data[at] ^ 1 << rng.randrange(8)]) + data[at + 1 :]
+                data[at:] = rng.choice((flipped, flipped, b"", bytes(len(data) - at), data[at:] + b"more"))
+
+    def _review(self, partial: PartialState, left: Interrupted) -> None:
+        """Do what `StateThread.review_interrupted` does, until a transfer takes the files."""
+        node = self._node
+
+        def look() -> None:
+            if node.partial is not partial:
+                return
+            if left.why_over(node.replica.status(), node.clock.monotonic_s(), is_disk_short=False):
+                node.world.resumes["given up"] += 1
+                node.partial = None
+            else:
+                self._review(partial, left)
+
+        self._later(LOOK_US, look)
+
+    def _send_digests(self, known: _Reception) -> None:
+        while block := known.receiver.next_block():
+            data = known.files[block.name][block.offset : block.offset + block.size]
+            known.answer(known.receiver.have(digest_of(bytes(data))))
 
     def _refusal(self, offer: Offer) -> str:
         """Return why an offer is declined, as in production.
@@ -291,18 +380,20 @@ class Arriving:
     def _written(self, known: _Reception, connection: Connection, write: Write) -> None:
         node = self._node
         content = known.files[write.name]
-        assert len(content) == write.offset, "each byte is written once, in order"
-        content += write.data
+        assert len(content) >= write.offset, "the bytes are written in order"
+        content[write.offset : write.offset + len(write.data)] = write.data
         known.writing = False
-        node.storage_point()
+        node.storage_point(node.world.faults.opening_crashes / 3 * (node.world.seed >= CRASHES_FROM_SEED))
         ack = known.receiver.written()
         known.answer(ack if known.connection is connection else known.receiver.accept())
         if known.receiver.complete:
             node.storage_point()
-            self._reception = None
+            assert known.files == known.source, f"n{node.id} has other files than were sent"
+            self._reception = node.partial = None
             known.answer(Done(node.id))
             self._arrived(known.receiver.offer, b"".join(known.files.values()))
         else:
+            self._send_digests(known)
             self._write_next(known)
 
     def _later(self, delay_us: float, action: Callable[[], None]) -> None:

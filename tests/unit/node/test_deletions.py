@@ -96,9 +96,9 @@ def test_a_state_whose_manifest_ends_early_is_refused(config: Config) -> None:
     check_refused(config, "do not belong together")
 
 
-def test_a_start_removes_a_replaced_state_and_one_that_has_not_arrived(config: Config) -> None:
+def test_a_start_removes_other_states_but_the_last_one_that_has_begun_to_arrive(config: Config) -> None:
     states = config.node.data_dir / "state"
-    for number in ("1", "3"):
+    for number in ("1", "3", "4"):
         shutil.copytree(states / "2", states / number)
     start(config)
-    assert [path.name for path in states.iterdir()] == ["2"]
+    assert sorted(path.name for path in states.iterdir()) == ["2", "4"]

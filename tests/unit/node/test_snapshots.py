@@ -11,6 +11,7 @@ import pytest
 
 from respraft.config import RaftConfig
 from respraft.node.snapshots import StateThread
+from respraft.node.transfers import KEPT_S, Interrupted
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, NodeId
 from respraft.replica.retention import Retention
@@ -220,3 +221,23 @@ def test_a_flush_does_not_rest_while_something_waits_behind_it(tmp_path, monkeyp
 
     asyncio.run(with_states(tmp_path, test))
     assert hurried == [True] and not pacing._expected
+
+
+@pytest.mark.parametrize(
+    ("facts", "reason"),
+    [
+        ({}, ""),
+        ({"applied_index": 100}, "caught up"),
+        ({"applied_index": 100, "state_is_wrong": True}, ""),
+        ({"removed": True}, "removed"),
+        ({"is_disk_short": True}, "free_bytes_min"),
+        ({"now_s": KEPT_S}, "no node has sent"),
+    ],
+)
+def test_the_files_of_an_interrupted_transfer_stay_only_while_they_can_help(
+    facts: dict[str, Any], reason: str
+) -> None:
+    usual = {"applied_index": 99, "state_is_wrong": False, "removed": False, "is_disk_short": False}
+    node: Any = SimpleNamespace(**{**usual, "now_s": KEPT_S - 1, **facts})
+    found = Interrupted(2, 100, 0.0).why_over(node, node.now_s, is_disk_short=node.is_disk_short)
+    assert reason in found and bool(reason) == bool(found)

@@ -60,17 +60,28 @@ class Target(SnapshotTarget):
 
     def __init__(self, owner: "Receiver", offer: Offer) -> None:
         self.files = {name: bytearray() for name, _ in offer.files}
-        self.sealed = self.discarded = False
+        self.files |= {name: bytearray(data) for name, data in owner.kept.items()}
+        self.kept = {name: len(data) for name, data in owner.kept.items()}
+        self.sealed = self.discarded = self.left = False
         self._owner = owner
+
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        assert threading.current_thread() is not threading.main_thread()
+        if self._owner.is_unreadable:
+            raise OSError(5, "Input/output error")
+        return bytes(self.files[name][offset : offset + size])
 
     def write(self, name: str, offset: int, data: bytes, last: bool) -> None:
         assert threading.current_thread() is not threading.main_thread()
-        assert offset == len(self.files[name])
+        assert offset == len(self.files[name]) or name in self.kept
         self._owner.before_write(sum(map(len, self.files.values())))
-        self.files[name] += data
+        self.files[name][offset : offset + len(data)] = data
 
     def seal(self) -> None:
         self.sealed = True
+
+    def leave(self) -> None:
+        self.left = True
 
     def discard(self) -> None:
         self.discarded = True
@@ -82,6 +93,8 @@ class Receiver:
     def __init__(self) -> None:
         self.unwanted: str | None = None
         self.no_room: str | None = None
+        self.kept: dict[str, bytes] = {}
+        self.is_unreadable = False
         self.targets: list[Target] = []
         self.arrived: list[tuple[NodeId, Offer, SnapshotTarget]] = []
         self.before_write: Callable[[int], None] = lambda _: None
@@ -92,6 +105,7 @@ class Receiver:
     def snapshot_target(self, offer: Offer) -> SnapshotTarget:
         if self.no_room:
             raise OSError(28, self.no_room)
+        assert all(each.left or each.discarded or each.sealed for each in self.targets), "one at a time"
         self.targets.append(Target(self, offer))
         return self.targets[-1]
 
@@ -176,7 +190,38 @@ def test_a_new_snapshot_replaces_an_incomplete_one(monkeypatch: pytest.MonkeyPat
             with contextlib.suppress(SnapshotFailed):
                 await network.send_snapshot(2, whole.offer, whole.read)
         assert_arrived(receiver, whole)
-        await until_discarded(receiver.targets[0])
+        assert receiver.targets[0].left
+
+    run_with_nodes(test)
+
+
+@pytest.mark.parametrize(("is_unreadable", "sent"), [(False, 1_000_016), (True, 3_000_016)])
+def test_kept_bytes_are_sent_only_if_they_cannot_be_read(
+    is_unreadable: bool, sent: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(nodes: Nodes) -> None:
+        network, receiver = await two(nodes, monkeypatch)
+        source, told = Source(), []
+        receiver.kept = {"000009.sst": source.files["000009.sst"][:2_000_000]}
+        receiver.is_unreadable = is_unreadable
+        await network.send_snapshot(2, source.offer, source.read, lambda _, count: told.append(count))
+        assert_arrived(receiver, source)
+        assert told[-1] == sent
+
+    run_with_nodes(test)
+
+
+def test_the_files_go_to_the_owner_if_the_sender_does_not_return(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(nodes: Nodes) -> None:
+        _, receiver = await two(nodes, monkeypatch)
+        monkeypatch.setattr(snapshot_network, "RESUME_S", 0.0)
+        link = await dialled(nodes)
+        link.write(OFFER)
+        assert isinstance(await link.next(PATIENCE_S), Accept)
+        link.end("broken by the test")
+        while not receiver.targets[0].left:
+            await asyncio.to_thread(lambda: None)
+        assert not receiver.targets[0].discarded
 
     run_with_nodes(test)
 

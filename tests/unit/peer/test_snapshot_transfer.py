@@ -6,23 +6,33 @@ import random
 from zlib import crc32
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from respraft.peer.codec import PeerProtocolError
 from respraft.peer.snapshot_transfer import (
+    BLOCK_BYTES,
+    BLOCKS_AHEAD,
     CODEC,
     FILE_BYTES_MAX,
     FILES_MAX,
     WINDOW_BYTES,
     Accept,
     Ack,
+    Block,
     Chunk,
     Decline,
     Done,
     FileSize,
+    Have,
     Offer,
     Read,
     SnapshotReceiver,
     SnapshotSender,
+    Vouch,
+    check_offer,
+    digest_of,
+    worth_keeping,
 )
 
 CHUNK = 1000
@@ -36,8 +46,11 @@ class Files:
         self.contents = {name: bytearray(data) for name, data in (contents or {}).items()}
         self.completed: list[str] = []
 
+    def read(self, name: str, offset: int, size: int) -> bytes:
+        return bytes(self.contents[name][offset : offset + size])
+
     def offer(self) -> Offer:
-        return Offer(1, 77, 3, 500, [(name, len(data)) for name, data in self.contents.items()])
+        return Offer(1, 77, 3, 500, [(name, len(data)) for name, data in self.contents.items()], vouches=True)
 
 
 def some_files(seed: int = 0) -> Files:
@@ -57,15 +70,20 @@ def transfer(
     sender.start()
     sender.on_message(CODEC.decode(CODEC.encode(receiver.accept())))
     for _ in range(chunks):
+        while block := receiver.next_block():
+            sender.on_message(CODEC.decode(CODEC.encode(receiver.have(digest_of(target.read(*block))))))
+        message: Chunk | Vouch | None = None
         read = sender.next_read(float(next(CLOCK)))
-        if not isinstance(read, Read):
+        if isinstance(read, Block) and not (message := sender.compared(digest_of(source.read(*read)))):
+            read = sender.next_read(float(next(CLOCK)))
+        if isinstance(read, Read):
+            message = sender.chunk(source.read(*read))
+        if message is None:
             break
-        data = bytes(source.contents[read.name][read.offset : read.offset + read.size])
-        chunk = CODEC.decode(CODEC.encode(sender.chunk(data)))
-        write = receiver.on_message(chunk)
+        write = receiver.on_message(CODEC.decode(CODEC.encode(message)))
         content = target.contents.setdefault(write.name, bytearray())
-        assert write.offset == len(content)
-        content += write.data
+        assert write.offset <= len(content)
+        content[write.offset : write.offset + len(write.data)] = write.data
         if write.last:
             target.completed.append(write.name)
         sender.on_message(receiver.written())
@@ -183,7 +201,7 @@ def test_a_receiver_may_decline_at_any_time() -> None:
 )
 def test_an_invalid_offer_is_refused(files: list[FileSize]) -> None:
     with pytest.raises(PeerProtocolError):
-        SnapshotReceiver(2, Offer(1, 7, 3, 5, files))
+        check_offer(Offer(1, 7, 3, 5, files))
 
 
 @pytest.mark.parametrize(
@@ -232,3 +250,79 @@ def test_an_answer_that_does_not_fit_the_position_is_refused(message: Ack | Done
     sender.on_message(Accept(2, 0, 0))
     with pytest.raises(PeerProtocolError):
         sender.on_message(message)
+
+
+def resumed(source: Files, left: dict[str, bytes], block_bytes: int, chunks: int = 1 << 30) -> int:
+    """Complete the files of an interrupted transfer. Return how many bytes were sent."""
+    kept = worth_keeping(source.offer(), {name: len(data) for name, data in left.items()})
+    target = Files({name: left[name] for name in kept})
+    sender, receiver = new_sender(source), SnapshotReceiver(2, source.offer(), kept, block_bytes)
+    for _ in range(source.offer().size):
+        if not sender.done:
+            transfer(source, sender, target, receiver, chunks=chunks)
+    assert target.contents == {name: data for name, data in source.contents.items() if data}
+    assert target.completed == list(filter(source.contents.get, source.contents)), "each file is synced"
+    return sender.sent_bytes
+
+
+def test_only_missing_and_differing_blocks_are_sent() -> None:
+    source = some_files()
+    first, second = source.read("000007.sst", 0, 3500), source.read("000009.sst", 0, 1234)
+    assert resumed(source, {"000007.sst": first, "000009.sst": second}, 100) == 16 + 766 + 1
+    damaged = first[:150] + b"damage" + first[156:]
+    assert resumed(source, {"000007.sst": damaged, "000009.sst": second}, 100) == 16 + 766 + 1 + 100
+
+
+def test_files_of_another_node_with_the_same_names_and_sizes_are_replaced() -> None:
+    source, other = some_files(), {name: bytes(data) for name, data in some_files(1).contents.items()}
+    assert resumed(source, other, 1500) == source.offer().size
+
+
+@given(st.randoms(use_true_random=True), st.integers(100, 4000), st.integers(1, 40))
+def test_any_kept_files_end_as_the_senders(rng: random.Random, block_bytes: int, chunks: int) -> None:
+    source, left = some_files(), {"000001.sst": b"is not offered"}
+    for name, data in source.contents.items():
+        left[name] = bytes(data[: rng.randint(0, 2 * len(data))]) + rng.randbytes(rng.choice((0, 0, 1, 900)))
+    resumed(source, left, block_bytes, chunks)
+
+
+def test_nothing_is_kept_for_a_sender_that_cannot_vouch() -> None:
+    assert worth_keeping(Offer(1, 7, 3, 5, [("a", 10)]), {"a": 10}) == {}
+
+
+def test_comparisons_wait_neither_for_the_data_rate_nor_for_acknowledgements() -> None:
+    size = 2 * BLOCKS_AHEAD * BLOCK_BYTES
+    offer = Offer(1, 7, 3, 5, [("new", 1), ("kept", size)], vouches=True)
+    sender = SnapshotSender(offer, chunk_bytes=CHUNK, bytes_per_second=1)
+    receiver = SnapshotReceiver(2, offer, {"kept": size})
+    sender.on_message(receiver.accept())
+    assert sender.next_read(0.0) == Read("new", 0, 1), "the first byte waits for no digest"
+    sender.chunk(b"x")
+    while receiver.next_block():
+        sender.on_message(receiver.have(b"digest"))
+    vouched = 0
+    while isinstance(sender.next_read(0.0), Block):
+        vouched += sender.compared(b"digest") is not None
+    assert vouched == BLOCKS_AHEAD
+
+
+@pytest.mark.parametrize("have", [Have(2, 1, 5, b""), Have(2, 0, 0, b""), Have(2, 0, 11, b"")])
+def test_a_sender_refuses_other_blocks_than_the_next_ones(have: Have) -> None:
+    sender = new_sender(Files({"a": bytes(10)}))
+    sender.on_message(Accept(2, 0, 0, {"a": 10}))
+    for _ in range(BLOCKS_AHEAD):
+        sender.on_message(have)
+    with pytest.raises(PeerProtocolError, match="unexpected Have"):
+        sender.on_message(have)
+    with pytest.raises(PeerProtocolError, match="the next position is 0"):
+        sender.next_read(0.0)
+
+
+@pytest.mark.parametrize("vouch", [Vouch(1, 0, b"another"), Vouch(1, 5, b"digest")])
+def test_a_receiver_refuses_a_vouch_for_another_block(vouch: Vouch) -> None:
+    receiver = SnapshotReceiver(2, Offer(1, 7, 3, 5, [("a", 10)], vouches=True), {"a": 10}, 5)
+    receiver.accept()
+    while receiver.next_block():
+        receiver.have(b"digest")
+    with pytest.raises(PeerProtocolError):
+        receiver.on_message(vouch)

@@ -9,7 +9,7 @@ import pytest
 
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
-from respraft.storage.state_files import ArrivingState, StateFiles
+from respraft.storage.state_files import FREE_BYTES_MIN, ArrivingState, StateFiles, reusable_files
 
 
 def opened(path: Path) -> RocksStateStore:
@@ -66,3 +66,19 @@ def test_a_discarded_state_is_removed(tmp_path: Path) -> None:
     target.discard()
     target.discard()
     assert not target.path.exists()
+
+
+def test_kept_files_count_as_space_and_all_others_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    states = StateDirectories(tmp_path)
+    states.free_bytes()
+    number, path = states.new_state()
+    for name in ("1.sst", "2.blob", "3.sst", "CURRENT"):
+        (path / name).write_bytes(b"x" * 1000)
+    os.link(path / "3.sst", tmp_path / "copy")
+    (path / "4.sst").symlink_to(path / "1.sst")
+    kept = reusable_files(path)
+    assert kept == {"1.sst": 1000, "2.blob": 1000}
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: namedtuple("usage", "free")(FREE_BYTES_MIN + 516))
+    state = ArrivingState(states, [("1.sst", 1000), ("2.blob", 1500), ("CURRENT", 16)], number, kept)
+    assert dict(StateFiles(state.path).sizes()) == {**kept, "CURRENT": 0}
+    assert states.numbered() == [path]
