@@ -66,6 +66,8 @@ class Writer(threading.Thread):
         self.done = threading.Event()
         self.acknowledged = self.failed = 0
         """Pipelines. Each one also increments a counter."""
+        self.seconds: list[float] = []
+        """How long each acknowledged one took, from the time at which it was due."""
         self._cluster, self._keys = cluster, keys
 
     def run(self) -> None:
@@ -78,12 +80,14 @@ class Writer(threading.Thread):
                 continue
             with self._cluster.client(node_id) as client, contextlib.suppress(redis.RedisError):
                 while not self.done.wait(max(0.0, due_s - time.monotonic())):
+                    began_s = due_s
                     due_s = max(due_s + WRITES_AT_ONCE / WRITES_PER_S, time.monotonic() - 1)
                     pipeline = client.pipeline(transaction=False)
                     for _ in range(WRITES_AT_ONCE):
                         pipeline.set(_key(rng.randrange(self._keys)), os.urandom(VALUE_BYTES))
                     pipeline.incr("counter").execute()
                     self.acknowledged += 1
+                    self.seconds.append(time.monotonic() - began_s)
                 return
             self.failed += 1
 
