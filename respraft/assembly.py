@@ -29,6 +29,7 @@ from respraft.node.node import ConsensusNode
 from respraft.node.preflight import naming_address
 from respraft.runtime.services import OneJob, Service, Services
 from respraft.server.clients.farewell import Farewell
+from respraft.server.commands.info import client_bytes
 from respraft.server.commands.standalone import standalone_table
 from respraft.server.commands.table import COMMANDS
 from respraft.server.keyspace_service import KeyspaceService
@@ -108,7 +109,10 @@ def of_server(
         *saving,
         Overrides(server, configured),
         Credentials(node, server),
-        OneJob("release of memory", keep_releasing),
+        OneJob(
+            "release of memory",
+            partial(keep_releasing, lambda: node.machine.cached_bytes + client_bytes(server)),
+        ),
     ]
 
 

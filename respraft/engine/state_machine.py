@@ -185,6 +185,11 @@ class KeyspaceMachine(ServedMachine):
         return self._keyspace.flusher.all_changed_bytes // ROW_OVERHEAD_BYTES
 
     @property
+    def cached_bytes(self) -> int:
+        """Return about how much memory the row cache takes."""
+        return self._keyspace.cache.read_bytes
+
+    @property
     def evicted_bytes(self) -> int:
         """Return how much the row cache has dropped to stay within its limit."""
         return self._evicted_bytes + self._keyspace.cache.evicted_bytes

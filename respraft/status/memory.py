@@ -4,10 +4,12 @@ allocator in a process that is only a server."""
 import asyncio
 import ctypes
 import gc
+import mmap
 import os
 import resource
 import sys
 import time
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from respraft.config.memory import resident_bytes
@@ -35,8 +37,14 @@ RELEASE_S: Final = 10.0
 process would stay as large as at its busiest moment, and would grow with each busier one."""
 
 RELEASE_BYTES_MAX: Final = 512 << 20
-"""A larger process does not do that by the clock. No thread can allocate meanwhile, and a fragmented heap of
-2 GB takes 150 ms."""
+"""A larger process does that only after a peak, and in steps. No thread can allocate during `malloc_trim`,
+which takes 0.1 s for each GB of a fragmented heap. To ask how much is free would take nearly as long."""
+
+PEAK_SHARE: Final = 4
+"""A peak has passed when what no cache and no client holds has grown by this part of the process."""
+
+STEP_S: Final = 0.001
+"""How long clients wait for a step."""
 
 COLLECTED_OBJECTS_MAX: Final = 1_000_000
 """With at most this many objects, a garbage collection comes before each release. Closed connections have
@@ -46,6 +54,7 @@ RELEASE_REST: Final = 10_000
 """The pause after a release is at least this multiple of its processor time."""
 
 _LIBC: Final = ctypes.CDLL(None)
+_LIBC.malloc.restype = _LIBC.sbrk.restype = ctypes.c_size_t
 _M_TRIM_THRESHOLD: Final = -1  # malloc.h
 _M_MMAP_THRESHOLD: Final = -3
 _M_ARENA_MAX: Final = -8
@@ -79,17 +88,49 @@ def release_free_memory() -> None:
         trim(0)
 
 
-async def keep_releasing() -> None:
-    """Return free memory regularly, until the task is cancelled."""
-    took_s = 0.0
+def _discard_free_pages() -> Iterator[None]:
+    """Allocate the free blocks of the main heap, the largest first, discard their pages, and free them."""
+    word, page, blocks = ctypes.c_size_t, mmap.PAGESIZE, []
+    size, end = MMAP_BYTES // 2, _LIBC.sbrk(word(0))
+    while size > page and (block := _LIBC.malloc(size)):
+        blocks.append(block)
+        if block + size > end:  # The heap has grown, so no free block is so large.
+            size = size * 7 // 8
+        elif length := (size - -block % page) // page * page:
+            _LIBC.madvise(word(block + -block % page), word(length), mmap.MADV_DONTNEED)
+        yield
+    for block in blocks:
+        _LIBC.free(word(block))
+        yield
+
+
+async def release_in_steps() -> None:
+    """Return most of what `release_free_memory` would, while the event loop goes on."""
+    until_s = 0.0
+    for _ in _discard_free_pages() if hasattr(_LIBC, "malloc_trim") else ():
+        if time.monotonic() >= until_s:
+            await asyncio.sleep(0)
+            until_s = time.monotonic() + STEP_S
+
+
+async def keep_releasing(held_bytes: Callable[[], int]) -> None:
+    """Return free memory until the task is cancelled. `held_bytes` tells what caches and clients hold."""
+    rested_s, spare_min = 0.0, resident_bytes() - held_bytes()
     while True:
-        await asyncio.sleep(max(RELEASE_S, RELEASE_REST * took_s))
-        began_s = time.thread_time()
-        if resident_bytes() <= RELEASE_BYTES_MAX:
+        await asyncio.sleep(RELEASE_S)
+        if (resident := resident_bytes()) > RELEASE_BYTES_MAX:
+            spare = resident - held_bytes()
+            spare_min = min(spare_min, spare)
+            if spare - spare_min > resident // PEAK_SHARE:
+                await release_in_steps()
+                rested_s, spare_min = 0.0, resident_bytes() - held_bytes()
+        if resident_bytes() <= RELEASE_BYTES_MAX and time.monotonic() >= rested_s:
+            began_s = time.thread_time()
             if sys.getallocatedblocks() <= COLLECTED_OBJECTS_MAX:
                 gc.collect()
             release_free_memory()
-        took_s = time.thread_time() - began_s
+            rested_s = time.monotonic() + RELEASE_REST * (time.thread_time() - began_s)
+            spare_min = resident_bytes() - held_bytes()
 
 
 def peak_bytes() -> int:

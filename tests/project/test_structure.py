@@ -213,6 +213,7 @@ SHORT_TASKS: Final = {
     "bootstrap/arrival.py": "its job awaits it",
     "bootstrap/inquiry.py": "one question",
     "cli/proxy/dialer.py": "one dial",
+    "cli/proxy/process.py": "releases memory; a proxy has no runner",
     "library/async_node.py": "opens the directory",
     "library/blocking.py": "one call",
     "net/tls.py": "one handshake",

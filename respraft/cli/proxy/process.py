@@ -42,7 +42,7 @@ from respraft.node.preflight import naming_address
 from respraft.proxy.arrivals import Arrivals
 from respraft.proxy.environment import Limits
 from respraft.proxy.proxy import Proxy
-from respraft.status.memory import limit_allocator, quiet_garbage_collector
+from respraft.status.memory import keep_releasing, limit_allocator, quiet_garbage_collector
 from respraft.version import VERSION
 
 REFUSAL_S: Final = 3.0
@@ -187,6 +187,7 @@ async def _run(arguments: argparse.Namespace, addresses: list[str], limits: Limi
             _log.info("respraft %s: the proxy for %s listens on %s", VERSION, ", ".join(addresses), places)
             proxy.start()
             quiet_garbage_collector()
+            undo.callback(loop.create_task(keep_releasing(lambda: proxy.buffered_bytes)).cancel)
             systemd.notify_started()
             if refusal := await _watch(proxy, tls, signals):
                 _log.critical("the proxy stops: %s", refusal)

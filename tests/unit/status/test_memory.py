@@ -101,7 +101,7 @@ async def main():
     kept, closed = [object() for _ in range({objects})], Connection()
     closed.cycle, alive = closed, weakref.ref(closed)
     del closed
-    releasing = asyncio.create_task(memory.keep_releasing())
+    releasing = asyncio.create_task(memory.keep_releasing(lambda: 0))
     for _ in range(3):
         await asyncio.sleep(0)
     print(int(alive() is not None))
@@ -128,3 +128,47 @@ print(gc.collect())
 
 def test_a_release_leaves_no_garbage() -> None:
     assert kept(ONE_RELEASE, limit=False) == 0
+
+
+MIB: Final = 1 << 20
+
+AFTER_A_PEAK: Final = """
+import asyncio
+from respraft.status import memory
+
+async def release(in_steps=memory.release_in_steps):
+    await in_steps()
+    releases.append(resident())
+
+async def turns(count):
+    for _ in range(count):
+        last = resident()
+        await asyncio.sleep(0)
+        assert last - resident() < 1 << 20, "a step is short"
+
+async def main():
+    memory.RELEASE_S = memory.STEP_S = memory.RELEASE_BYTES_MAX = 0
+    memory.release_in_steps = release
+    rows = dict.fromkeys(range(50_000))
+    before = resident()
+    rows = {{number: b"%4000d" % number for number in rows}}
+    releasing = asyncio.create_task(memory.keep_releasing(lambda: 4000 * len(rows)))
+    await turns(100)
+    assert not releases, "nothing is free"
+    rows = {{number: row for number, row in rows.items() if {stays}}}
+    while not releases:
+        await turns(1)
+    await turns(100)
+    assert len(releases) == 1, "one for each peak"
+    assert all(row == b"%4000d" % number for number, row in rows.items())
+    print(releases[0] - before - 4000 * len(rows))
+
+releases = []
+asyncio.run(asyncio.wait_for(main(), 60))
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+@pytest.mark.parametrize("stays", ["number % 5000 == 4999", "number % 100 >= 50"])
+def test_a_large_process_returns_the_memory_of_a_peak_once_and_in_small_steps(stays: str) -> None:
+    assert kept(AFTER_A_PEAK.format(stays=stays), limit=True) < 25 * MIB
