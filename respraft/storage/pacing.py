@@ -120,6 +120,11 @@ def end_rests_until(done: Future[Any]) -> None:
     done.add_done_callback(_expected.discard)
 
 
+def is_awaited() -> bool:
+    """Tell whether the checkpoint of a long write, and so each write of a client, waits behind a flush."""
+    return bool(_awaited and _expected)
+
+
 def hurry_until(done: Future[None]) -> None:
     """Let `give_way` do nothing for a while, because all writes of clients wait for the store.
 

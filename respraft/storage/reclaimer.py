@@ -36,7 +36,7 @@ from rocksdict import Rdict, WriteOptions
 from respraft.config.open_files import too_many_files
 from respraft.storage.dead_rows import BULKY_BYTES, ROW_BYTES, Sample, Span, spans_of
 from respraft.storage.dead_runs import DeadRuns
-from respraft.storage.pacing import give_way
+from respraft.storage.pacing import give_way, is_awaited
 from respraft.storage.reclaim_plan import (
     DEAD_BYTES_MIN,
     IN_THE_WAY_BYTES_MAX,
@@ -99,7 +99,7 @@ FREE_BYTES_MIN: Final = 16 << 20
 
 WEIGHED_ROWS_MAX: Final = 20_000
 WEIGHED_BYTES_MAX: Final = 8 << 20
-"""So much of the ranges that a change deletes is read. Larger ranges count as all files that they touch."""
+"""So much of the ranges that a change deletes is read. Larger ranges share all files that they touch."""
 
 WEIGHED_TIMES: Final = 10
 """So much more is read of a range that touches a few large files. They may have mostly other rows, which
@@ -173,8 +173,9 @@ class Reclaimer:
         return int(sum(span.size for span in self._spans())) + self._garbage
 
     def weigh_ranges(self, ranges: Iterable[tuple[bytes, bytes]], *, has_time: bool = False) -> list[Span]:
-        """Return the rows of ranges that are about to be deleted. `has_time`: no command waits for it."""
+        """Return the rows of ranges that are about to be deleted. `has_time`: it runs in the background."""
         spans: list[Span] = []
+        unread: list[Span] = []
         rows = size = 0
         for low, high in ranges:
             options = uncached(hasty(WEIGHED_ROWS_MAX))
@@ -187,12 +188,16 @@ class Reclaimer:
                     place.next()
                     if rows % (4 * PUTS_AT_ONCE) == 0:
                         give_way()
-                touched = self._size_with_blobs(low, high) if place.valid() or has_given_up(place) else 0
-                if not (has_time and WEIGHED_BYTES_MAX < touched <= SPARE_COST_MAX):
+                touched = self._size_with_blobs([(low, high)]) if place.valid() or has_given_up(place) else 0
+                if not (has_time and WEIGHED_BYTES_MAX < touched <= SPARE_COST_MAX) or is_awaited():
                     break
-            if found := max(size - before, touched):
-                spans.append(Span(low, high, found))
-        return spans
+            if touched > size - before:
+                unread.append(Span(low, high, touched))
+            elif size > before:
+                spans.append(Span(low, high, size - before))
+        together = self._size_with_blobs([(span.low, span.high) for span in unread]) if unread else 0
+        total = sum(span.size for span in unread)
+        return spans + [span._replace(size=span.size * together / total) for span in unread]
 
     def note(self, samples: Sequence[Sample], ranges: list[Span]) -> None:
         """Note the dead rows of a change that was written. With `samples`, the caller holds `flushing`."""
@@ -429,10 +434,11 @@ class Reclaimer:
         self._listed = version, files
         return files
 
-    def _size_with_blobs(self, low: bytes, high: bytes) -> int:
-        """Return the size of the table files that a range touches, with an equal share of the blob files."""
+    def _size_with_blobs(self, ranges: list[tuple[bytes, bytes]]) -> int:
+        """Return the size of the table files that ranges touch, with an equal share of the blob files."""
         files = self._files()
-        touched = sum(file.size for file in files if file.low < high and low <= file.high)
+        found = {file for low, high in ranges for file in files if file.low < high and low <= file.high}
+        touched = sum(file.size for file in found)
         return touched + touched * blob_bytes(self._database) // max(1, sum(file.size for file in files))
 
     def _load(self) -> list[Span]:
@@ -441,7 +447,7 @@ class Reclaimer:
             if content == _sealed(content[4:]):
                 return msgspec.msgpack.decode(content[4:], type=list[Span])
         has_deletions = any(file["num_deletions"] for file in self._database.live_files())
-        return [Span(b"", END, self._size_with_blobs(b"", END))] if has_deletions else []
+        return [Span(b"", END, self._size_with_blobs([(b"", END)]))] if has_deletions else []
 
 
 def _sealed(content: bytes) -> bytes:

@@ -74,6 +74,13 @@ def test_the_space_of_dead_rows_comes_back(
     assert not reclaim(store) and store.dead_bytes() == 0
 
 
+def test_ranges_that_are_too_large_to_read_count_their_files_once(store: RocksStateStore) -> None:
+    prefixes = [b"%02d" % number for number in range(20)]
+    change(store, {key: value for each in prefixes for key, value in rows(each, 100, 10_000).items()})
+    store.write({}, [(each, each + b"\xff") for each in prefixes])
+    assert 20e6 <= store.dead_bytes() < 30e6
+
+
 @pytest.mark.parametrize("how", ["restart", "crash", "snapshot", "earlier release", "damage"])
 def test_dead_rows_are_not_forgotten(tmp_path: Path, how: str) -> None:
     path = tmp_path / ("copy" if how in ("crash", "snapshot") else "state")
