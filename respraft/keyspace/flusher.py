@@ -35,7 +35,7 @@ from respraft.keyspace.rows.record import (
     prefix_of,
 )
 from respraft.keyspace.rows.write_buffer import StoreWrite, WriteBuffer
-from respraft.storage.pacing import FlushPace, give_way
+from respraft.storage.pacing import FlushPace, give_way, is_awaited
 from respraft.storage.state_batches import Block, Step, in_order
 from respraft.storage.state_interface import END, StateStore
 
@@ -43,6 +43,10 @@ CHANGED_BYTES_MAX: Final = 128 << 20
 """Memory for changes: half for those that are buffered, half for those being written to the store. A key that
 changes again while it is buffered is written once, so a smaller buffer costs processor time for hot keys.
 """
+
+AWAITED_READ_BYTES_MAX: Final = 64 << 10
+"""While a long write waits for a flush, so much of a deleted collection is read. A larger one is deleted as a
+range. Otherwise only its number of rows decides, because the dead rows of a range are harder to weigh."""
 
 NEARLY_FULL: Final = 0.9
 """At this share of its size, the buffer asks for a flush. One that the node begins restarts the node's own
@@ -255,8 +259,8 @@ def _step(
     deleted: list[bytes] = []
     for prefix in dropped:
         low, high = _range(prefix)
-        keys = list(islice(store.keys(low, high), RANGE_ROWS_MIN + 1))
-        if len(keys) > RANGE_ROWS_MIN:
+        keys = _few_keys(store, low, high)
+        if keys is None:
             cleared.append((low, high))
         else:
             deleted += keys
@@ -267,6 +271,18 @@ def _step(
         size,
         pace,
     )
+
+
+def _few_keys(store: StateStore, low: bytes, high: bytes) -> list[bytes] | None:
+    """Return the keys of a deleted collection. None: it is too large. RocksDB loads each value anyway."""
+    keys: list[bytes] = []
+    size = 0
+    for key, value in store.iterate(low, high):
+        keys.append(key)
+        size += len(key) + len(value)
+        if len(keys) > RANGE_ROWS_MIN or (size > AWAITED_READ_BYTES_MAX and is_awaited()):
+            return None
+    return keys
 
 
 def _blocks(

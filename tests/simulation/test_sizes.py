@@ -20,6 +20,7 @@ FORMAT: Final = {
     "revision_clock.PLACE_BITS LAST_PLACE EXACT_MAX LEAD_US_MAX REVISION_MAX": "The format of revisions.",
     "revision_clock.ENTRIES_KEPT": "Only the server reads these entries. test_revisions.py exceeds it.",
     "command_clock._SPREAD_US": "A part of each reply to TIME.",
+    "flusher.AWAITED_READ_BYTES_MAX": "It makes the choice of RANGE_ROWS_MIN, and only for a real worker.",
     "once_replies._BY_SLOT": "A stored number.",
     "removals.ARRIVALS": "It goes into stored hashes.",
     "rows.record.PIECES": "A stored number.",

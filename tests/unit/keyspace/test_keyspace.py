@@ -4,6 +4,7 @@ import dataclasses
 import random
 import threading
 from collections.abc import Iterator
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,12 @@ from hypothesis import strategies as st
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.flusher import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN
+from respraft.keyspace.flusher import (
+    AWAITED_READ_BYTES_MAX,
+    BUFFERED_WHILE_BUSY,
+    CHANGED_BYTES_MAX,
+    SORTED_ROWS_MIN,
+)
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows.ordered_map import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
 from respraft.keyspace.rows.record import (
@@ -31,7 +37,7 @@ from respraft.keyspace.rows.record import (
 from respraft.replica.state_machine import CommittedBatch
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
-from respraft.storage.pacing import QUIET_RESTS
+from respraft.storage.pacing import QUIET_RESTS, end_rests_until, hurry_until
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
@@ -146,6 +152,30 @@ def test_a_large_deleted_collection_is_deleted_as_one_range() -> None:
     layered.run("DEL large small")
     layered.machine.flush()
     assert below.ranges == 1 and not list(below.keys(b"e", b"f"))
+
+
+def test_a_flush_reads_little_of_deleted_collections_while_a_long_write_waits() -> None:
+    class Counting(MemoryStateStore):
+        read_bytes = 0
+
+        def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+            for row in super().iterate(low, high, reverse=reverse):
+                self.read_bytes += len(row[1])
+                yield row
+
+    below, checkpoint = Counting(), Future[None]()
+    layered = Layered(below=below)
+    layered.run(*[f"HSET {key} {field} {'x' * 16_000}" for key in "ab" for field in range(100)])
+    layered.machine.flush()
+    layered.run("DEL a b")
+    hurry_until(checkpoint)
+    end_rests_until(checkpoint)
+    try:
+        layered.machine.flush()
+    finally:
+        checkpoint.set_result(None)
+    assert 0 < below.read_bytes < 4 * AWAITED_READ_BYTES_MAX
+    assert not list(below.keys(b"e", b"f"))
 
 
 def test_many_records_reach_the_store_in_its_order() -> None:
