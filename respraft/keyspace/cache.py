@@ -66,6 +66,10 @@ class Cache:
         """Return about how much memory the row cache takes."""
         return self._tally.read_bytes
 
+    def admit_rows(self, *, admits: bool) -> None:
+        """Let further rows enter the row cache, or not. A load needs each small value only once."""
+        self._tally.caches_rows = admits
+
     def has_steps(self) -> bool:
         """Tell whether the next calls of `step` have something to do."""
         return bool(self._returning or self._tally.dropped) or self._aging is not None

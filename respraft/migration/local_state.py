@@ -97,6 +97,7 @@ class LocalState:
     def _run(self) -> None:
         commands, flusher = self._commands, self.keyspace.flusher
         self._commands, self._size, self._arguments = [], 0, 0
+        self.keyspace.cache.admit_rows(admits=True)
         while commands:  # An entry stops at its work budget.
             self._index += 1
             flusher.begin()
@@ -129,6 +130,7 @@ class LocalState:
             ctx.revision = keyspace.revisions.for_writes(self._index, self._time_ms, BATCH_KEYS)
             self._revisions_end = ctx.revision + BATCH_KEYS
         ctx.use(entry.database)
+        keyspace.cache.admit_rows(admits=False)
         keyspace.allow_writes(allowed=True)
         try:
             _create(ctx, entry.key, entry.value, entry.expire_at)

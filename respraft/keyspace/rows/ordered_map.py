@@ -126,6 +126,7 @@ class Tally:
     """What the maps of a keyspace have in memory. They share this object and keep it up to date."""
 
     __slots__ = (
+        "caches_rows",
         "changed",
         "changed_bytes",
         "dropped",
@@ -156,6 +157,8 @@ class Tally:
         """Caches that no map uses any more. To free one at once would stop the event loop."""
         self.read_bytes = 0
         """The memory of all open maps with their caches, and the size of the dropped caches."""
+        self.caches_rows = True
+        """False: rows that are written, or read one by one, stay out of the row cache."""
         self.read_bytes_max = read_bytes_max
         """Above this, maps cache only the rows that a budget pins."""
         self.written_bytes = 0
@@ -290,7 +293,8 @@ class Rows:
             if value is UNKNOWN:
                 self._has_missed = True
                 value = self._store.get(self.prefix + (placed(key) if self._placed else key))
-                if self._charge_get(key, value) or self._tally.read_bytes <= self._tally.read_bytes_max:
+                has_room = self._tally.caches_rows and self._tally.read_bytes <= self._tally.read_bytes_max
+                if self._charge_get(key, value) or has_room:
                     self._keep_one(key, value)
                 return value
         if value is not None and len(value) > LARGE_ROW_BYTES:
@@ -589,7 +593,7 @@ class Rows:
             count, take = min(rows_max - taken, len(oldest.rows)), oldest.rows.popitem
             taken += count
             newer = [self._recent, *self._below[:-1]]
-            is_kept = keep and self._has_missed and not _has_ranges(newer)
+            is_kept = keep and self._tally.caches_rows and self._has_missed and not _has_ranges(newer)
             keys: list[bytes] = []
             values: list[bytes | None] = []
             for _row in range(count):

@@ -49,6 +49,16 @@ def by_commands(directory, file):
         return contents(store, state.omissions)
 
 
+def test_small_values_do_not_pass_through_the_row_cache(tmp_path):
+    entries = [entry(b"%d" % (number % 3000), encode_text(bytes(4000))) for number in range(4000)]
+    with closing(open_state(tmp_path / "state")) as store:
+        state = LocalState(store, NOON_MS)
+        items = RdbReader(io.BytesIO(unchecked(b"".join(entries)))).items()
+        assert not list(state.take_small(items, 0))
+        assert state.keyspace.cache.read_bytes == state.keyspace.cache.evicted_bytes == 0
+        assert state.keyspace.databases[0].count == 3000
+
+
 def test_whole_and_damaged_values_are_taken_or_left_out_as_their_commands_are(tmp_path):
     entries = []
     for number, data in enumerate(islice(damaged_inputs(0), 3000)):
