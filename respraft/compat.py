@@ -280,6 +280,8 @@ class Compat:
         """In `struct.unpack`, a size of 2^64 or more before `c0` counts as 0 (`lua/libraries/struct.lua`)."""
         self.samples_memory: Final = level >= 8
         """MEMORY USAGE samples a stream, and takes the size of a list from its record."""
+        self.tries_more_calls: Final = level >= 8
+        """A script has twice as many calls in its first try (`engine/budget.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

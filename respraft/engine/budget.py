@@ -58,7 +58,10 @@ FIRST_TRY_COMMANDS_MAX: Final = 30_000
 """The same for the number of its commands. Even the simplest one takes the time of two elements."""
 
 FIRST_TRY_CALLS_MAX: Final = 3000
-"""The same for the commands that one script calls."""
+"""The same for the commands that one script calls. See `Compat.tries_more_calls`."""
+
+FURTHER_CALLS_MAX: Final = 3000
+"""So many more are tried with that switch. Scripts often handle 1,000 items, with up to five calls each."""
 
 FIRST_TRY_UNITS_MAX: Final = 3_000_000
 """The same for the instructions of all scripts of a transaction. Those fit with which BullMQ adds 1,000
@@ -513,7 +516,8 @@ class Budget:
     def count_script_call(self) -> None:
         """Charge the running script for calling a command, whatever that is."""
         self._calls_left -= 1
-        if self._calls_left < 0 and self.is_first_try:
+        further = FURTHER_CALLS_MAX if self.compat.tries_more_calls else 0
+        if self._calls_left < -further and self.is_first_try:
             raise self.give_up()
 
     def take_script_debt(self) -> int:

@@ -98,8 +98,8 @@ def test_commands_without_replies_run_once(at, cuts):
 
 def test_a_long_write_runs_once(at):
     at.board.cuts = BEFORE
-    script = """EVAL 'for i = 1, 3100 do redis.call("incr", "n") end return 7' 0"""
-    assert ask(at.connect(), f"INCR n | {script} | INCR n") == [1, 7, 3102]
+    script = """EVAL 'for i = 1, 6100 do redis.call("incr", "n") end return 7' 0"""
+    assert ask(at.connect(), f"INCR n | {script} | INCR n") == [1, 7, 6102]
 
 
 def test_a_read_that_is_too_large_to_keep_runs_again_before_the_next_write(at):

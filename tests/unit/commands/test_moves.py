@@ -160,7 +160,7 @@ def test_a_read_in_a_worker_sees_no_write_that_was_held():
     move(second, first, 1, (15495, 15495))
     stage(first, second, 2)
     writes = [[b"SET", b"b", b"frozen"], [b"SET", b"a", b"behind"], [b"SET", b"a", b"last"]]
-    long_read = [b"EVAL_RO", b"for _ = 1, 4000 do redis.call('GET', 'a') end return 1", b"0"]
+    long_read = [b"EVAL_RO", b"for _ = 1, 7000 do redis.call('GET', 'a') end return 1", b"0"]
     for index, position in enumerate((0, 1), first.index + 1):
         reads = [(position, 0, long_read), (2, 0, [b"GET", b"a"])]
         outcomes = first.machine.apply(CommittedBatch(index, first.time_ms, writes, [], reads))

@@ -115,6 +115,34 @@ def test_the_refusal_names_the_remedy_if_long_commands_are_off(name):
     assert "set long-command-timeout above 0" in node.first_try(TOO_MUCH[name][0]).text
 
 
+BATCHES = {
+    "due jobs": "c('XADD', 'ready', '*', unpack(c('HGETALL', key))) c('DEL', key) "
+    "c('HSET', 'run' .. i, 'state', 1) c('PUBLISH', key, i)",
+    "expiry": "c('TYPE', key) c('HMGET', key, 'a', 'b') c('TTL', key) c('EXPIRE', key, 9) c('PERSIST', key)",
+    "ranking": "c('ZSCORE', 'due', i) c('ZREM', 'due', i) c('ZADD', 'done', i, i) c('ZINCRBY', 'done', 1, i) "
+    "c('ZCARD', 'due')",
+}
+
+
+@pytest.mark.parametrize("level", [7, 8])
+@pytest.mark.parametrize("name", BATCHES)
+def test_from_level_8_a_script_with_1000_items_and_five_calls_each_needs_no_worker(name, level):
+    node, loop = Node(level), "local c = redis.call for i = 1, 1010 do local key = 'job' .. i %s end return 1"
+    node.run(script(loop % "c('HSET', key, 'a', 1, 'b', 2) c('ZADD', 'due', i, i)"))
+    reply = node.first_try(script(loop % BATCHES[name]))
+    assert reply == 1 if level == 8 else isinstance(reply, TooLong)
+
+
+@pytest.mark.parametrize(
+    ("calls", "members", "is_long"), [(6000, 1, False), (6001, 1, True), (5000, 7, True)]
+)
+def test_a_first_try_ends_at_its_calls_or_at_their_work(calls, members, is_long):
+    text = f"for i = 1, {calls} do redis.call('SMISMEMBER', 's', unpack(ARGV)) end return 1"
+    node = Node(8)
+    node.run(words("SADD", "s", *range(1000)))
+    assert isinstance(node.first_try(script(text, *range(members))), TooLong) == is_long
+
+
 def test_a_worker_refuses_a_command_if_long_commands_were_turned_off_after_its_first_try(node):
     node.run(REFUSE_LONG_COMMANDS)
     assert "too much work" in apply_long(node.machine, 2, NOON, script("while true do end")).reply.text

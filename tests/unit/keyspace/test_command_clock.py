@@ -11,7 +11,7 @@ from tests.unit.commands.keyspace import NOON_MS, Keyspace
 ASK = b"return redis.call('TIME')"
 SCRIPT = [b"EVAL", ASK, b"0"]
 READ = [b"EVAL_RO", ASK, b"0"]
-LONG = [b"EVAL", b"local t = redis.call('TIME') for i = 1, 3001 do redis.call('TIME') end return t", b"0"]
+LONG = [b"EVAL", b"local t = redis.call('TIME') for i = 1, 6001 do redis.call('TIME') end return t", b"0"]
 TRANSACTION = [*encode_transaction([SCRIPT, READ], [0, 0]), WITH_TIME]
 
 
