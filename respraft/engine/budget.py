@@ -67,6 +67,11 @@ FIRST_TRY_UNITS_MAX: Final = 3_000_000
 """The same for the instructions of all scripts of a transaction. Those fit with which BullMQ adds 1,000
 jobs."""
 
+SILENT_UNITS_MAX: Final = 100_000
+_CALL_UNITS: Final = 500
+"""After so many instructions of scripts, or their time in calls, the node sends a keepalive if one is due.
+On an interpreted node, a whole first try can outlast the silence timeout (`raft/silence.py`)."""
+
 FIRST_TRY_BYTES_MAX: Final = 72 << 20
 """The same for each count of `COMMAND_BYTES_MAX`. The largest argument fits."""
 
@@ -236,6 +241,7 @@ class Budget:
         self._units_left = COMMAND_WORK_MAX
         self._script_work = 0  # What they have computed, in elements.
         self._calls_left = 0  # Of the running script, in a first try.
+        self._silent_units = 0  # It differs between nodes, and is no charge.
         self._paid_until = 0  # The running script pays for its commands when `_work_left` is below this.
 
     def begin_write(self, *, is_transaction: bool, returns_data: bool = False) -> None:
@@ -516,9 +522,16 @@ class Budget:
     def count_script_call(self) -> None:
         """Charge the running script for calling a command, whatever that is."""
         self._calls_left -= 1
+        self._keep_alive(_CALL_UNITS)
         further = FURTHER_CALLS_MAX if self.compat.tries_more_calls else 0
         if self._calls_left < -further and self.is_first_try:
             raise self.give_up()
+
+    def _keep_alive(self, units: int) -> None:
+        self._silent_units += units
+        if self._silent_units >= SILENT_UNITS_MAX:
+            self._silent_units = 0
+            self._keyspace.disk_waits.keep_alive()
 
     def take_script_debt(self) -> int:
         """Return the units that the script must pay for the work of its commands since the last call."""
@@ -529,6 +542,7 @@ class Budget:
         return unpaid * UNITS_PER_ELEMENT
 
     def end_script(self, units_left: int, *, charges_entry: bool = True) -> None:
+        self._keep_alive(self._units_left - units_left)
         if charges_entry:
             self._script_work += (self._units_left - units_left) // UNITS_PER_ELEMENT
         self._units_left = units_left

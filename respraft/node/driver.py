@@ -21,7 +21,8 @@ against a leader whose heartbeats it has received but not read. If the tick of a
 leader sends a heartbeat at once, because the next turn may be long, too.
 
 **Keepalives.** A command that reads cold rows can hold the loop for seconds. So the store calls `keep_alive`
-between its reads. If the disk hangs, these calls end, and the other nodes elect a leader.
+between its reads, and so do scripts between their calls. If the disk or a command hangs, these calls end, and
+the other nodes elect a leader.
 
 **Short turns.** Half of all messages change nothing or need only an answer: heartbeats, their responses, and
 acknowledgements of entries that are committed already. If a pass of the loop brings nothing else, the turn

@@ -65,6 +65,11 @@ class DiskWaits:
         self.is_spent = self.interrupts = False
         self._owner = get_ident()
 
+    def keep_alive(self) -> None:
+        """Call `keep_alive` during long work that needs no lookups."""
+        if self._keep_alive is not None and get_ident() == self._owner:
+            self._keep_alive()
+
     def note(self, lookups: int) -> None:
         """Count lookups that are about to be made. Any thread may call this."""
         self._unchecked += lookups

@@ -16,6 +16,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.state_machine import CommittedBatch, TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP3, encode
+from respraft.storage.disk_waits import DiskWaits
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS, apply_entry, apply_long
 from tests.support.small_limits import rows_soon
@@ -46,8 +47,8 @@ def transaction(*commands):
 
 
 class Node:
-    def __init__(self, level=3):
-        self.store = MemoryStateStore()
+    def __init__(self, level=3, store=None):
+        self.store = store or MemoryStateStore()
         self.machine = KeyspaceMachine(self.store, lookup=lookup, rng=random.Random(0))
         self.machine.use_level(level)
         self.machine.want_effects(ALL_EFFECTS)
@@ -141,6 +142,25 @@ def test_a_first_try_ends_at_its_calls_or_at_their_work(calls, members, is_long)
     node = Node(8)
     node.run(words("SADD", "s", *range(1000)))
     assert isinstance(node.first_try(script(text, *range(members))), TooLong) == is_long
+
+
+@pytest.mark.parametrize(
+    ("command", "keepalives"),
+    [
+        (script("for i = 1, 6000 do redis.call('INCR', 'n') end"), 30),
+        (transaction(*[script("for i = 1, 2e5 do end")] * 5), 5),
+        (script("return redis.call('INCR', 'n')"), 0),
+    ],
+)
+def test_scripts_on_the_event_loop_let_the_node_send_keepalives(command, keepalives):
+    class Store(MemoryStateStore):
+        def disk_waits(self):
+            return waits
+
+    asked = []
+    waits = DiskWaits(lambda: asked.append(1))
+    assert not isinstance(Node(8, Store()).first_try(command), TooLong | ReplyError)
+    assert keepalives <= len(asked) <= 2 * keepalives
 
 
 def test_a_worker_refuses_a_command_if_long_commands_were_turned_off_after_its_first_try(node):
