@@ -1,10 +1,10 @@
 """Histograms for Prometheus that take many values at once.
 
 A busy node measures thousands of durations a second. The library's histogram takes them one by one, which
-needs six times as much processor time.
+needs many times as much processor time.
 """
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import TypeAlias
@@ -32,10 +32,13 @@ class Histogram:
 
     def add(self, values: Iterable[float]) -> None:
         """Count values."""
-        bounds, counts = self._bounds, self._counts
-        for value in values:
-            counts[bisect_left(bounds, value)] += 1
-            self._sum += value
+        bounds, ordered, start = self._bounds, sorted(values), 0
+        self._sum += sum(ordered)
+        while start < len(ordered):  # Once for each bucket that gets values.
+            place = bisect_left(bounds, ordered[start])
+            end = bisect_right(ordered, bounds[place], start + 1) if place < len(bounds) else len(ordered)
+            self._counts[place] += end - start
+            start = end
 
     def collect(self) -> Iterator[HistogramMetricFamily]:
         """Return what Prometheus gets. The registry calls this."""

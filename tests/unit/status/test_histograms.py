@@ -1,5 +1,6 @@
 """Histograms show the same as those of the library."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry, generate_latest
@@ -18,4 +19,6 @@ def test_a_histogram_shows_what_that_of_the_library_shows(values: list[float]) -
     for value in values:
         expected.observe(value)
     shown = generate_latest(theirs).decode().partition("# HELP name_created")[0]
-    assert generate_latest(ours).decode() == shown
+    counts, _, total = generate_latest(ours).decode().rpartition(" ")
+    assert counts == shown.rpartition(" ")[0]
+    assert float(total) == pytest.approx(sum(values))  # The order of the additions differs.
