@@ -11,6 +11,7 @@ needs an escape in it. No error repeats the text, because any part of a malforme
 import ipaddress
 import re
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote
 
@@ -48,6 +49,7 @@ def parse_urls(text: str) -> list[Url]:
     return [url for part in _NEXT_URL.split(text.strip()) for url in _parse(part)]
 
 
+@lru_cache(64)
 def is_ip_address(host: str) -> bool:
     """Return whether a host is an IPv4 or IPv6 address, without brackets."""
     try:

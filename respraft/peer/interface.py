@@ -172,7 +172,7 @@ class Receiver(Protocol[M_contra]):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class PeerStatus:
     """The network's view of one peer. The counters are totals since the peer became known."""
 

@@ -7,7 +7,7 @@ from respraft.raft.message import Index, NodeId, SnapshotPoint, Term
 from respraft.raft.ready import Role
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class PeerStatus:
     """What a leader knows about one peer."""
 
@@ -27,7 +27,7 @@ class PeerStatus:
     """From the last answered heartbeat to its answer. Infinite: no answer yet."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class RaftStatus:
     """A copy of one node's state for people, metrics and tests."""
 
