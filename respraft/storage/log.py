@@ -134,7 +134,8 @@ class RocksLog(LogStore):
         if after.first_index != head.first_index:
             self._space.removed(after)
             self._payloads.drop_before(after.first_index)
-        self._payloads.delete_unused()
+        if self._has_files:
+            self._payloads.delete_unused()
 
     def install(self, hard_state: HardState, point: SnapshotPoint, state_number: int) -> None:
         self._check_usable()
@@ -233,7 +234,8 @@ class RocksLog(LogStore):
         batch.put(log_record.KEY_COUNTER, log_record.encode_counter(counter))
         begin_ns = self._write_began_ns = time.perf_counter_ns()
         try:
-            self._payloads.sync()
+            if self._has_files:
+                self._payloads.sync()
             # Two calls, because rocksdict releases the GIL only in the second one. With a synced
             # `write`, the event loop would wait for the disk. A crash between the calls does no harm: nobody
             # was told of this write.
