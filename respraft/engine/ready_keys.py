@@ -94,7 +94,7 @@ class ReadyKeys:
             return 0
         return sum(1 for _ in islice(stream.entries(start), most))
 
-    def check_timeout(self, timeout_ms: float) -> None:
+    def check_timeout(self, timeout_ms: int | float) -> None:
         """Raise the error with which the log would refuse a timeout."""
         check_timeout(self._context, timeout_ms)
 

@@ -11,6 +11,7 @@ from respraft.engine.outcomes import replies_of
 from respraft.engine.parsing.numbers import INT64_MAX
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.state_machine import CommittedBatch
+from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, encode, is_nil
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
@@ -159,3 +160,13 @@ def test_timeouts_at_the_limit_are_judged_exactly_also_by_compiled_code():
     longest = INT64_MAX - keyspace.now_ms
     assert is_nil(keyspace(f"XREAD BLOCK {longest} STREAMS stream 0"))
     assert keyspace.refusal(f"XREAD BLOCK {longest + 1} STREAMS stream 0") == "ERR timeout is out of range"
+
+
+@pytest.mark.parametrize(("level", "longest"), [(2, INT64_MAX), (3, INT64_MAX - NOON_MS)])
+def test_a_client_may_wait_as_long_as_the_log_allows_also_on_a_compiled_node(level, longest):
+    keyspace = Keyspace()
+    keyspace.machine.use_level(level)
+    ready = keyspace.machine.ready_keys(NOON_MS)
+    ready.check_timeout(longest)
+    with pytest.raises(ReplyError):
+        ready.check_timeout(longest + 1)
