@@ -35,6 +35,7 @@ COMPILED: Final = (
     "tests/unit/migration/",
     "tests/unit/rdb/",
     "tests/unit/resp/test_requests.py",
+    "tests/unit/server/clients/test_login_check.py::test_a_refused_request_is_freed",
     "tests/integration/proxy/test_departures.py",
     "tests/integration/proxy/test_resuming.py",
     "tests/integration/proxy/test_tracking.py",

@@ -6,6 +6,7 @@ the order of the client's commands. For example, SELECT applies to later command
 A local command is a function `fn(server, client, args) -> LocalReply` with the views of `views.py`.
 """
 
+from functools import partial
 from typing import TypeVar
 
 from respraft.engine.access import admit
@@ -52,19 +53,19 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
     if not _runs_later(definition, reply):
         stats.slow_log.count_local(client, definition, args, start_s)
         stats.meter.count_failure(definition, reply)
-    audit = server.accounts.audit
-    if not audit.begin(client, definition, args):
+    if not server.accounts.audit.begin(client, definition, args):
         return reply
-
-    def end(last: R) -> R:
-        audit.end(client, last)
-        return last
-
+    end = partial(_end_audit, server, client)  # Compiled, a closure that another one calls is a cycle.
     if isinstance(reply, Deferred):
         logged = Deferred()
         reply.when_resolved(lambda last: logged.resolve(end(last)))
         return logged
     return after(reply, end) if isinstance(reply, Ask) else end(reply)
+
+
+def _end_audit(server: ServerView, client: ClientView, last: R) -> R:
+    server.accounts.audit.end(client, last)
+    return last
 
 
 def _runs_later(definition: Definition, reply: LocalReply) -> bool:
