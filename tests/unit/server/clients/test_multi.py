@@ -2,6 +2,8 @@
 
 from unittest.mock import patch
 
+import pytest
+
 from respraft.commands.registry import lookup
 from respraft.engine.acl.rules import User
 from respraft.resp.errors import ReplyError
@@ -11,7 +13,10 @@ from respraft.server.clients.multi import WATCHED_BYTES_MAX, Transaction
 from respraft.server.commands import multi
 from tests.unit.server.commands.fakes import FakeServer
 
+LOWERS_LIMITS = pytest.mark.interpreted("this test lowers limits, which mypyc compiles in as constants")
 
+
+@LOWERS_LIMITS
 def test_a_transaction_with_too_many_arguments_is_refused() -> None:
     transaction = Transaction(0)
     definition = lookup(b"DEL")
@@ -24,6 +29,7 @@ def test_a_transaction_with_too_many_arguments_is_refused() -> None:
     assert "at most 100000 commands, 10 words" in refusal.text
 
 
+@LOWERS_LIMITS
 def test_a_transaction_may_be_larger_when_all_nodes_know_long_commands() -> None:
     transaction = Transaction(0, allows_long=True)
     definition = lookup(b"DEL")
@@ -34,6 +40,7 @@ def test_a_transaction_may_be_larger_when_all_nodes_know_long_commands() -> None
     assert "at most 10 words" in str(replies[2])
 
 
+@LOWERS_LIMITS
 def test_a_connection_cannot_watch_any_number_of_keys() -> None:
     server = FakeServer()
     with patch.object(multi, "WATCHED_MAX", 2):
