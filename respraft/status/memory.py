@@ -92,8 +92,10 @@ def _discard_free_pages() -> Iterator[None]:
     """Allocate the free blocks of the main heap, the largest first, discard their pages, and free them."""
     word, page, blocks = ctypes.c_size_t, mmap.PAGESIZE, []
     size, end = MMAP_BYTES // 2, _LIBC.sbrk(word(0))
-    while size > page and (block := _LIBC.malloc(size)):
+    left = peak_bytes()  # A preloaded allocator may have any number of blocks below `end`.
+    while size > page and left > 0 and (block := _LIBC.malloc(size)):
         blocks.append(block)
+        left -= size
         if block + size > end:  # The heap has grown, so no free block is so large.
             size = size * 7 // 8
         elif length := (size - -block % page) // page * page:

@@ -1,8 +1,10 @@
 """Freed memory is used again, or returns to the kernel. By default, glibc would keep it."""
 
 import os
+import re
 import subprocess
 import sys
+from pathlib import Path
 from typing import Final
 
 import pytest
@@ -172,3 +174,24 @@ asyncio.run(asyncio.wait_for(main(), 60))
 @pytest.mark.parametrize("stays", ["number % 5000 == 4999", "number % 100 >= 50"])
 def test_a_large_process_returns_the_memory_of_a_peak_once_and_in_small_steps(stays: str) -> None:
     assert kept(AFTER_A_PEAK.format(stays=stays), limit=True) < 25 * MIB
+
+
+IN_ANOTHER_HEAP: Final = """
+import itertools
+from respraft.status import memory
+
+def work():
+    print(sum(1 for _ in itertools.islice(memory._discard_free_pages(), {steps_max})))
+
+threading.Thread(target=work).start()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_a_release_ends_if_blocks_come_from_below_the_main_heap() -> None:
+    """So do those of a preloaded jemalloc under `ulimit -s unlimited`. Here they are those of a thread."""
+    steps_max = 20_000
+    loader = re.findall(r"/\S+/ld-linux\S+", Path("/proc/self/maps").read_text())[0]  # Its heap lies high.
+    program = CHILD.format(limit=True) + IN_ANOTHER_HEAP.format(steps_max=steps_max)
+    words = ["setarch", "--addr-compat-layout", loader, sys.executable, "-c", program]
+    assert int(subprocess.check_output(words, env=INHERITED)) < steps_max
