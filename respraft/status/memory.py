@@ -116,14 +116,21 @@ async def release_in_steps() -> None:
 
 
 async def keep_releasing(held_bytes: Callable[[], int]) -> None:
-    """Return free memory until the task is cancelled. `held_bytes` tells what caches and clients hold."""
+    """Return free memory until the task is cancelled. `held_bytes` tells what caches and clients hold.
+
+    Other memory, such as open transactions, may still be in use at a release. So that is repeated after
+    pauses that double, until the process is nearly as small as before.
+    """
     rested_s, spare_min = 0.0, resident_bytes() - held_bytes()
+    spare_min_ever, looks = spare_min, 0
     while True:
         await asyncio.sleep(RELEASE_S)
         if (resident := resident_bytes()) > RELEASE_BYTES_MAX:
-            spare = resident - held_bytes()
+            spare, peak = resident - held_bytes(), resident // PEAK_SHARE
             spare_min = min(spare_min, spare)
-            if spare - spare_min > resident // PEAK_SHARE:
+            spare_min_ever = min(spare_min_ever, spare_min)
+            looks = 1 if spare - spare_min > peak else looks + 1
+            if spare - spare_min_ever > peak and looks.bit_count() == 1:
                 await release_in_steps()
                 rested_s, spare_min = 0.0, resident_bytes() - held_bytes()
         if resident_bytes() <= RELEASE_BYTES_MAX and time.monotonic() >= rested_s:

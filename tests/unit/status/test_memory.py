@@ -176,6 +176,41 @@ def test_a_large_process_returns_the_memory_of_a_peak_once_and_in_small_steps(st
     assert kept(AFTER_A_PEAK.format(stays=stays), limit=True) < 25 * MIB
 
 
+AFTER_A_LONG_PEAK: Final = """
+import asyncio
+from respraft.status import memory
+
+async def release(in_steps=memory.release_in_steps):
+    await in_steps()
+    releases.append(resident())
+
+async def turns(count):
+    for _ in range(count):
+        await asyncio.sleep(0)
+
+async def main():
+    memory.RELEASE_S = memory.RELEASE_BYTES_MAX = 0
+    memory.STEP_S, memory.release_in_steps = 60, release
+    before = resident()
+    releasing = asyncio.create_task(memory.keep_releasing(lambda: 0))
+    await turns(1)
+    queued = [b"%4000d" % number for number in range(50_000)]
+    await turns(1000)
+    assert 0 < len(releases) < 15, "memory that stays in use is tried ever more rarely"
+    del queued[:-1]
+    await turns(2000)
+    print(resident() - before)
+
+releases = []
+asyncio.run(main())
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+def test_a_large_process_returns_memory_that_was_still_in_use_at_its_first_try() -> None:
+    assert kept(AFTER_A_LONG_PEAK, limit=True) < 25 * MIB
+
+
 IN_ANOTHER_HEAP: Final = """
 import itertools
 from respraft.status import memory
