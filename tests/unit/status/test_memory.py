@@ -223,6 +223,7 @@ threading.Thread(target=work).start()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
+@pytest.mark.requires_tool("setarch")
 def test_a_release_ends_if_blocks_come_from_below_the_main_heap() -> None:
     """So do those of a preloaded jemalloc under `ulimit -s unlimited`. Here they are those of a thread."""
     steps_max = 20_000
