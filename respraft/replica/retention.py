@@ -188,6 +188,9 @@ class Retention:
         snapshot = member.sent or (known if member.has_partial else 0)
         if snapshot and snapshot >= self._base:
             member.catch_up_index, member.catch_up_bytes = log.index, log.bytes_after(snapshot)
+            # A follower whose state is wrong still takes entries, and counts for the quorum.
+            if matched and self._base <= matched < snapshot and not self._refusal(log, matched, UNLIMITED):
+                return matched, ""
             return snapshot, self._refusal(log, snapshot, UNLIMITED)
         last = matched or known
         if last >= member.catch_up_index:

@@ -143,6 +143,14 @@ def test_a_transfer_learns_why_its_log_was_given_up(arguments, reason):
     assert (node.write(200), node.retention.obstacle(PEER)) == (0, reason)
 
 
+def test_a_follower_that_gets_a_snapshot_for_its_wrong_state_keeps_its_place_in_the_log():
+    node = Node(100)
+    assert node.write(10, matched=100) == 10
+    node.retention.transfer_begun(PEER, 110)
+    assert node.write(10, matched=105) == 15
+    assert node.write(0, matched=120) == 10
+
+
 def test_a_receiver_that_hangs_with_open_links_gets_the_limit_of_an_absent_member():
     cluster = Cluster(3, level=3, raft=RaftConfig(keep_entries=0, compact_entries=1))
     leader, (hung, other) = cluster.leader(), cluster.followers()
