@@ -41,7 +41,9 @@ RELEASE_BYTES_MAX: Final = 512 << 20
 which takes 0.1 s for each GB of a fragmented heap. To ask how much is free would take nearly as long."""
 
 PEAK_SHARE: Final = 4
-"""A peak has passed when what no cache and no client holds has grown by this part of the process."""
+PEAK_BYTES_MIN: Final = 64 << 20
+"""A peak has passed when what no cache and no client holds has grown by this part of the process, and by so
+many bytes. A small process then releases in steps too, because its next full release may be minutes away."""
 
 STEP_S: Final = 0.001
 """How long clients wait for a step."""
@@ -125,14 +127,16 @@ async def keep_releasing(held_bytes: Callable[[], int]) -> None:
     spare_min_ever, looks = spare_min, 0
     while True:
         await asyncio.sleep(RELEASE_S)
-        if (resident := resident_bytes()) > RELEASE_BYTES_MAX:
-            spare, peak = resident - held_bytes(), resident // PEAK_SHARE
-            spare_min = min(spare_min, spare)
-            spare_min_ever = min(spare_min_ever, spare_min)
-            looks = 1 if spare - spare_min > peak else looks + 1
-            if spare - spare_min_ever > peak and looks.bit_count() == 1:
-                await release_in_steps()
-                rested_s, spare_min = 0.0, resident_bytes() - held_bytes()
+        resident = resident_bytes()
+        spare, peak = resident - held_bytes(), max(resident // PEAK_SHARE, PEAK_BYTES_MIN)
+        spare_min = min(spare_min, spare)
+        spare_min_ever = min(spare_min_ever, spare_min)
+        looks = 1 if spare - spare_min > peak else looks + 1
+        if spare - spare_min_ever > peak and looks.bit_count() == 1:
+            await release_in_steps()
+            spare_min = resident_bytes() - held_bytes()
+            if resident > RELEASE_BYTES_MAX:
+                rested_s = 0.0
         if resident_bytes() <= RELEASE_BYTES_MAX and time.monotonic() >= rested_s:
             began_s = time.thread_time()
             if sys.getallocatedblocks() <= COLLECTED_OBJECTS_MAX:

@@ -189,7 +189,7 @@ async def turns(count):
         await asyncio.sleep(0)
 
 async def main():
-    memory.RELEASE_S = memory.RELEASE_BYTES_MAX = 0
+    memory.RELEASE_S, memory.RELEASE_BYTES_MAX, memory.RELEASE_REST = 0, {large_bytes}, 10**9
     memory.STEP_S, memory.release_in_steps = 60, release
     before = resident()
     releasing = asyncio.create_task(memory.keep_releasing(lambda: 0))
@@ -207,8 +207,9 @@ asyncio.run(main())
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it is glibc's")
-def test_a_large_process_returns_memory_that_was_still_in_use_at_its_first_try() -> None:
-    assert kept(AFTER_A_LONG_PEAK, limit=True) < 25 * MIB
+@pytest.mark.parametrize("large_bytes", [0, 512 * MIB])
+def test_a_process_of_any_size_returns_memory_that_was_still_in_use_at_its_first_try(large_bytes) -> None:
+    assert kept(AFTER_A_LONG_PEAK.format(large_bytes=large_bytes), limit=True) < 25 * MIB
 
 
 IN_ANOTHER_HEAP: Final = """
