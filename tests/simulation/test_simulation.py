@@ -86,11 +86,11 @@ def test_a_power_failure_inside_a_command_is_no_internal_error() -> None:
 
 @pytest.mark.slow
 def test_a_cluster_that_retries_have_overloaded_serves_when_they_pause(caplog, monkeypatch) -> None:
-    """This run also has a second ruling on a skipped entry, after the first one was compacted."""
+    """This run also has a ruling on a bad entry, which no later announcement may contradict."""
     _without_draws_for_large_data(monkeypatch)
     result = run_seed(484, overrides={"holds": 0.0, "state_bytes": 0}, kind=BadEntrySimulation)
     assert result.passed, result.failure
-    assert "entry 9 (expiry) was dropped" in caplog.text
+    assert "entry 9 (expiry) has stopped all nodes, and was dropped" in caplog.text
     assert "entry 9 (expiry) has stopped some nodes" not in caplog.text
 
 
