@@ -9,4 +9,5 @@ a cluster that is restored from the archive must have every write.
 
     sharded.py     the default: two groups with little data, whose slots move
     unsharded.py   with `--unsharded`: one group with more data than memory, used through the proxy
+    idioms.py      in both: the idioms, each with many clients at once
 """

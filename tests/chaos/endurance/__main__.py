@@ -10,7 +10,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 
 from benchmarks.machine import end_servers_on_sigterm
@@ -39,16 +39,17 @@ GROWTH_MAX = {
 """From the third quarter of the run to the last one: a share of the figure, and an allowance for noise."""
 
 
-def hurt(groups, rng, events, over):
+def hurt(run, rng, events, over):
     """Kill, stop or pause one node at a time: the leader in half of the cases."""
     while not over.wait(rng.uniform(0, 2 * FAULT_GAP_S)):
-        group = rng.choice(groups)
-        node_id = rng.choice((group.leader(), rng.choice(group.followers())))
-        fault = group.pause if node_id == 1 else rng.choice((group.kill, group.stop, group.pause))
-        assert not fault(node_id), f"node {node_id} stops with an error"
-        time.sleep(rng.uniform(0, 8))
-        (group.resume if fault == group.pause else group.launch)(node_id)
-        group.wait_ready(*group.nodes)
+        group = rng.choice(run.groups)
+        with run.fault_guards.get(group, nullcontext()):
+            node_id = rng.choice((group.leader(), rng.choice(group.followers())))
+            fault = group.pause if node_id == 1 else rng.choice((group.kill, group.stop, group.pause))
+            assert not fault(node_id), f"node {node_id} stops with an error"
+            time.sleep(rng.uniform(0, 8))
+            (group.resume if fault == group.pause else group.launch)(node_id)
+            group.wait_ready(*group.nodes)
         events[f"{fault.__name__}s"] += 1
 
 
@@ -93,7 +94,7 @@ def endure(run, home, options, events):
     with ThreadPoolExecutor(len(run.tasks) + 1) as threads:
         try:
             tasks = [threads.submit(task, over) for task in run.tasks]
-            tasks.append(threads.submit(hurt, run.groups, random.Random(options.seed), events, over))
+            tasks.append(threads.submit(hurt, run, random.Random(options.seed), events, over))
             while time.monotonic() < end_s and not wait(tasks, SAMPLE_S, FIRST_EXCEPTION).done:
                 samples.append(sample(run, home / "backups"))
         finally:

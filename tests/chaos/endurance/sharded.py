@@ -1,6 +1,7 @@
 """Two groups with little data, whose slots move."""
 
 import random
+import threading
 from contextlib import ExitStack
 from functools import partial
 
@@ -9,6 +10,8 @@ from redis.exceptions import ClusterDownError, MovedError, TryAgainError
 
 from respraft.keyspace.slots import slot_of
 from tests.chaos.endurance.customer import CLIENTS, Customer
+from tests.chaos.endurance.idioms import run_idioms
+from tests.compat.idioms.crowd import TAG
 from tests.integration.commands import done, respraft
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
@@ -39,7 +42,10 @@ class RetryingCustomer(Customer):
 
 
 class ShardedRun:
-    """Starts the cluster, which ends with `stack`. Each of `tasks` runs until its argument is set."""
+    """Starts the cluster, which ends with `stack`. Each of `tasks` runs until its argument is set.
+
+    A fault of a group happens inside its context manager in `fault_guards`, if it has one.
+    """
 
     def __init__(self, home, options, events, stack):
         backup = {"directory": str(home / "backups"), "interval_s": BACKUP_S, "keep": 3, "archive": True}
@@ -50,6 +56,11 @@ class ShardedRun:
         self.customers = [RetryingCustomer(number, options.seed) for number in range(CLIENTS)]
         self.tasks = [partial(each.work, nodes, options.rate / CLIENTS) for each in self.customers]
         self.tasks.append(partial(move, sharded, self.customers, random.Random(options.seed + 1), events))
+        # Without a proxy, a fault costs replies, which no idiom expects. So their group has its faults between them.
+        group, guard = sharded.groups[first_owner(sharded, slot_of(TAG.encode()))], threading.Lock()
+        ports = [node.client_port for node in group.nodes.values()]
+        self.tasks.append(partial(run_idioms, ports, 0, guard, events))
+        self.fault_guards = {group: guard}
 
     def check_restored(self, home):
         """Restore the newest point, and compare it with what the customers have written."""
@@ -66,13 +77,17 @@ class ShardedRun:
 def move(sharded, customers, rng, events, over):
     """Move the slot of a customer to the other group. An operator repeats a command that a fault ends."""
     slots = [slot_of(each.tag.encode()) for each in customers]
-    owners = {slot: 1 if slot <= sharded.map.ranges_of(1)[0].last else 2 for slot in slots}
+    owners = {slot: first_owner(sharded, slot) for slot in slots}
     while not over.wait(rng.uniform(0, 2 * MOVE_GAP_S)):
         slot = rng.choice(slots)
         owners[slot] = 3 - owners[slot]
         words = "--slots", slot, "--to", owners[slot], "--max-pause", 0
         eventually(lambda: not respraft("shard", "move", sharded.addresses()[0], *words).returncode, 120)  # noqa: B023
         events["moves"] += 1
+
+
+def first_owner(sharded, slot):
+    return 1 if slot <= sharded.map.ranges_of(1)[0].last else 2
 
 
 def clients_of(sharded, stack):

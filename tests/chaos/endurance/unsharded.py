@@ -5,11 +5,13 @@ No client retries or reconnects, so any error or closed connection is an anomaly
 
 import random
 from collections import Counter
+from contextlib import nullcontext
 from functools import partial
 from hashlib import shake_128
 
 from benchmarks.soak import MIB
 from tests.chaos.endurance.customer import CLIENTS, Customer
+from tests.chaos.endurance.idioms import run_idioms
 from tests.integration.cluster import Cluster
 from tests.integration.commands import done
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
@@ -22,6 +24,8 @@ READS = 10
 """Random keys that each step reads. They fill the caches in the first minutes."""
 BATCH = 1000
 MESSAGE_S = 60
+IDIOMS_DB = 1
+"""Idioms scan their database, so it is not that of the large data."""
 
 
 class PlainCustomer(Customer):
@@ -85,6 +89,9 @@ class UnshardedRun:
         rate = options.rate / CLIENTS
         self.tasks = [partial(each.work, [stack.enter_context(connect())], rate) for each in self.customers]
         self.tasks.append(partial(pass_jobs, connect, random.Random(options.seed + 1), rate, events))
+        ports = self.proxy.port, stack.enter_context(ProxyProcess(addresses_of(cluster))).port
+        self.tasks.append(partial(run_idioms, ports, IDIOMS_DB, nullcontext(), events))
+        self.fault_guards = {}
 
     def check_restored(self, home):
         """Restore the newest point, and compare every key with what the customers have written."""
@@ -95,18 +102,18 @@ class UnshardedRun:
                     each.check_all([client])
 
 
-def pass_jobs(connect, rng, rate, events, over):
+def pass_jobs(connect, rng, rate, events, over, queue="jobs"):
     """Send each job in a transaction on a new connection, to a blocked worker and to a subscriber."""
     with connect() as worker, worker.pubsub() as subscriber:
-        subscriber.subscribe("news")
+        subscriber.subscribe(queue)
         assert subscriber.get_message(timeout=MESSAGE_S)["type"] == "subscribe"
         while not over.is_set():
             events["jobs"] += 1
             job = b"%d" % events["jobs"]
-            worker.connection.send_command("BLPOP", "jobs", 0)
+            worker.connection.send_command("BLPOP", queue, 0)
             over.wait(rng.expovariate(rate))
             with connect(single_connection_client=False) as producer:
-                producer.pipeline().rpush("jobs", job).publish("news", job).execute()
+                producer.pipeline().rpush(queue, job).publish(queue, job).execute()
             popped, message = worker.connection.read_response(), subscriber.get_message(timeout=MESSAGE_S)
-            assert popped == [b"jobs", job], f"the worker gets {popped}, and not job {job}"
+            assert popped == [queue.encode(), job], f"the worker gets {popped}, and not job {job}"
             assert message and message["data"] == job, f"the subscriber gets {message}, and not job {job}"

@@ -14,7 +14,7 @@ def client_side_cache_ends_with_the_last_value(crowd):
 
     def work(client, _):
         options = client.get_connection_kwargs()
-        address = {name: options[name] for name in ("host", "port", "socket_timeout")}
+        address = {name: options[name] for name in ("host", "port", "db", "socket_timeout")}
         with redis.Redis(**address, protocol=3, cache_config=CacheConfig()) as cached:
             for _ in range(changes):
                 cached.get(price)

@@ -28,6 +28,9 @@ LEASE_MS: Final = 600_000
 POLL_S: Final = 0.1
 """The timeout of a blocking command in a loop."""
 
+TAG: Final = "{idiom}"
+"""All keys are in one slot, so that the idioms also run on a group of a sharded cluster."""
+
 _TEMPORARY_KEYS: Final = 50
 _NEIGHBOURS: Final = 2
 _NEIGHBOUR_REST_S: Final = 0.03
@@ -41,7 +44,7 @@ class Crowd:
         self._stack = stack
         self._deadline_s = time.monotonic() + PATIENCE_S
         self._has_failed = False
-        self.prefix: Final = f"idiom:{uuid4().hex[:12]}:"
+        self.prefix: Final = f"{TAG}:{uuid4().hex[:12]}:"
         self.client: Final = self.connect(0)
         """For what precedes and follows the work of the clients."""
 
@@ -152,7 +155,7 @@ def neighbours(connect: Connect) -> Iterator[None]:
     def churn(number: int) -> None:
         with connect(number) as client:
             while not is_over.wait(_NEIGHBOUR_REST_S):
-                name = f"neighbour:{uuid4().hex}"
+                name = f"{TAG}:neighbour:{uuid4().hex}"
                 keys = {f"{name}:{serial}": 1 for serial in range(_TEMPORARY_KEYS)}
                 client.pipeline(transaction=False).mset(keys).delete(*keys).set(name, 1, px=20).execute()
 

@@ -92,7 +92,10 @@ def every_session_that_ends_is_announced_once(crowd):
 
     def work(client, number):
         client.config_set(setting, f"{before}Ex")
-        events, gone = crowd.subscribe(client, "__keyevent@0__:expired"), []
+        events, gone = (
+            crowd.subscribe(client, f"__keyevent@{client.get_connection_kwargs()['db']}__:expired"),
+            [],
+        )
         all_listen.wait()
         client.set(users[number], "online", px=50)
         while last not in gone:

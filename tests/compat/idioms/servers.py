@@ -1,7 +1,7 @@
 """What the idioms run on."""
 
 from contextlib import ExitStack
-from typing import Final
+from typing import Any, Final
 
 import redis
 
@@ -12,13 +12,15 @@ from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 
 
-def spread_over(*ports: int) -> Connect:
+def spread_over(*ports: int, **options: Any) -> Connect:
     """Return a way to connect that takes the ports in turn.
 
-    The clients have redis-py's defaults, except the timeout: after 5 s on a busy host, they would send a
+    The clients have redis-py's defaults, except `options` and the timeout: after 5 s on a busy host, they would send a
     write again.
     """
-    return lambda number: redis.Redis(LOOPBACK, ports[number % len(ports)], socket_timeout=PATIENCE_S)
+    return lambda number: redis.Redis(
+        LOOPBACK, ports[number % len(ports)], socket_timeout=PATIENCE_S, **options
+    )
 
 
 class Entrances:
