@@ -1,19 +1,24 @@
 """Proxies and nodes of earlier releases work with those of this release."""
 
+import random
 import socket
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 
 import pytest
 
+from tests.chaos.endurance.unsharded import pass_jobs
 from tests.integration.cluster import REPOSITORY
+from tests.integration.commands import address, done
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy import stage
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 from tests.integration.proxy.switchboard import BEFORE, Switchboard
-from tests.integration.releases import COMMITS, code_of
+from tests.integration.releases import COMMITS, code_of, contents
 from tests.integration.wire import Connection
 
 pytestmark = pytest.mark.slow
@@ -153,4 +158,54 @@ def test_a_transaction_passes_between_nodes_of_0_7_0_and_new_ones(make_cluster, 
             assert (len(asked), counted) == (2, count)
             assert stage.ask(client, "WATCH gone | SET gone 1 | DEL gone | MULTI | INCR n | EXEC")[-1] is None
         assert len(board.lost) > 6
+    assert not [each for each in cluster.nodes if "Traceback" in cluster.log_text(each)]
+
+
+def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_proxies(make_cluster, tmp_path):
+    def roll(code, *node_ids):
+        for node_id in node_ids:
+            assert cluster.stop(node_id) == 0
+            cluster.nodes[node_id].code = code
+            start(node_id)
+
+    def start(node_id):
+        cluster.start(node_id)
+        enough = [each["jobs"] + 3 for each in counts]
+        for proxy in proxies:
+            proxy.wait_usable(3)
+        eventually(lambda: any(each.done() for each in jobs) or all(map(int.__gt__, passed(), enough)))
+
+    def passed():
+        return [each["jobs"] for each in counts]
+
+    def kill_nodes_in_use():
+        for proxy in proxies:
+            node_id = proxy.node_in_use(cluster)
+            cluster.kill(node_id)
+            start(node_id)
+
+    old = code_of(COMMITS["0.7.0"], tmp_path)
+    cluster = make_cluster(automatic_timers=True, settings={"cluster": {"feature_level_max": 7}})
+    for node in cluster.nodes.values():
+        node.code = old
+    addresses, over, counts = addresses_of(cluster.start()), threading.Event(), [Counter(), Counter()]
+    with ExitStack() as stack:
+        proxies = [stack.enter_context(ProxyProcess(addresses, code=code)) for code in (old, REPOSITORY)]
+        threads, jobs = stack.enter_context(ThreadPoolExecutor()), []
+        stack.callback(over.set)
+        for number, proxy in enumerate(proxies):
+            stack.enter_context(writing(proxy.wait_usable(3), f"proxy{number}"))
+            connect = partial(proxy.client, protocol=2, single_connection_client=True)
+            work = pass_jobs, connect, random.Random(number), 20, counts[number], over
+            jobs.append(threads.submit(*work, queue=f"jobs{number}"))
+        roll(REPOSITORY, 1, 2)
+        kill_nodes_in_use()
+        roll(REPOSITORY, 3)
+        assert [cluster.status(each)["feature_level"] for each in cluster.nodes] == [7, 7, 7]
+        roll(old, 1, 2, 3)
+        roll(REPOSITORY, 1, 2, 3)
+        assert "level is 8" in done("member", "confirm-upgrade", address(cluster, 1))
+        kill_nodes_in_use()
+    assert [each.result() for each in jobs] == [None, None]
+    assert contents(cluster, 1) == contents(cluster, 2) == contents(cluster, 3)
     assert not [each for each in cluster.nodes if "Traceback" in cluster.log_text(each)]
