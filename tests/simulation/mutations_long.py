@@ -125,7 +125,7 @@ _REPEATED: Final = {**LONG, "accounts": 0.9, "impatient": 0.5, "worker_failures"
 REPLY_MUTATIONS: Final = (
     Mutation(
         "the reads behind a long write lose its reply in a snapshot",
-        20,
+        100,
         _reads_forget_earlier_replies,
         LONG,
         shows="a bundle of",

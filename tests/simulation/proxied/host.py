@@ -65,6 +65,7 @@ class SimulatedHost:
         self._strikes = False
         self._silences = rng.choice((0.0, 0.0, 0.3))  # Share of the broken links that get no reset.
         self._aimed = rng.choice((0.0, 0.2, 0.6))
+        self.pause_rates: tuple[float, ...] = (0, 0, 1.5)
         # A node that asks for a password names the members only after a login.
         count = len(world.nodes) if world.needs_password else rng.randint(1, len(world.nodes))
         addresses = [f"127.0.0.1:{CLIENT_PORTS + each}" for each in rng.sample(list(world.nodes), count)]
@@ -150,7 +151,7 @@ class SimulatedHost:
     def start_faults(self, *, of_nodes: bool) -> None:
         self._strikes = True
         self._again(self._rng.choice((0, 5, 20)), self._break_link)
-        self._again(self._rng.choice((0, 0, 1.5)), self._pause)
+        self._again(self._rng.choice(self.pause_rates), self._pause)
         if of_nodes:
             self._again(self._rng.choice((0, 0.5, 1.5)), self.fail_node)
             self._again(self._rng.choice((0, 0, 1)), self._kill_all)
