@@ -12,12 +12,12 @@ from tests.compat.idioms.servers import spread_over
 REST_S = 2
 
 
-def run_idioms(ports, db, guard, events, over):
-    """Run each idiom inside the context manager `guard`. No client retries, so any error is an anomaly."""
+def run_idioms(ports, db, lock, events, over):
+    """Each idiom holds `lock`. No client retries, so any error is an anomaly."""
     connect = spread_over(*ports, db=db, retry=Retry(NoBackoff(), 0))
     for idiom in cycle(IDIOMS):
         if over.wait(REST_S):
             return
-        with guard, neighbours(connect):
+        with lock, neighbours(connect):
             run(idiom, connect)
         events["idioms"] += 1

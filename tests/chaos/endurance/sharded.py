@@ -44,7 +44,8 @@ class RetryingCustomer(Customer):
 class ShardedRun:
     """Starts the cluster, which ends with `stack`. Each of `tasks` runs until its argument is set.
 
-    A fault of a group happens inside its context manager in `fault_guards`, if it has one.
+    An idiom holds `idiom_lock`. Without a proxy, a fault costs replies, which no idiom expects. So their
+    group, `spared`, has its faults between them.
     """
 
     def __init__(self, home, options, events, stack):
@@ -56,11 +57,10 @@ class ShardedRun:
         self.customers = [RetryingCustomer(number, options.seed) for number in range(CLIENTS)]
         self.tasks = [partial(each.work, nodes, options.rate / CLIENTS) for each in self.customers]
         self.tasks.append(partial(move, sharded, self.customers, random.Random(options.seed + 1), events))
-        # Without a proxy, a fault costs replies, which no idiom expects. So their group has its faults between them.
-        group, guard = sharded.groups[first_owner(sharded, slot_of(TAG.encode()))], threading.Lock()
-        ports = [node.client_port for node in group.nodes.values()]
-        self.tasks.append(partial(run_idioms, ports, 0, guard, events))
-        self.fault_guards = {group: guard}
+        self.idiom_lock = threading.Lock()
+        self.spared = sharded.groups[first_owner(sharded, slot_of(TAG.encode()))]
+        ports = [node.client_port for node in self.spared.nodes.values()]
+        self.tasks.append(partial(run_idioms, ports, 0, self.idiom_lock, events))
 
     def check_restored(self, home):
         """Restore the newest point, and compare it with what the customers have written."""

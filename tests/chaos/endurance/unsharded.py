@@ -4,8 +4,8 @@ No client retries or reconnects, so any error or closed connection is an anomaly
 """
 
 import random
+import threading
 from collections import Counter
-from contextlib import nullcontext
 from functools import partial
 from hashlib import shake_128
 
@@ -90,8 +90,8 @@ class UnshardedRun:
         self.tasks = [partial(each.work, [stack.enter_context(connect())], rate) for each in self.customers]
         self.tasks.append(partial(pass_jobs, connect, random.Random(options.seed + 1), rate, events))
         ports = self.proxy.port, stack.enter_context(ProxyProcess(addresses_of(cluster))).port
-        self.tasks.append(partial(run_idioms, ports, IDIOMS_DB, nullcontext(), events))
-        self.fault_guards = {}
+        self.idiom_lock, self.spared = threading.Lock(), None
+        self.tasks.append(partial(run_idioms, ports, IDIOMS_DB, self.idiom_lock, events))
 
     def check_restored(self, home):
         """Restore the newest point, and compare every key with what the customers have written."""
