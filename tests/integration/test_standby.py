@@ -38,8 +38,9 @@ class Hosts:
         self.names |= {"7001": self.port, "7201": self.port + 200}
         self._running = running
         script = blocks_of("tutorial.md", "sh", "Three hosts")[0]
-        six = {"1 2 3": "1 2 3 4 5 6", "10.0.0.": "127.0.0."}
-        subprocess.run(["sh", "-ec", replaced(script, six)], cwd=directory, check=True)
+        script += blocks_of("standby.md", "sh")[0].replace("1 2 3", "4 5 6")
+        names = {"10.0.0.": "127.0.0.", "10.0.1.": "127.0.0.", "standby-": "node-"}
+        subprocess.run(["sh", "-ec", replaced(script, names)], cwd=directory, check=True)
         self.password = (directory / "client_password").read_text().strip()
         for number in MAIN + STANDBY:
             self._prepare(number)
@@ -92,7 +93,7 @@ class Hosts:
         return ask_host(self.directory, self.port, number, *command)
 
     def proxy(self, is_main):
-        [port], [command] = free_ports(1), blocks_of("standby.md", "sh")
+        [port], [_, command] = free_ports(1), blocks_of("standby.md", "sh")
         names = self.names | {"6379": port, "authority.pem": self.directory / "authority.pem"}
         process = self._running.enter_context(started(*replaced(command, names).split()[1:]))
         self.sites.processes[process.pid] = is_main
