@@ -4,7 +4,7 @@
 time in which a quorum of processes has been running without a break. This module finds both.
 
 * A process begins with its own age. It takes the age of a quorum that it is linked with, so a run outlasts a
-  rolling restart. No age is stored, and a wall clock has no part in it.
+  rolling restart. No age is stored, and a wall clock has no part in it. After a suspension, it begins anew.
 * A node at a member's address that refuses this one is asked whether it is a successor, and since when. Its
   wall clock may have jumped, so the age is kept between two exact bounds: its process began after the
   recovery, and the last word of that member came before it.
@@ -51,6 +51,9 @@ LOOK_S: Final = 0.5
 ASK_AGAIN_S: Final = 2.0
 """After an answer that shows no successor. A question without an answer is repeated after `LOOK_S`."""
 
+BREAK_S: Final = 10.0
+"""A process that has stood still for so long, as on a suspended machine, begins like a new one."""
+
 _SERVES_AGAIN: Final = "this node serves again: the recovered member is gone, or a quorum has kept running"
 
 _Age = Annotated[float, msgspec.Meta(ge=0)]
@@ -96,6 +99,8 @@ class Succession(Service):
     def __init__(self, node: ConsensusNode[Any], when_decided: Callable[[], None]) -> None:
         self.doubt = ""
         """Why clients must wait. `when_decided` is called whenever this may have changed."""
+        self.due_s = math.inf
+        """On CLOCK_BOOTTIME, which counts a suspension. After it, call `update` before a client is served."""
         self._node = node
         self._when_decided = when_decided
         self._now_s = asyncio.get_running_loop().time
@@ -121,7 +126,7 @@ class Succession(Service):
             self._is_noted = True
             age_s = max(0.0, time.time() - recovered.unix_ms / 1000)
             self._successor = self._started_s - age_s, Successor(recovered.member, note.contacts[0], age_s)
-        self._update()
+        self.update()
 
     def start(self, jobs: Jobs) -> None:
         jobs.run(self.watch)
@@ -145,7 +150,9 @@ class Succession(Service):
 
     async def watch(self) -> None:
         """Ask the members that refuse this node, and follow the decision."""
+        self.due_s = time.clock_gettime(time.CLOCK_BOOTTIME) + BREAK_S
         while True:
+            self._notice_break()  # First, because bytes that have waited are no recent word.
             links = self._node.network.status()
             for peer, link in links.items():
                 if link.bytes_received != self._traffic.get(peer, (0,))[0]:
@@ -159,7 +166,7 @@ class Succession(Service):
                 ):
                     self._asked_s[member.id] = math.inf
                     self._tasks.spawn(self._ask(member))
-            self._update()
+            self.update()
             await asyncio.sleep(POLL_S if self.doubt else LOOK_S)
             self._waited_s += POLL_S  # A pause of this process does not count.
 
@@ -177,7 +184,7 @@ class Succession(Service):
     def link_up(self, peer: NodeId) -> None:
         tells = at_level(self._node.replica.membership.linked[peer].level).tells_runs
         self._peers[peer] = None if tells else (self._now_s(), _OLDER_RELEASE)
-        self._update()
+        self.update()
         self._tell(peer, wants_answer=True)
 
     def link_down(self, peer: NodeId) -> None:
@@ -193,7 +200,7 @@ class Succession(Service):
             for member, age_s in told.unlinked_s.items():
                 self._unlinked_s[member] = max(self._unlinked_s.get(member, -math.inf), now_s - age_s)
             self._learn(told.successor)
-            self._update()
+            self.update()
         if told.wants_answer:
             self._tell(sender)
 
@@ -248,7 +255,7 @@ class Succession(Service):
                 self._answered.add(member.id)
                 pause_s = ASK_AGAIN_S
                 self._learn(successor_in(disk_of(self._node), member, found))
-                self._update()
+                self.update()
         finally:
             self._asked_s[member.id] = self._now_s() + pause_s
 
@@ -267,7 +274,23 @@ class Succession(Service):
 
     # -- The decision ----------------------------------------------------------------------------------
 
-    def _update(self) -> None:
+    def _notice_break(self) -> None:
+        """Ask again as at a start. A recovery that was known before has not waited for this break."""
+        now_s, due_s = time.clock_gettime(time.CLOCK_BOOTTIME), self.due_s
+        if due_s < math.inf:
+            self.due_s = now_s + BREAK_S
+        if now_s > due_s and self._successor is None:
+            self._since_s = self._quorum_since_s = self._now_s()
+            self._is_asking, self._waited_s, self._answered, self._asked_s = True, 0.0, set(), {}
+            linked = list(self._peers)
+            for peer in linked:
+                self.link_down(peer)
+            for peer in linked:
+                self.link_up(peer)
+
+    def update(self) -> None:
+        """Follow the decision."""
+        self._notice_break()
         node, heard = self._node, self._heard()
         if (since_s := self._quorum_since(with_askers=True)) is not None:
             self._since_s, self._is_new = min(self._since_s, since_s), False

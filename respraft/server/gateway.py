@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
+from time import CLOCK_BOOTTIME, clock_gettime
 from typing import Final
 
 from respraft.bootstrap.guard import ClusterGuard
@@ -78,6 +79,8 @@ class Gateway(Upstream):
         return self._replica.congested
 
     def submit(self, commands: Bundle, /) -> Refusal | None:
+        if clock_gettime(CLOCK_BOOTTIME) > self._guard.succession.due_s:
+            self._guard.succession.update()
         if self._guard.doubt and self._guard.is_in_doubt():
             self._parked.add(commands, self._server.config.client.park_ms / 1000)
             return None

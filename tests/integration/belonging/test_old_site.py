@@ -3,10 +3,12 @@
 import json
 import re
 import shutil
+import time
 
 import pytest
 import redis
 
+from respraft.bootstrap.succession import BREAK_S
 from respraft.status.node_view import SILENT
 from tests.integration.clocks import clock_ahead
 from tests.integration.commands import address, done, respraft
@@ -143,6 +145,43 @@ def test_it_refuses_when_it_learns_of_its_successor_after_a_rolling_restart(site
         with pytest.raises(redis.ConnectionError):
             subscriber.get_message(timeout=60)
     assert_refuses(sites, *MAIN)
+
+
+def suspend(cluster, *node_ids, meanwhile=lambda: None):
+    for node_id in node_ids:
+        cluster.pause(node_id)
+    end_s = time.monotonic() + BREAK_S
+    meanwhile()
+    time.sleep(max(0, end_s - time.monotonic()))
+
+
+def resume(cluster, *node_ids):
+    for node_id in node_ids:
+        cluster.resume(node_id)
+
+
+def test_an_old_site_that_was_only_suspended_answers_no_command_that_has_waited_for_it(sites):
+    with sites.client(sites.leader()) as client:
+        waiting = client.connection_pool.get_connection()
+        suspend(sites, *MAIN, meanwhile=lambda: recover(sites, "--even-if-running"))
+        waiting.send_command("SET", "lock", "old", "NX")
+        resume(sites, *MAIN)
+        with pytest.raises(redis.ResponseError, match=RECOVERED):
+            waiting.read_response()
+    assert_refuses(sites, *MAIN)
+
+
+def test_a_suspended_node_serves_beside_a_quorum_that_has_kept_running(sites):
+    sleeper = sites.others(sites.leader(), STANDBY)[0]
+    suspend(sites, sleeper, meanwhile=lambda: recover(sites, "--even-if-running"))
+    resume(sites, sleeper)
+    assert_keeps_serving(sites)
+
+
+def test_a_suspended_site_without_a_successor_goes_on(sites):
+    suspend(sites, *MAIN, meanwhile=lambda: sites.kill(STANDBY))
+    resume(sites, *MAIN)
+    assert [ask(sites, each, "INCR", "n") for each in MAIN] == [1, 2, 3]
 
 
 def test_one_node_that_kept_running_is_no_quorum(sites):

@@ -160,6 +160,7 @@ class BelongingSimulation:
     @contextlib.contextmanager
     def _without_a_host(self) -> Iterator[None]:
         world, clock = self, SimpleNamespace(monotonic=self.loop.time, time=self.wall_s)
+        clock.CLOCK_BOOTTIME, clock.clock_gettime = 0, lambda _clock: self.loop.time()
 
         async def ask_peer(asker: Any, _contact: Any, peer: str, request: Any, *_times: float) -> Any:
             config, _, secret = asker._credentials()
