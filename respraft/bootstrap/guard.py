@@ -73,7 +73,7 @@ class ClusterGuard(Service):
         self._news = asyncio.Event()
         self._logged = Decision(Act.RUN)
         self._alarm_s = math.inf
-        self._is_founding = False
+        self._is_founding = self._waits = False
         self._listens_s = math.inf  # Since when.
         self._has_writes = True
         self._unwritten_index = 0  # The log has no write up to here.
@@ -83,6 +83,8 @@ class ClusterGuard(Service):
         """Raise StartRefused if another process runs as this node. Call it before the node listens."""
         node = self._node
         node.replica.snapshots.before_compaction = partial(note_compaction, node)
+        node.replica.membership.awaits_dials = self.awaits_dials
+        self._waits = node.config.cluster.init_wait and bool(node.config.peer.listen)
         note = YIELDED_NOTE.read(node.config.node.data_dir)
         self.succession.before_start(note)
         self._yielded = None if note is None or isinstance(note.recovered, Recovered) else note
@@ -99,7 +101,7 @@ class ClusterGuard(Service):
             return
         is_new = not node.log_store.last_index()
         is_due = self._founds_alone() if is_new else (node.config.node.data_dir / File.FOUNDING).exists()
-        self._is_founding = is_due and node.config.cluster.init_wait and bool(node.config.peer.listen)
+        self._is_founding = is_due and self._waits
         if is_new:
             self._has_writes = not (is_due and node.config.cluster.join)
             self._own_doubt = YOUNG if self._is_founding else ""
@@ -125,6 +127,11 @@ class ClusterGuard(Service):
                 found(node, "")
             except ReplyError as error:
                 raise StartRefused(f"cannot found a cluster: {error.text}") from error
+
+    def awaits_dials(self) -> bool:
+        """Tell whether former peers may not have dialled this process yet."""
+        listened_s = asyncio.get_running_loop().time() - self._listens_s
+        return self._waits and listened_s < settings_of(self._node).dial_s
 
     def is_lone_founder(self) -> bool:
         """See `facts.is_lone_founder`."""

@@ -9,6 +9,7 @@ All members must be empty, because a node that lost its disk looks like a new on
 nodes could form a cluster, two nodes without their disks could start a second log while the third node still
 has the first. Members that were added later may have it as well. So with `cluster.join`, the node also waits
 until none of them answers there (`bootstrap/decision.py`). And a node that one of them dials forms nothing.
+A server waits until that would have happened (`cluster.init_wait`).
 
 All members must list the same ids. Otherwise two nodes could each have the lowest id of their own lists, and
 each write its own entry 1. Handshakes compare the lists until the cluster has formed. If only the addresses

@@ -99,6 +99,8 @@ class Membership:
         """See `bootstrap.check_peer`."""
         self.is_claimed: Callable[[], bool] = lambda: False
         """Tells whether a running cluster of the same name has lately sought this node."""
+        self.awaits_dials: Callable[[], bool] = lambda: False
+        """Tells whether such a cluster may not have had the time for that."""
         self.on_role: Callable[[bool], None] = lambda _voter: None
         """Called for each applied configuration that keeps this node. A future voter counts as a voter."""
         self._applied: Configuration | None = None
@@ -261,7 +263,8 @@ class Membership:
             self.refused = None
             return
         configuration = self._bootstrap.configuration()
-        if configuration is not None and (none_answers or not self._looks_first) and not self.is_claimed():
+        has_looked = none_answers or not self._looks_first
+        if configuration is not None and has_looked and not (self.awaits_dials() or self.is_claimed()):
             _log.info("all %d members are connected: forming the cluster", len(configuration.members))
             core.bootstrap(configuration)
             core.campaign()

@@ -10,6 +10,7 @@ from tests.integration.belonging.test_removed import counting
 from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import address, done, respraft
 from tests.integration.eventually import eventually
+from tests.integration.forked import INIT_WAIT
 from tests.integration.ports import LOOPBACK
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
 from tests.integration.releases import COMMITS, code_of
@@ -169,14 +170,38 @@ def test_beside_nodes_of_0_7_0(tmp_path):
         assert cluster.status(3)["feature_level"] == 7
 
 
-def test_demoted_founders_that_have_lost_their_disks_form_no_second_cluster(make_cluster):
-    cluster = make_cluster(nodes=2).start()
-    cluster.newcomer(3)
+def with_emptied_founders(cluster):
+    cluster.start().newcomer(3)
     done("member", "add", address(cluster, 1), address(cluster, 3))
     for founder in (1, 2):
         done("member", "demote", address(cluster, 3), founder)
     cluster.kill(1, 2)
     cluster.wipe(1), cluster.wipe(2)
+    return cluster
+
+
+def test_listed_nodes_form_their_cluster_only_when_former_peers_would_have_dialled(make_cluster):
+    cluster = with_emptied_founders(make_cluster(nodes=2))
+    cluster.pause(3)
+    cluster.nodes[1].environment = {INIT_WAIT: "", "RESPRAFT_PEER_RECONNECT_MS_MAX": "60000"}
+    cluster.launch(2), cluster.launch(1)
+    cluster.wait_listening(1, 2)
+    eventually(lambda: 'respraft_peer_connected{peer="2"} 1' in cluster.http(1, "/metrics")[1])
+    cluster.resume(3)
+    eventually(lambda: "is not the one that the cluster knows" in cluster.log_text(1))
+    assert not cluster.status(1)["last_index"]
+
+
+def test_listed_nodes_that_nobody_dials_form_their_cluster(make_cluster):
+    cluster = make_cluster(nodes=2)
+    for node in cluster.nodes.values():
+        node.environment = {INIT_WAIT: ""}
+    with cluster.start().client(2) as client:
+        assert client.incr("n") == 1
+
+
+def test_demoted_founders_that_have_lost_their_disks_form_no_second_cluster(make_cluster):
+    cluster = with_emptied_founders(make_cluster(nodes=2))
     cluster.launch(1)
     eventually(lambda: "is not the one that the cluster knows" in cluster.log_text(1))
     cluster.launch(2)
