@@ -139,7 +139,7 @@ def serving(
         switchover=ports.await_switchover,
         redirect=ports.redirect_clients,
     )
-    server.admin = admin = Admin(services, guard, Cluster(node, guard.is_young, farewell.prepare))
+    server.admin = admin = Admin(services, guard, Cluster(node, guard, farewell.prepare))
     server.groups = Groups(
         node,
         server.effects,

@@ -133,6 +133,15 @@ class ClusterGuard(Service):
         listened_s = asyncio.get_running_loop().time() - self._listens_s
         return self._waits and listened_s < settings_of(self._node).dial_s
 
+    def founded_by_command(self) -> None:
+        """After RAFT.CLUSTER INIT, let clients wait while a node that has dialled may be a former peer."""
+        if self._waits:
+            self._is_founding = True
+            with contextlib.suppress(OSError):  # The first entry will fail too.
+                touch_durably(self._node.config.node.data_dir / File.FOUNDING)
+            self._follow(self._decide(self._heard()))
+            self._news.set()
+
     def is_lone_founder(self) -> bool:
         """See `facts.is_lone_founder`."""
         return founded_alone(self._node)

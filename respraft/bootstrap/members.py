@@ -10,9 +10,10 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from respraft.bootstrap.client_port import CannotConnect, NoAnswer, ask, login_of
+from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.joining import Joining, client_addresses, found
 from respraft.bootstrap.roles import awaits_report, objection
 from respraft.config import is_wildcard
@@ -111,12 +112,12 @@ class Cluster:
     def __init__(
         self,
         node: ConsensusNode[Any],
-        is_young: Callable[[], bool],
+        guard: ClusterGuard,
         farewell: Callable[[NodeId], Awaitable[None]],
     ) -> None:
-        """See `Decision.is_young` and `Farewell.prepare`."""
+        """See `Farewell.prepare`."""
         self._node = node
-        self._is_young = is_young
+        self._guard = guard
         self._farewell = farewell
         self._login = partial(login_of, node)
         self._tasks = Tasks()
@@ -124,11 +125,15 @@ class Cluster:
         self.is_announcing: Callable[[], bool] = lambda: False
         """Whether this node's new addresses are about to be stored (`announce.py`)."""
 
-    def found(self, cluster_id: str) -> Reply:
+    def found(self, cluster_id: str) -> Reply | Deferred:
         """Create a cluster that has only this node. Its default id is `cluster.id`, or a random one."""
         if self._joining:
             raise ReplyError("ERR", "this node is joining a cluster")
-        return SimpleString(f"OK {found(self._node, cluster_id)}")
+        if self._guard.awaits_dials():
+            return self._later(self._found_after_dials(cluster_id))
+        name = found(self._node, cluster_id)
+        self._guard.founded_by_command()
+        return SimpleString(f"OK {name}")
 
     def join(self, addresses: list[str], node_id: NodeId, *, voter: bool) -> Deferred:
         """Join the cluster of the members at these client addresses. NOBODY: the cluster chooses the id."""
@@ -153,7 +158,7 @@ class Cluster:
         if isinstance(action, AddMember) and self.is_announcing():
             # The new member would wait for this node at its old address, and so block the move for ever.
             raise ReplyError("INPROG", "this node waits until its new addresses are stored. Try again")
-        if isinstance(action, AddMember) and self._is_young():
+        if isinstance(action, AddMember) and self._guard.is_young():
             raise ReplyError("INPROG", "this node has just founded its cluster. Try again")
         if isinstance(action, RemoveMember):
             return self._later(self._remove(action, then))
@@ -212,6 +217,10 @@ class Cluster:
         if refusal is not None:
             client.reply.resolve(_refused(refusal))
         return client.reply
+
+    async def _found_after_dials(self, cluster_id: str) -> Reply:
+        await until(lambda: not self._guard.awaits_dials(), LOOK_S)
+        return cast(Reply, self.found(cluster_id))
 
     async def _remove(self, action: RemoveMember, then: Callable[[ChangeDone], Reply]) -> Reply:
         await self._farewell(action.id)

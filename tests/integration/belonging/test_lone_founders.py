@@ -61,6 +61,31 @@ def test_an_emptied_first_node_that_lacks_the_password_of_its_callers_serves_nob
             cluster.ask(1, "SET", "lock", "second", "NX")
 
 
+def test_an_emptied_node_grants_no_held_lock_after_raft_cluster_init(tmp_path):
+    with Grown(tmp_path) as cluster:
+        cluster.grow().lose_disk(1)
+        cluster.configure(1, cluster={"init": False})
+        cluster.launch_waiting(1)
+        with cluster.client(1) as client:
+            thief = client.connection_pool.get_connection()
+            thief.send_command("RAFT.CLUSTER", "INIT")
+            assert thief.read_response().startswith(b"OK")
+            thief.send_command("SET", "lock", "second", "NX")
+            with pytest.raises(redis.ConnectionError):
+                thief.read_response()
+        cluster.wait_for_log(1, "joined the cluster again")
+        assert cluster.ask(1, "GET", "lock") == b"first"
+
+
+def test_raft_cluster_init_replies_when_the_node_takes_writes_and_members(tmp_path):
+    with Grown(tmp_path) as cluster:
+        cluster.configure(1, cluster={"init": False})
+        cluster.launch_waiting(1)
+        assert cluster.ask(1, "RAFT.CLUSTER", "INIT").startswith(b"OK")
+        assert "former peers" not in cluster.http(1, "/readyz")[1]
+        assert cluster.ask(1, "INCR", "n") == 1 and cluster.start(2).ask(2, "INCR", "n") == 2
+
+
 def test_clients_wait_without_errors_and_only_at_the_first_start(tmp_path):
     with Grown(tmp_path) as cluster, ProxyProcess(addresses_of(cluster, 1)) as proxy:
         cluster.configure(1, cluster=ALONE, client={"park_ms": 100})
