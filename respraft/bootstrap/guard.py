@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -34,6 +34,7 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
 from respraft.runtime.services import Service
+from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import NodeView
 from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
@@ -72,6 +73,7 @@ class ClusterGuard(Service):
         self._yielded: Yielded | None = None
         self._news = asyncio.Event()
         self._logged = Decision(Act.RUN)
+        self._unasked = ""  # Why it cannot ask a node at `cluster.join`, although it serves alone.
         self._alarm_s = math.inf
         self._is_founding = self._waits = False
         self._listens_s = math.inf  # Since when.
@@ -167,6 +169,10 @@ class ClusterGuard(Service):
         decision = self._decide(self._heard())
         return view.amended(rivals=decision.rivals, unjoined=decision.unjoined)
 
+    def findings(self) -> Iterator[Finding]:
+        if self._unasked and self._node.replica.leading.active:
+            yield Finding(Kind.LINK_FAILING, f"Node {self._node.node_id} says: {self._unasked}.")
+
     def claim(self, client: str, listed_as: NodeId) -> None:
         """Take RAFT.CLUSTER CLAIM: the member at a client address has a node with that id at this address."""
         self._node.callers.note(Caller(NOBODY, "", 0, "", client, listed_as, is_trusted=True))
@@ -216,6 +222,7 @@ class ClusterGuard(Service):
             node.replica.stop_serving(decision.yields.reason)
             return decision
         self._follow(decision)
+        self._unasked = decision.reason if decision.act is Act.RUN and not decision.unjoined else ""
         if decision.reason != YOUNG:
             self._report(decision)
         await asyncio.gather(*map(self._claim_at, heard.answers))

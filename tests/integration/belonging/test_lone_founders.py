@@ -143,6 +143,8 @@ def test_a_node_with_writes_warns_if_it_cannot_ask_the_cluster_that_it_names(tmp
         launch_to_join(cluster, 2, 1)
         cluster.wait_for_log(2, "cannot tell whether cluster.join has another cluster")
         assert cluster.ask(2, "GET", "own") == b"write"
+        status = in_process("status", address(cluster, 2))
+        assert status.returncode == 1 and "[link_failing]" in status.stdout
 
 
 def test_a_node_that_names_itself_serves_and_two_that_name_each_other_become_one_cluster(tmp_path):
