@@ -1,7 +1,8 @@
 """Measures the lag of the learners (`replica/lag.py`), and keeps it for a restart and for `respraft recover`.
 
-The note has times of this host's wall clock, and only this host reads it. So the clock may be wrong, as long
-as nobody sets it while the node is down. A note that was not renewed makes the data look older than it is.
+The note has times of this host's wall clock, and only this host reads it. So the clock may be wrong. It may
+also be set while the node is down, unless the host boots anew. A note that was not renewed makes the data
+look older than it is.
 """
 
 import asyncio
@@ -9,13 +10,16 @@ import contextlib
 import math
 import time
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
+from zlib import crc32
 
 from respraft.backup.retries import on_thread
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY, NodeId
 from respraft.runtime.jobs import TICK_S, Jobs, repeat
 from respraft.runtime.services import Service
+from respraft.services.supervision import BOOT_ID
 from respraft.status.node_view import NodeView
 from respraft.storage.files import File
 from respraft.storage.notes import ANY_FAILURE, Note
@@ -24,7 +28,23 @@ ASK_S: Final = 0.2
 NOTE_S: Final = 2.0
 
 LAG_NOTE: Final = Note(File.LAG, dict[int, int], ignores=ANY_FAILURE)
-"""By node: it has all writes that were acknowledged before this Unix time, in ms."""
+"""By node: it has all writes that were acknowledged before this Unix time, in ms. And by the negative
+checksum of the id of the host's boot: the Unix time of that boot, which moves when the clock is set."""
+
+
+def noted_ms(directory: Path) -> dict[NodeId, int]:
+    """Return the times of the note, on the clock as it is set now."""
+    noted = LAG_NOTE.read(directory) or {}
+    step_ms = sum([now_ms - noted.get(boot, now_ms) for boot, now_ms in _boot_ms().items()])
+    return {each: at_ms + step_ms for each, at_ms in noted.items() if each > 0}
+
+
+def _boot_ms() -> dict[int, int]:
+    with contextlib.suppress(OSError):
+        return {
+            -crc32(BOOT_ID.read_bytes()): int((time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)) * 1000)
+        }
+    return {}
 
 
 def age_ms(unix_ms: int | None) -> float:
@@ -44,7 +64,7 @@ class LagWatch(Service):
         self._writing = asyncio.Lock()
 
     def start(self, jobs: Jobs) -> None:
-        noted = LAG_NOTE.read(self._node.config.node.data_dir) or {}
+        noted = noted_ms(self._node.config.node.data_dir)
         self._noted_ms = {each: _now_ms() - age_ms(at_ms) for each, at_ms in noted.items()}
         self._has_note = bool(noted)
         jobs.every(TICK_S, partial(self._look, jobs), at_once=True)
@@ -89,6 +109,7 @@ class LagWatch(Service):
     async def _write(self) -> None:
         directory, now_ms = self._node.config.node.data_dir, time.time() * 1000
         noted = {each: int(now_ms - ms) for each, ms in self._lags().items() if self._lag.learners()}
+        noted |= _boot_ms() if noted else {}
         if noted or self._has_note:
             self._has_note = bool(noted)
             with contextlib.suppress(OSError):  # The disk watch reports a full disk.

@@ -133,6 +133,27 @@ def test_the_lag_outlasts_the_loss_of_either_site_and_restarts_with_a_wrong_cloc
     assert int(re.findall(r"data is at most (\d+) s old", said)[0]) <= time.monotonic() - begin_s + 2.1
 
 
+@pytest.mark.requires_tool("faketime")
+def test_a_clock_that_is_set_while_a_node_is_down_does_not_change_the_age_of_its_data(make_cluster):
+    cluster = with_learner(make_cluster(nodes=1))
+    begin_s = time.monotonic()
+    eventually((cluster.nodes[2].data / "lag.json").exists)
+    eventually(lambda: lag(cluster, 2) < 1)
+    cluster.kill(1)
+    lost_s = time.monotonic()
+    eventually(lambda: lag(cluster, 2) > 3)
+    cluster.stop(2)
+    set_back = cluster.nodes[2].environment = {**clock_ahead(1), "FAKETIME": "-3s"}
+    cluster.launch(2)
+    cluster.wait_listening(2)
+    least_s = time.monotonic() - lost_s - 0.1
+    assert least_s <= lag(cluster, 2) <= time.monotonic() - begin_s + 1.1
+    cluster.stop(2)
+    config = cluster.nodes[2].directory / "respraft.toml"
+    said = respraft("recover", "--config", config, "--yes", **set_back).stdout
+    assert int(re.findall(r"data is at most (\d+) s old", said)[0]) >= least_s - 0.5
+
+
 def test_delay_on_a_link_is_lag_and_no_wrong_clock(make_cluster):
     proxy = Proxy(1)
     try:

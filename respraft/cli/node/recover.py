@@ -34,7 +34,7 @@ from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardSt
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
-from respraft.services.lag import LAG_NOTE, age_ms
+from respraft.services.lag import age_ms, noted_ms
 from respraft.status.findings import lag_text
 from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import LogStore
@@ -206,8 +206,8 @@ def _look(config: Config, log: LogStore) -> Survivor:
         [entry] = log.entries(last, last + 1, 0)
         term, time_ms = entry.term, entry.time_ms
     moment = written_at(config, log, last, time_ms)
-    noted_ms = (LAG_NOTE.read(config.node.data_dir) or {}).get(identity.node_id)
-    age = age_ms(noted_ms or time_ms + wall_offset_ms(config, log, last))
+    complete_ms = noted_ms(config.node.data_dir).get(identity.node_id)
+    age = age_ms(complete_ms or time_ms + wall_offset_ms(config, log, last))
     return Survivor(
         identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment, disk, age
     )
