@@ -3,7 +3,7 @@
 A script may publish if its code has the word, or if it computes the name of a command and has the word as an
 argument, as Redisson's do. So may one whose code this node does not have yet. PUBLISH in RAFT.ONCE or RAFT.IF
 needs a count too, because its reply may be stored. A script that may call PUBSUB is found like one that may
-publish.
+publish. Any other script that computes a name gets `UNFORESEEN`.
 """
 
 import re
@@ -18,7 +18,7 @@ from respraft.engine.long.commands import WRAPPERS, innermost
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import is_slow_to_decode
 from respraft.engine.scripts.scripting import decode_function, function_key
-from respraft.engine.scripts.subscriber_counts import LikelyChannels
+from respraft.engine.scripts.subscriber_counts import UNFORESEEN, LikelyChannels
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.columns import Columns
 
@@ -80,13 +80,13 @@ class Publishers:
         if type(commands) is Columns and commands.name.upper() not in _RELEVANT:
             return None
         names: list[bytes] = []
-        publishes = changes_functions = counts_computed = calls_pubsub = False
+        publishes = changes_functions = counts_computed = calls_pubsub = computes_names = False
         for command in commands:
             name = command[2 if command[0] == AS else 0].upper()
             if name not in _RELEVANT or (name == TRANSACTION and not _IN_TRANSACTION.search(command[:2][-1])):
                 continue
             if name == TRANSACTION and is_slow_to_decode(command):
-                publishes = calls_pubsub = True
+                publishes = calls_pubsub = counts_computed = True
                 continue
             for args in [command] if command[0] in _SCRIPTS else list(innermost(command)):
                 name = args[0].upper()
@@ -99,6 +99,7 @@ class Publishers:
                     name = name.removesuffix(b"_RO")
                     code = _UNKNOWN if changes_functions and name == b"FCALL" else self._code(name, args[1])
                     lists = code.lists or (code.computes_names and _names_pubsub(args))
+                    computes_names = computes_names or code.computes_names
                     asks = lists or code.calls_pubsub
                     if asks or code.publishes or (code.computes_names and _names_publish(args)):
                         publishes = True
@@ -107,7 +108,7 @@ class Publishers:
                         names += code.literals[: NAMES_MAX - len(names)]
                         names += args[3 : 3 + NAMES_MAX - len(names)]
         if not publishes:
-            return None
+            return UNFORESEEN if computes_names else None
         likely = LikelyChannels(names)
         likely.counts_computed, likely.calls_pubsub = counts_computed, calls_pubsub
         return likely

@@ -18,7 +18,10 @@ def _refusal(ctx: Context, args: Args, remedy: str) -> ReplyError:
     name = f"PUBSUB {args[1].decode().upper()}"
     if not ctx.is_write:
         return ReplyError("ERR", f"a read-only script cannot call {name}", refuses_whole=True)
-    text = f"there are too many subscriptions for this {name} in a script. {remedy}"
+    text = (
+        f"there are too many subscriptions for this {name} in a script, or the script computes the command's "
+        f"name. {remedy}"
+    )
     return ReplyError("ERR", text, refuses_whole=True)
 
 
@@ -26,7 +29,7 @@ def _numsub(ctx: Context, args: Args) -> Reply:
     counts = ctx.subscriber_counts
     found = [0 if counts is None else counts.numsub(channel) for channel in args[2:]]
     if None in found or not ctx.is_write:
-        return _refusal(ctx, args, "Pass the channel as a key or an argument")
+        return _refusal(ctx, args, "Name PUBSUB in the code, and pass the channel as a key or an argument")
     return [part for pair in zip(args[2:], found, strict=True) for part in pair]
 
 

@@ -7,6 +7,7 @@ returns 0, and PUBSUB is refused. PUBLISH in a wrapper is counted like that in a
 
 from collections.abc import Callable
 from functools import cached_property, lru_cache
+from typing import Final
 
 import msgspec
 
@@ -20,6 +21,10 @@ class LikelyChannels(list[bytes]):
     counts_computed = False
     """A script lists subscriptions, or uses what PUBLISH returns for a channel that may be none of these."""
     calls_pubsub = False
+
+
+UNFORESEEN: Final = LikelyChannels()
+"""Nothing shows that a script publishes or calls PUBSUB, but it could. Its entry covers no channel."""
 
 
 class Counts(msgspec.Struct, array_like=True):

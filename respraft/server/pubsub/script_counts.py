@@ -10,7 +10,7 @@ from typing import Final
 
 from respraft.engine.catalog.definition import Args
 from respraft.engine.effects import MESSAGE
-from respraft.engine.scripts.subscriber_counts import Counts, LikelyChannels
+from respraft.engine.scripts.subscriber_counts import UNFORESEEN, Counts, LikelyChannels
 from respraft.server.pubsub.remote_subscribers import NAME_BYTES_MAX
 from respraft.server.pubsub.subscriptions import Names, Subscriptions
 
@@ -49,6 +49,8 @@ class ScriptCounts:
         likely = self._channels_in(commands)
         if likely is None:
             return b""
+        if likely is UNFORESEEN:
+            return Counts({}, {}, {}, {}).encode()
         if self._changes != subscriptions.remote.changes:
             self._refresh()
         if self._all is not None:

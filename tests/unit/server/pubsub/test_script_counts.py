@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from respraft.commands.registry import lookup
-from respraft.engine.multi import encode_transaction
+from respraft.engine.multi import encode_transaction, is_slow_to_decode
 from respraft.engine.scripts.publishers import NAMES_MAX
-from respraft.engine.scripts.subscriber_counts import Counts
+from respraft.engine.scripts.subscriber_counts import Counts, EntryCounts
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.payload import Body, is_skipped, parse_counts, parse_foreign, parse_spans
 from respraft.replica.state_machine import CommittedBatch
@@ -290,3 +290,24 @@ def test_the_counts_for_publish_are_never_taken_for_all_subscriptions():
 
 def test_a_script_that_only_mentions_pubsub_needs_no_counts():
     assert Node(8).counts_for([[b"EVAL", b"local pubsub = 'channels'", b"0"]]) == b""
+
+
+@pytest.mark.parametrize("name", ["'pub' .. 'sub'", "redis.call('GET', 'name')"])
+def test_a_script_that_computes_the_name_of_pubsub_is_not_told_that_nobody_listens(name):
+    node = Node(8)
+    node.run(b"SET", b"name", b"pubsub")
+    node.machine.commit({})
+    refusal = node.run(b"EVAL", f"return redis.call({name}, 'numsub', 'news')".encode(), b"0")
+    assert "computes the command's name" in refusal.text
+
+
+def test_a_script_that_computes_names_adds_five_bytes_to_its_entry():
+    assert len(Node(8).counts_for([[b"EVAL", b"return redis.call(unpack(ARGV))", b"0", b"GET", b"k"]])) == 5
+
+
+def test_a_very_large_transaction_lists_all_channels():
+    commands = [[b"EVAL", COUNT_CHANNELS, b"0"], *[[b"SET", b"key", b"1"]] * 100_000]
+    transaction = encode_transaction(commands, [0] * len(commands))
+    assert is_slow_to_decode(transaction)
+    counts = EntryCounts(Node(8).hear_others(FEW_NAMES_MAX).counts_for([transaction]))
+    assert len(counts.everything().channels) == FEW_NAMES_MAX + 1
