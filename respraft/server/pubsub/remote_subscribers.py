@@ -7,6 +7,7 @@ while they change.
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from hashlib import sha256
 from typing import Annotated, Final
 
 import msgspec
@@ -30,7 +31,7 @@ BUS_MESSAGE_BYTES_MAX: Final = 256 << 10
 """Longer bus messages are not read. To compile the patterns of a bus message takes 0.3 s at worst."""
 
 NAME_BYTES_MAX: Final = PATTERN_BYTES_MAX
-"""Nodes do not tell each other longer names, so PUBLISH counts only the subscribers of its own node."""
+"""Of a longer name, nodes tell each other the beginning and a hash. So they can count it, but not list it."""
 
 NAME_BYTES: Final = 250
 """Memory for a name of another node, besides its text."""
@@ -141,6 +142,7 @@ class RemoteSubscribers(BusReceiver):
 
     def count(self, kind: int, name: bytes) -> int:
         """Return how many subscribers the other nodes have for a name."""
+        name = _as_told(name)
         return sum([node.counts.get((kind, name), 0) for node in self._nodes.values()])
 
     @property
@@ -170,7 +172,9 @@ class RemoteSubscribers(BusReceiver):
             if kind == PATTERN:
                 yield from list(node.patterns)
             else:
-                yield from (name for each, name in list(node.counts) if each == kind)
+                yield from (
+                    name for each, name in list(node.counts) if each == kind and len(name) <= NAME_BYTES_MAX
+                )
 
     def _add(self, node: _Names, kind: int, name: bytes, number: int) -> None:
         if kind == PATTERN:
@@ -193,9 +197,13 @@ class RemoteSubscribers(BusReceiver):
             node.patterns.remove(name)
 
     def _send(self, peers: Iterable[NodeId], names: list[Name]) -> None:
-        data = _encode([(kind, name, self._count(kind, name)) for kind, name in names])
+        data = _encode([(kind, _as_told(name), self._count(kind, name)) for kind, name in names])
         for peer in peers:
             self._send_to(peer, data)
+
+
+def _as_told(name: bytes) -> bytes:
+    return name if len(name) <= NAME_BYTES_MAX else name[:NAME_BYTES_MAX] + sha256(name).digest()
 
 
 def _portions(names: Iterable[Name]) -> Iterator[list[Name]]:
@@ -203,9 +211,7 @@ def _portions(names: Iterable[Name]) -> Iterator[list[Name]]:
     portion: list[Name] = []
     size = 0
     for kind, name in names:
-        if len(name) > NAME_BYTES_MAX:
-            continue
-        if len(portion) == NAMES_MAX or size + len(name) > BUS_MESSAGE_BYTES_MAX // 2:
+        if len(portion) == NAMES_MAX or (portion and size + len(name) > BUS_MESSAGE_BYTES_MAX // 2):
             yield portion
             portion, size = [], 0
         portion.append((kind, name))

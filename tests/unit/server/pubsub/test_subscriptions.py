@@ -15,7 +15,9 @@ from respraft.runtime.deferred import Deferred
 from respraft.runtime.effect_queue import EffectQueue
 from respraft.server.pubsub import subscriptions as module
 from respraft.server.pubsub.held_messages import START
+from respraft.server.pubsub.remote_subscribers import NAME_BYTES_MAX
 from respraft.server.pubsub.subscriptions import Subscriptions
+from tests.unit.server.commands import fakes
 from tests.unit.server.commands.fakes import FakeClient, FakeServer, make_output_limits
 
 
@@ -235,3 +237,18 @@ def test_many_subscriptions_end_with_the_connection() -> None:
     client.connected = False
     server.run_turns()
     assert not server.subscriptions.has(client)
+
+
+@pytest.mark.parametrize("size", [NAME_BYTES_MAX, NAME_BYTES_MAX + 1, 1 << 20])
+@pytest.mark.usefixtures("much_memory")
+def test_other_nodes_count_the_subscribers_of_a_long_channel(size: int) -> None:
+    there, name = fakes.make_subscriptions(), b"n" * size
+    here = fakes.make_subscriptions(lambda _peer, data: there.remote.on_bus_message(1, data))
+    here.remote.link_up(2)
+    here.subscribe("client", here.channels, name)
+    here.remote.tell_changes()
+    assert [there.receivers(MESSAGE, each) for each in (name, name[:-1] + b"x")] == [1, 0]
+    assert set(there.names_of_all(there.channels)) <= {name}
+    here.unsubscribe("client", here.channels, name)
+    here.remote.tell_changes()
+    assert there.receivers(MESSAGE, name) == there.remote.names_total == 0
