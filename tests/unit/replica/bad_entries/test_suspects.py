@@ -182,6 +182,24 @@ def test_a_silent_member_that_has_executed_a_skipped_entry_gives_up_its_state(cl
     cluster.assert_all_have(None)
 
 
+def test_a_second_ruling_is_not_announced_after_the_first_was_compacted(cluster, caplog):
+    cluster.end_in_entry(1, 2, 3)
+    cluster.hang(1, 2, 3)
+    cluster.assert_all_have(None)
+    cluster.ask(1, "SET later 1")
+    cluster.advance(200)
+    first = cluster.leader().replica.suspects.rulings.first_for(cluster.index)
+    caplog.clear()
+    for node in (*cluster.followers(), cluster.leader()):  # The leader still has the reports, and rules anew.
+        cluster.compact(node)
+    cluster.assert_all_have(None)
+    for node in cluster.live():
+        second = node.replica.suspects.rulings.first_for(cluster.index)
+        assert second.index > first.index and parse_ruling(second)[1] == Ruling.KEEP
+        assert cluster.suspect(node.id).ruling == "DROP"
+    assert not caplog.text
+
+
 def test_removing_a_silent_member_is_no_proof(cluster):
     cluster.crash(3)
     cluster.end_in_entry(1, 2)
