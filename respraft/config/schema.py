@@ -541,7 +541,8 @@ class ClusterConfig:
     init_wait: bool = True
     """A node that creates a cluster alone may be a member that has lost its disk. So at that first start, its
     clients wait until former peers would have dialled it: `peer.reconnect_ms_max` and a quarter of
-    `peer.handshake_timeout_ms`. Turn this off only for throwaway nodes, as in tests."""
+    `peer.handshake_timeout_ms`. RAFT.CLUSTER INIT and the first node of `cluster.members` wait as long before
+    they create a cluster. Turn this off only for throwaway nodes, as in tests."""
 
     members: tuple[MemberConfig, ...] = ()
     """The nodes that form the cluster at its first start. After that, the members are in the cluster's log,
