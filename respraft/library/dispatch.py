@@ -160,7 +160,7 @@ class Dispatch:
             except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
                 raise misfit(error) from None
             result = function(machine, context, **values)
-            reply = RETURNED + _encode(result)
+            reply = method.reply(result)
             if compared is None:
                 return reply, RETURNED
             if not is_comparable:

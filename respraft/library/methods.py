@@ -7,12 +7,13 @@ The arguments are a MessagePack map of those that the caller has passed. The sig
 ...`: a hash for the method, and one for the type of each of these arguments. msgspec would silently drop a
 field that it does not know, so a node must know with which types the caller has encoded (`code.py`).
 
-The reply is `+` and the result, or `-` and the refusal (`refusals.py`).
+The reply is `+` and the result, or `-` and the refusal (`refusals.py`). A result that its annotation would
+change (`arrival.py`) is `=` and a tree (`values.py`), or a text if it has none. Such an argument is refused:
+a tree names classes, which the code of another member may lack.
 """
 
 import inspect
 import typing
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from hashlib import blake2b
@@ -24,18 +25,20 @@ import msgspec
 from respraft.engine.catalog import definition
 from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.catalog.documentation import argument
+from respraft.library.arrival import Arrival
 from respraft.library.canonical import digest_of
 from respraft.library.commands import DECLARED, WRITE
 from respraft.library.declarations import KIND, marked
 from respraft.library.errors import CommandError, ReplyLost
-from respraft.library.plain import SCALARS
-from respraft.library.records import fields_of, is_record
+from respraft.library.plain import SCALARS, plain_parts
 from respraft.library.refusals import rebuilt
+from respraft.library.values import Form, Scope
 
 CALL: Final = b"RAFT.CALL"
 QUERY: Final = b"RAFT.QUERY"
 
 RETURNED: Final = b"+"
+AS_TREE: Final = b"="
 REFUSED: Final = b"-"
 
 COMMAND_BYTES_MAX: Final = 64 << 20
@@ -63,6 +66,7 @@ DEFINITIONS: Final = tuple(
     for name, kind, flags in ((CALL, Kind.WRITE, definition.WRITE), (QUERY, Kind.READ, definition.READONLY))
 )
 
+_HOOKS: Final = ("__post_init__", "__attrs_post_init__")
 _NO_PART_OF_A_TYPE: Final = ("name", "default", "default_factory", "extra", "extra_json_schema")
 
 _encode: Final = msgspec.msgpack.encode
@@ -97,6 +101,11 @@ class Method:
         has_collection = _has_collection(result, set())
         self.result_hash: Final = _hash_of(result) + "c" * has_collection
         self._has_open_result = has_collection or _is_open(result)
+        self._result_may_change = _is_open(result) or _has_hook(msgspec.inspect.type_info(result), set())
+        self._arrivals = {
+            name: Arrival(machine, is_open=_is_open(kind))
+            for name, kind in (self._types | {"return": result}).items()
+        }
         self.hashes: Final = {name: _hash([is_write, sorted(self._required)])} | {
             f"{name}.{each}": _hash_of(kind) for each, kind in self._types.items()
         }
@@ -114,8 +123,9 @@ class Method:
         try:
             payload = _encode(values)
             decoded = decode(payload)
-            if not SCALARS.issuperset(map(type, values.values())) and _encode(decoded) != payload:
-                _check_subclasses(values, decoded)
+            for name, value in values.items():
+                if type(value) not in SCALARS:
+                    self._arrivals[name].check(value, decoded[name])
         except (TypeError, OverflowError, UnicodeError, RecursionError, msgspec.MsgspecError) as error:
             raise TypeError(f"an argument of {self.name} does not fit its annotation: {error}") from None
         return [*self._words, payload, signature]
@@ -133,13 +143,28 @@ class Method:
         shape: Any = " ".join(words).encode(), msgspec.msgpack.Decoder(arguments).decode
         return self._shapes.setdefault(names, shape)
 
+    def reply(self, result: object) -> bytes:
+        """Return the reply for a result."""
+        encoded = _encode(result)
+        if self._result_may_change and plain_parts(result) is None:
+            got = result
+            with suppress(Exception):  # The caller reports it. Other members may not run this code.
+                got = self._decode_result(encoded)
+            try:
+                self._arrivals["return"].check(result, got)
+            except (TypeError, RecursionError) as change:
+                with suppress(TypeError, RecursionError):
+                    return AS_TREE + Form(self._machine, "result").encode_in(Scope(), result)
+                return AS_TREE + _encode(str(change))
+        return RETURNED + encoded
+
     def outcome(self, reply: bytes) -> Any:
         """Return the result in a reply, or raise its refusal."""
-        if reply[:1] != RETURNED:
+        if reply[:1] == REFUSED:
             raise rebuilt(reply[1:], self._machine)
         try:
-            return self._decode_result(reply[1:])
-        except msgspec.DecodeError as error:
+            return self._result_in(reply)
+        except (msgspec.DecodeError, TypeError) as error:
             text = f"{self.name} was executed, but its result does not fit its annotation: {error}"
             raise (ReplyLost if self.is_write else CommandError)(text) from None
 
@@ -148,9 +173,16 @@ class Method:
         if self._has_open_result:  # A record in it may have gained a field, and a list may be a set.
             return digest_of(result, self._machine)
         try:  # As the caller sees it. The defaults of its fields may differ between the nodes.
-            return digest_of(self._decode_result(reply[1:]), self._machine, has_defaults=True)
-        except msgspec.DecodeError:
+            return digest_of(self._result_in(reply), self._machine, has_defaults=True)
+        except (msgspec.DecodeError, TypeError):
             return RETURNED
+
+    def _result_in(self, reply: bytes) -> Any:
+        if reply[:1] == RETURNED:
+            return self._decode_result(reply[1:])
+        if isinstance(tree := msgspec.msgpack.decode(reply[1:]), str):
+            raise TypeError(tree)
+        return Form(self._machine, "result").finish(Scope(imports=False), tree)
 
     def _resolved(self, what: str, annotation: object) -> Any:
         classes = {name: each for name, each in vars(self._machine).items() if isinstance(each, type)}
@@ -196,31 +228,6 @@ def hashes_in(name: str, signature: str) -> dict[str, str]:
     return {name: first} | {f"{name}.{each.partition('=')[0]}": each.partition("=")[2] for each in words}
 
 
-def _check_subclasses(sent: object, decoded: object) -> None:
-    """Raise TypeError if a record has become one of its base class, which has fewer fields."""
-    before, after = Counter(_records_in(sent)), Counter(_records_in(decoded))
-    for kind in before - after:
-        for base in filter((after - before).get, kind.__mro__):
-            if lost := [name for name in fields_of(kind) if name not in fields_of(base)]:
-                raise TypeError(
-                    f"a {kind.__name__} would arrive as {base.__name__}, without its field {lost[0]}. For "
-                    "several classes, annotate a union of tagged Structs"
-                )
-
-
-def _records_in(value: Any) -> Iterator[type]:
-    parts: Iterable[object] = ()
-    if is_record(type(value)):
-        yield type(value)
-        parts = [getattr(value, name, None) for name in fields_of(type(value))]
-    elif isinstance(value, dict):
-        parts = value.items()
-    elif isinstance(value, list | tuple | set | frozenset):
-        parts = value
-    for each in parts:
-        yield from _records_in(each)
-
-
 def _hash(description: object) -> str:
     return blake2b(repr(description).encode(), digest_size=4).hexdigest()
 
@@ -239,6 +246,15 @@ def has_same_core(first: str, second: str) -> bool:
 def _is_open(kind: Any) -> bool:
     description = repr(_described(msgspec.inspect.type_info(kind), (), True))
     return "AnyType" in description or "CustomType" in description
+
+
+def _has_hook(part: Any, seen: set[int]) -> bool:
+    """Tell whether decoding a type runs code of the program."""
+    if isinstance(part, msgspec.inspect.Type | msgspec.inspect.Field) and id(part) not in seen:
+        seen.add(id(part))
+        own = any(hasattr(getattr(part, "cls", None), each) for each in _HOOKS)
+        return own or _has_hook(msgspec.structs.astuple(part), seen)
+    return isinstance(part, tuple) and any(_has_hook(each, seen) for each in part)
 
 
 def _has_collection(kind: Any, seen: set[type]) -> bool:

@@ -1,9 +1,15 @@
 """Declaring typed methods, and encoding their calls and refusals."""
 
-from collections.abc import Collection
+import enum
+import math
+import uuid
+from collections import OrderedDict
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, make_dataclass
+from datetime import date, datetime
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
@@ -195,3 +201,96 @@ def test_the_order_of_a_set_that_is_returned_as_a_collection_is_no_difference():
     replies = [b"+" + msgspec.msgpack.encode([Team(list(each))]) for each in ("ab", "ba", "a")]
     first, second, third = map(join.digest, results, replies)
     assert first == second != third
+
+
+@dataclass(frozen=True)
+class Price:
+    cents: int
+
+    def __post_init__(self):
+        object.__setattr__(self, "cents", self.cents * 100)
+
+
+class Ticket(msgspec.Struct):
+    id: str = ""
+
+    def __post_init__(self):
+        self.id = uuid.uuid4().hex
+
+
+@dataclass
+class Tidy:
+    name: str
+    id: uuid.UUID | None = None
+
+    def __post_init__(self):
+        self.name, self.id = self.name.strip(), self.id or uuid.uuid4()
+        self.words, self.itself = self.name.split(), self
+
+
+class Colour(enum.Enum):
+    RED = "red"
+
+
+def labelled():
+    item = Item("a", [])
+    item.label = "fragile"
+    return item
+
+
+UNDER_ANY = [Decimal("1.5"), uuid.UUID(int=1), date(2030, 1, 1), Colour.RED, (1, 2), {1}, ITEM]
+CHANGING = [
+    *[(Any, each) for each in UNDER_ANY],
+    *[(dict[str, list], {"a": [1, each]}) for each in UNDER_ANY],
+    (Price, Price(5)),
+    (dict[Price, int], {Price(5): 1}),
+    (frozenset[Price], frozenset([Price(5)])),
+    (list[Ticket | None], [None, Ticket()]),
+]
+
+
+@pytest.mark.parametrize(("annotation", "value"), [*CHANGING, (Item, labelled())])
+def test_an_argument_that_would_arrive_as_another_value_is_refused(annotation, value):
+    with pytest.raises(TypeError, match="would arrive"):
+        Methods(machine_with(annotation)).by_name["method"].pack((value,), {})
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Any, {"a": [1, None, b"", math.nan], (1, 2): 3}),
+        (dict[str, Any], OrderedDict(a=1)),
+        (tuple[Decimal, Any], (Decimal("sNaN"), [1])),
+        (Sequence[float], (1, math.nan)),
+        (Collection[Item], [Favourite("a", [])]),
+        (Collection[Colour], {Colour.RED}),
+        (set[float], [1, 1, 2]),
+        (list[datetime], [datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Oslo"))]),
+        (Price, {"cents": 5}),
+        (list[Tidy], [Tidy(" a b ")]),
+    ],
+)
+def test_an_argument_may_be_converted_as_its_annotation_says(annotation, value):
+    payload = Methods(machine_with(annotation)).by_name["method"].pack((value,), {})[2]
+    assert payload == msgspec.msgpack.encode({"value": value})
+
+
+def returning(annotation):
+    def method(self, context): ...
+
+    method.__annotations__["return"] = annotation
+    return Methods(type("Any", (respraft.Machine,), {"method": respraft.write(method)})).by_name["method"]
+
+
+@pytest.mark.parametrize(("annotation", "value"), CHANGING)
+def test_a_result_arrives_as_it_was_returned(annotation, value):
+    method = returning(annotation)
+    reply = method.reply(value)
+    assert repr(method.outcome(reply)) == repr(value)
+    assert method.digest(value, reply) == method.digest(value, reply)
+
+
+def test_a_result_that_cannot_arrive_as_it_was_returned_is_reported():
+    method = returning(Any)
+    with pytest.raises(respraft.ReplyLost, match="was executed, .* a Local would arrive as a dict"):
+        method.outcome(method.reply(make_dataclass("Local", [])()))
