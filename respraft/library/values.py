@@ -37,6 +37,7 @@ from abc import ABC
 from array import array
 from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, defaultdict, deque
 from collections.abc import Callable, Collection, Container, Hashable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from enum import Enum, Flag
 from itertools import chain, count, islice, repeat
@@ -76,6 +77,11 @@ _KINDS: Final[tuple[type, ...]] = (
     *(array, ChainMap, UserDict, UserList),
 )
 """The classes of the standard library that can be stored. Snapshots name them by their position."""
+
+_OF_THE_HOST: Final = frozenset(
+    ("today", "now", "utcnow", "time", "time_ns", "gmtime", "localtime", "getpid", "gethostname", "uname")
+)
+"""Built-in functions whose results differ between nodes, although two calls in a row may not show it."""
 
 _TREE: Final = 1
 _NEWER_TREE: Final = 3
@@ -424,8 +430,8 @@ class Form:
         for name in gained:
             if name in defaults and _varies(defaults[name], self._machine):
                 raise MissingClass(
-                    f"the new field {name} of {kind.__name__} has a default that differs each time, so each "
-                    "node would invent its own. Give it a constant default, and fill it in an upgrade"
+                    f"the new field {name} of {kind.__name__} has a default that differs by time or host, so "
+                    "each node would invent its own. Give it a constant default, and fill it in an upgrade"
                 )
 
     def _set(self, kind: type, values: list[Any], columns: dict[str, list[Any]]) -> None:
@@ -473,9 +479,18 @@ def _missing(kind: type, stored: Container[str], count: int) -> dict[str, list[A
 def _varies(factory: Callable[[], object], machine: type) -> bool:
     if isinstance(factory, Constant):
         return False
-    first = digest_of(factory(), machine)
+    called = {getattr(factory, "__name__", "")}
+
+    def watched() -> object:
+        sys.setprofile(lambda _frame, event, what: called.add(what.__name__) if event == "c_call" else None)
+        return factory()
+
+    with ThreadPoolExecutor(1) as thread:  # This one may have a profiler.
+        first = digest_of(thread.submit(watched).result(), machine)
     time.sleep(0.001)  # So that a clock shows.
-    return digest_of(factory(), machine) != first
+    if called & _OF_THE_HOST or digest_of(factory(), machine) != first:
+        return True
+    return isinstance(factory, type) and any(_varies(each, machine) for each in defaults_of(factory).values())
 
 
 def _have_hashes(keys: list[Any]) -> bool:

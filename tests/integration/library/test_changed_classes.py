@@ -1,9 +1,11 @@
 """New code whose classes do not fit the stored state loses nothing: it works, or its start is refused."""
 
 import enum
+import os
 import sys
 import uuid
 from dataclasses import field, make_dataclass
+from datetime import date
 
 import msgspec
 import pytest
@@ -64,13 +66,22 @@ def test_a_field_can_be_removed_after_the_upgrade(run, caplog):
     assert "Row has no field euros, so its stored values are dropped" in caplog.text
 
 
-def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run):
+class Stamp(msgspec.Struct):
+    day: date = msgspec.field(default_factory=date.today)
+
+
+def this_year():
+    return date.today().year  # noqa: DTZ011
+
+
+@pytest.mark.parametrize("varying", [uuid.uuid4, date.today, lambda: [this_year()], Stamp, os.getpid])
+def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run, varying):
     def with_id(factory):
         return make_dataclass("Row", ["euros", ("id", object, field(default_factory=factory))])
 
     run(make_dataclass("Row", ["euros"]), count=1)
     with pytest.raises(respraft.StartRefused, match="new field id of Row .* in an upgrade"):
-        run(with_id(uuid.uuid4))
+        run(with_id(varying))
     assert run(with_id(lambda: [1])) == "Row(euros=5, id=[1])"
 
 
