@@ -17,7 +17,7 @@ import inspect
 import logging
 import sys
 import threading
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator, Sized
 from contextvars import ContextVar
 from enum import Enum
@@ -27,8 +27,8 @@ from weakref import WeakKeyDictionary, finalize
 import msgspec
 
 from respraft.library.declarations import is_declared
-from respraft.library.plain import KEEP_ALIVE, Parts, plain_parts
-from respraft.library.records import slots_of
+from respraft.library.plain import KEEP_ALIVE, SCALARS, Parts, plain_parts
+from respraft.library.records import attributes_of, slots_of
 from respraft.library.values import Form, Scope, place_of
 
 NEWER_FORMS: Final = ContextVar("newer_forms", default=True)
@@ -177,17 +177,37 @@ def restore_state(machine: object, encoded: bytes) -> None:
 
 
 def relinked(machine: object, values: dict[str, Any], fresh: dict[str, Any]) -> dict[str, Any]:
-    """Return copies of values. In place of an attribute in `fresh`, they have that of the state machine."""
+    """Return copies of values. For a part of `fresh`, they have what the state machine has in its place."""
     kind, writer, reader = type(machine), Scope(), Scope()
-    for name, present in vars(machine).items():
-        before = fresh.get(name, ())
-        if not isinstance(before, tuple | frozenset | Enum | type) and id(before) not in writer.numbers:
+    pairs = [(fresh[name], present) for name, present in vars(machine).items() if name in fresh]
+    for before, present in pairs:  # It grows, so the shortest path to an object counts.
+        if isinstance(before, frozenset | Enum | type) or id(before) in writer.numbers:
+            continue
+        if not isinstance(before, tuple):
             writer.numbers[id(before)] = len(reader.made)
             reader.made.append(present)
+        if before is not present and (inner := _inner_objects(before)):
+            now = _inner_objects(present)
+            pairs += [(each, now[key]) for key, each in inner.items() if type(now.get(key)) is type(each)]
     forms = {name: Form(kind, name) for name in values}
     return {
         name: form.finish(reader, msgspec.msgpack.decode(form.encode_in(writer, values[name])))
         for name, form in forms.items()
+    }
+
+
+def _inner_objects(value: object) -> dict[tuple[bool, object], object]:
+    """Return the items and the attributes of a value that are no scalars, by their place."""
+    items = value.items() if isinstance(value, dict) else ()
+    places = (
+        enumerate(value) if isinstance(value, list | tuple | deque) else items,
+        attributes_of(value).items(),
+    )
+    return {
+        (is_attribute, key): each
+        for is_attribute, pairs in zip((False, True), places, strict=True)
+        for key, each in pairs
+        if type(each) not in SCALARS
     }
 
 

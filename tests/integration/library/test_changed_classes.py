@@ -6,6 +6,7 @@ import sys
 import uuid
 from dataclasses import field, make_dataclass
 from datetime import date
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -106,3 +107,24 @@ def test_a_new_attribute_shares_an_old_one_as_its_init_says(run, tmp_path):
     with alone(Named(), tmp_path) as node:
         node.call(Rows.add, 1)
         assert node.call(Named.counts) == [2, 0]
+
+
+def test_a_new_attribute_shares_an_inner_part_of_an_old_one(tmp_path):
+    class Queues(respraft.Machine):
+        def __init__(self):
+            self.queues = {"main": (SimpleNamespace(jobs=[]),), "spare": []}
+
+        @respraft.write
+        def add(self, context) -> None:
+            self.queues["main"][0].jobs.append(1)
+            self.queues.pop("spare", None)
+
+    class Shortcuts(Queues):
+        def __init__(self):
+            super().__init__()
+            self.shortcuts = [self.queues["main"][0].jobs, self.queues["spare"]]
+
+    for machine, count in ((Queues, 1), (Shortcuts, 2), (Shortcuts, 3)):
+        with alone(machine(), tmp_path) as node:
+            node.call(Queues.add)
+            assert machine is Queues or node.read(b"shortcuts") == [[1] * count, []]
