@@ -27,6 +27,9 @@ from respraft.library.records import (
     tag_of,
 )
 
+LINKS_FOLLOWED: Final = 3
+"""In a value with a cycle, each costs another walk. Three lead from a record through two containers."""
+
 _CYCLE: Final = b"cycle"
 
 
@@ -130,16 +133,18 @@ class _Walk:
 
 
 class _FlatWalk(_Walk):
-    """For a value with a cycle. It sees which objects there are, and their scalars, but not their links."""
+    """For a value with a cycle. It sees each object, and what `LINKS_FOLLOWED` links lead to from there."""
 
     def digest_of_all(self, value: Any) -> bytes:
         self._objects = {id(value): value}
-        self._waiting = [value]
-        found = set[bytes]()
-        while self._waiting:
-            each = self._waiting.pop()
-            found.add(_hashed(self._parts(each, type(each))))
-        return _hashed([_CYCLE, *sorted(found)])
+        self._found: dict[int, bytes] = {}  # In the last round.
+        for _ in range(1 + LINKS_FOLLOWED):
+            self._waiting, found = list(self._objects.values()), {}
+            while self._waiting:
+                each = self._waiting.pop()
+                found[id(each)] = _hashed(self._parts(each, type(each)))
+            self._found = found
+        return _hashed([_CYCLE, *sorted(set(self._found.values()))])
 
     def digest(self, value: Any) -> bytes:
         if type(value) in SCALARS or type(value) in scalars.POSITIONS or isinstance(value, Enum):
@@ -147,4 +152,4 @@ class _FlatWalk(_Walk):
         if id(value) not in self._objects:
             self._objects[id(value)] = value
             self._waiting.append(value)
-        return _CYCLE
+        return self._found.get(id(value), _CYCLE)

@@ -294,6 +294,17 @@ def test_a_digest_shows_a_difference_in_a_value_with_a_cycle_and_still_ignores_o
     assert len({digest_of(each, Holder) for each in (tree("a", "b"), tree("a", "c"), other)}) == 3
 
 
+def test_a_digest_shows_other_links_between_the_objects_of_a_cycle():
+    def ring(*names):
+        jobs = {name: Job(name, []) for name in names}
+        for name, following in zip(names, names[1:] + names[:1], strict=True):
+            jobs[name].second.append(jobs[following])
+        return jobs
+
+    assert digest_of(ring(*"abc"), Holder) == digest_of(ring(*"bca"), Holder)
+    assert digest_of(ring(*"abc"), Holder) != digest_of(ring(*"acb"), Holder)
+
+
 def test_a_value_that_is_too_deep_is_named():
     machine = Holder()
     machine.chain = None
