@@ -20,7 +20,7 @@ import uvloop
 
 from respraft.library.async_node import CHANGE_S, AsyncNode
 from respraft.library.configuration import Configuration, Member
-from respraft.library.errors import Stopped
+from respraft.library.errors import OutcomeUnknown, Stopped
 from respraft.library.inspection import Entry, Status
 from respraft.library.machine import Context
 from respraft.library.variables import M, P, R
@@ -45,6 +45,7 @@ class Node(Generic[M]):
         self._loop_lock = threading.RLock()  # No call may begin while the loop ends.
         self._thread: threading.Thread | None = None
         self._stopping = threading.RLock()  # A signal handler may stop the node, too.
+        self._is_cut_short = False  # `stop` was interrupted, as by a signal, before it had ended the calls.
         self._pid = 0
         self._of_thread = threading.local()  # `lead`: that of the block in which the thread is.
 
@@ -74,7 +75,9 @@ class Node(Generic[M]):
             with self._stopping:
                 if self._loop is not None:
                     try:
+                        self._is_cut_short = True
                         self._wait_for(self._node.stop())
+                        self._is_cut_short = False
                     finally:
                         self._end_loop()
 
@@ -116,7 +119,7 @@ class Node(Generic[M]):
         finally:
             self._of_thread.lead = outer
             end(lead)
-            with contextlib.suppress(Stopped):
+            with contextlib.suppress(Stopped, OutcomeUnknown):
                 self._call(lambda: self._node._end_lead(lead))
 
     def write(self, command: bytes, timeout: float | None = None) -> Any:
@@ -211,7 +214,9 @@ class Node(Generic[M]):
                 if cancels and self._loop is loop:
                     loop.call_soon_threadsafe(lambda: tasks[0].cancel())  # noqa: PLW0108 (`begin` is first)
             raise
-        if tasks[0].cancelled():  # `stop` has ended all calls that had begun.
+        if tasks[0].cancelled():  # A whole `stop` has ended all calls that had begun.
+            if self._is_cut_short and not cancels:
+                raise OutcomeUnknown("the node was stopped before it had the reply")
             raise Stopped("the node was stopped before the call began")
         return tasks[0].result()
 

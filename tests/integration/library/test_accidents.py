@@ -245,3 +245,34 @@ def test_a_learner_among_the_first_members_is_refused_only_at_the_founding(tmp_p
     with alone(Counter(), tmp_path / "1", members=members) as node:
         assert node.read(b"value") == 20
     assert "member 1 has voter=False" in caplog.text
+
+
+def test_a_write_in_the_log_is_not_called_unexecuted_when_a_signal_cuts_the_stop_short(tmp_path):
+    program = """
+import threading, time
+from respraft.testing import Cluster
+def wait_for(condition):
+    while not condition():
+        time.sleep(0.01)
+def write():
+    try:
+        node.write(b"")
+    except respraft.Error as error:
+        print(type(error).__name__)
+def interrupt():
+    wait_for(lambda: node._node._node is None)
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+class Any(respraft.Machine):
+    def apply(self, command, context): ...
+with Cluster(Any, size=2, raft=respraft.RaftConfig(election_timeout_ms=1500)) as cluster:
+    node = cluster[cluster.leader()]
+    node.write(b"")
+    cluster.stop(3 - cluster.leader())
+    last_index = node.status().last_index
+    threading.Thread(target=write).start()
+    wait_for(lambda: node.status().last_index > last_index)
+    threading.Thread(target=interrupt).start()
+    node.stop()
+"""
+    assert run(program, tmp_path) == "OutcomeUnknown\n"
