@@ -42,6 +42,7 @@ from respraft.library.errors import (
     NodeFailed,
     NoLeader,
     NotLeader,
+    NotMember,
     OutcomeUnknown,
     ReadTimeout,
     SnapshotFailed,
@@ -402,7 +403,10 @@ class AsyncNode(Generic[M]):
         refusal = node.change_members(SetMembers(wanted), call, timeout * 1000)
         if refusal is not None:
             raise error_of(refusal, node)
-        done: ChangeDone = await self._answer_of(call)
+        try:
+            done: ChangeDone = await self._answer_of(call)
+        except NotMember as error:  # This very change may have removed the node.
+            raise OutcomeUnknown(f"{error}. Ask a member whether the change was made") from None
         if done.code:
             raise ChangeRefused(done.text)
 

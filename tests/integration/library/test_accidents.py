@@ -1,5 +1,6 @@
 """Crashes, signals, forks, new code and the wrong program lose nothing in a node of the library."""
 
+import asyncio
 import multiprocessing
 import subprocess
 import sys
@@ -276,3 +277,19 @@ with Cluster(Any, size=2, raft=respraft.RaftConfig(election_timeout_ms=1500)) as
     node.stop()
 """
     assert run(program, tmp_path) == "OutcomeUnknown\n"
+
+
+def test_a_change_of_members_that_was_sent_is_not_called_unexecuted_when_its_node_is_expelled(tmp_path):
+    async def change():
+        members = [respraft.Member(n, f"{LOOPBACK}:{port}") for n, port in enumerate(free_ports(2), 1)]
+        configuration = respraft.Configuration(id=1, directory=tmp_path, members=members[:1], timeout_s=60)
+        async with respraft.AsyncNode(Counter(), configuration) as node:
+            await node.write(b"1")
+            changing = asyncio.create_task(node.set_members(members))
+            await asyncio.sleep(0)
+            node._viewed().replica.membership.expel("this node was removed")
+            node._viewed().driver.wake()
+            await changing
+
+    with pytest.raises(respraft.OutcomeUnknown, match="this node was removed"):
+        asyncio.run(change())
