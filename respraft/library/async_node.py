@@ -21,6 +21,7 @@ from typing import Any, Concatenate, Final, Generic, Self
 import msgspec
 
 from respraft import assembly
+from respraft.bootstrap.own import settings_of
 from respraft.config import Config, ConfigError
 from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
@@ -68,7 +69,7 @@ from respraft.runtime.services import Service, Services
 from respraft.server.commands.table import EVERY_SERVER
 from respraft.server.ports import ClientPorts
 from respraft.services.integrity.fingerprint_check import FingerprintCheck
-from respraft.storage.interface import DirectoryInUse, LogStore
+from respraft.storage.interface import DirectoryInUse, LogStore, StartRefused
 from respraft.storage.state_interface import StateStore
 
 COMMAND_OVERHEAD_BYTES: Final = 16
@@ -89,6 +90,11 @@ PAUSE_S_MAX: Final = 0.25
 
 STAGGER: Final = 0.3
 """A node takes its snapshots earlier by up to this share, by its id. So nodes do not pause together."""
+
+_SOUGHT: Final = (
+    "a cluster seeks a member with this id at this address, so this node founds no second one. If it has "
+    "lost its directory, give it a new id and `join` instead of `members`, and call set_members on a member"
+)
 
 _log: Final = logging.getLogger("respraft.library")
 
@@ -150,6 +156,8 @@ class AsyncNode(Generic[M]):
         self._ports: ClientPorts | None = None
         self._stopped: asyncio.Event | None = None
         self._calls: set[Call] = set()
+        self._awaits_dials = True  # `testing.Cluster` has ports that nobody else knows.
+        self._dialled_s = 0.0  # When former peers would have dialled it.
         self._ended = "the node has not been started"  # Why it is not running.
 
     # -- Start and stop -------------------------------------------------------------------------------
@@ -158,7 +166,8 @@ class AsyncNode(Generic[M]):
         """Open the directory, listen on the ports, and connect to the other nodes.
 
         There may be no leader yet. Writes and reads wait for one. A new cluster forms when all of its members
-        run. After `stop` you can start the node again.
+        run. An only member waits 1.5 seconds at its first start, in case former peers dial it. After `stop`
+        you can start the node again.
 
         Raises:
             StartRefused: The node must not use this directory. The message says why, and what to do.
@@ -197,6 +206,10 @@ class AsyncNode(Generic[M]):
         self._services = services = Services(node)
         try:
             await node.listen()
+            self._dialled_s = asyncio.get_running_loop().time() + settings_of(node).dial_s
+            members = self._configuration.members
+            if len(members) == 1 and await self._is_sought(node, members[0]):
+                raise StartRefused(_SOUGHT)
             listed, self._ports = assembly.of_library(services, self._table)
             services.add([*listed, *self._own_services(node)])
             await services.open()
@@ -394,9 +407,12 @@ class AsyncNode(Generic[M]):
                 the same list.
             NodeFailed: This node has failed and stopped.
         """
-        node = self._running()
         own = next((member for member in members if member.id == self._configuration.id), None)
+        is_sought = own is not None and await self._is_sought(self._running(), own)
+        node = self._running()
         if node.replica.membership.joining and own is not None:
+            if is_sought:
+                raise ChangeRefused(_SOUGHT)
             self._found(node, own)
         wanted = tuple(RaftMember(each.id, each.peer, each.client, 0, each.voter) for each in members)
         call = Call(node, asyncio.get_running_loop().create_future(), 0)
@@ -530,6 +546,15 @@ class AsyncNode(Generic[M]):
         if running.replica.membership.removed or running.replica.membership.refused:
             raise error_of(Refusal.NO_CLUSTER, running)
         return running
+
+    async def _is_sought(self, node: ConsensusNode[UserMachine], own: Member) -> bool:
+        """Tell whether a cluster dials this node although its log is empty. Wait until one would have."""
+        if node.log_store.last_index() or own.peer.endswith(":0") or not self._awaits_dials:
+            return False
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(self._dialled_s):
+                await until(node.replica.membership.is_claimed, PAUSE_S)
+        return node.replica.membership.is_claimed()
 
     @staticmethod
     def _found(node: ConsensusNode[UserMachine], own: Member) -> None:

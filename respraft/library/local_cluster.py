@@ -148,6 +148,7 @@ class Cluster(Generic[M]):
         directory, settings = self._directory / str(node_id), self._settings[node_id]
         configuration = Configuration(id=node_id, directory=directory, members=self._members, **settings)
         node = Node(self._machines[node_id](), configuration)
+        node._node._awaits_dials = False
         node.start()
         self._nodes[node_id] = node
         self._running.add(node_id)

@@ -293,3 +293,25 @@ def test_a_change_of_members_that_was_sent_is_not_called_unexecuted_when_its_nod
 
     with pytest.raises(respraft.OutcomeUnknown, match="this node was removed"):
         asyncio.run(change())
+
+
+@pytest.mark.parametrize("lists_itself", [True, False])
+def test_a_founder_that_has_lost_its_directory_founds_no_second_cluster(tmp_path, lists_itself):
+    members = [respraft.Member(n, f"{LOOPBACK}:{port}") for n, port in enumerate(free_ports(3), 1)]
+
+    def node_of(member, directory, **settings):
+        settings = {"peer_listen": member.peer, "timeout_s": 60, **settings}
+        configuration = respraft.Configuration(id=member.id, directory=tmp_path / directory, **settings)
+        return respraft.Node(Counter(), configuration)
+
+    def found(directory, wanted):
+        with node_of(members[0], directory, members=members[:lists_itself]) as node:
+            node.set_members(wanted)
+            node.write(b"5")
+
+    with node_of(members[1], "2", join=members[:1]) as second, node_of(members[2], "3", join=members[:1]):
+        found("1", members)
+        for _ in range(2):
+            with pytest.raises((respraft.StartRefused, respraft.ChangeRefused), match="lost its directory"):
+                found("empty", members[:1])
+        assert second.read(b"value") == 5
