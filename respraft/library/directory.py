@@ -50,6 +50,15 @@ def refuse_library(data_dir: Path, get: Get, log: LogStore) -> None:
         )
 
 
+def refuse_snapshot_of_library(get: Get) -> None:
+    """Raise WrongDirectory. As a member, a server could pass the snapshot on without the later commands."""
+    if is_of_library(get, None):
+        raise WrongDirectory(
+            "the cluster belongs to a program that uses respraft as a library, so `respraft server` cannot "
+            "be a member. Stop this server, and add a node of that program with set_members"
+        )
+
+
 def refuse_server(data_dir: Path, get: Get, log: LogStore, own: Collection[bytes]) -> None:
     """Raise WrongDirectory if the directory has a keyspace. `own` are the commands of the state machine."""
     if is_of_library(get, log):

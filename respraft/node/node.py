@@ -140,6 +140,8 @@ class ConsensusNode(Generic[M]):
         self.callers: Final = Callers(time.monotonic)
         self.when_refused: Callable[[NodeId], None] = lambda _peer: None
         """Is called whenever the node at a peer's address refuses this one."""
+        self.check_received: Callable[[StateStore], None] = lambda _store: None
+        """Sees the state of another node before it is installed, and may raise StartRefused."""
         self.needs_login: Callable[[], bool] = lambda: False
         """Tells whether clients need a password."""
         self.is_stopping = False
@@ -487,6 +489,7 @@ class ConsensusNode(Generic[M]):
         )
         try:
             check_format(store, path, self.log_store if number == self.log_store.state_number() else None)
+            self.check_received(store)
         except BaseException:
             store.close()
             raise

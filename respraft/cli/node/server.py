@@ -34,7 +34,7 @@ from respraft.daemon.lifecycle import AGAIN, Lifecycle
 from respraft.engine.catalog.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_WRONG
-from respraft.library.directory import refuse_library
+from respraft.library.directory import refuse_library, refuse_snapshot_of_library
 from respraft.lua import libraries as lua_libraries
 from respraft.lua import state as lua_state
 from respraft.lua.arithmetic import fingerprint
@@ -124,12 +124,14 @@ def _serve(config: Config) -> int:
 
 def _opened(config: Config, workers: Workers) -> ConsensusNode[KeyspaceMachine]:
     load_if_due(config)
-    return ConsensusNode(
+    node = ConsensusNode(
         config,
         partial(_keyspace, config, workers),
         arithmetic=fingerprint(),
         check=lambda store, log: refuse_library(config.node.data_dir, store.get, log),
     )
+    node.check_received = lambda store: refuse_snapshot_of_library(store.get)
+    return node
 
 
 def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:

@@ -14,6 +14,7 @@ from tests.integration import cluster as servers
 from tests.integration.cluster import PATIENT, REPOSITORY
 from tests.integration.commands import in_process
 from tests.integration.commands import respraft as command
+from tests.integration.eventually import eventually
 from tests.integration.library.machines import Bank, alone, has_failed
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.releases import COMMITS, code_of
@@ -107,6 +108,21 @@ def test_the_server_refuses_a_crashed_node_and_recover_keeps_its_writes(tmp_path
         assert node.write(b"1") == 21
     assert command("server", *flags).returncode == 2
     assert "set_members" in in_process("repair", "--rejoin", "--even-if-whole", *flags).stderr
+
+
+def test_a_server_gets_no_vote_in_a_cluster_of_the_library(tmp_path):
+    port, peer, http = free_ports(3)
+    with Cluster(Counter, size=1) as cluster, (tmp_path / "log").open("w") as log:
+        cluster[1].write(b"5")
+        words = [sys.executable, "-m", "respraft", "server", "--dir", tmp_path / "data", "--port", str(port)]
+        words += ["--peer-listen", f"{LOOPBACK}:{peer}", "--http-listen", f"{LOOPBACK}:{http}"]
+        with subprocess.Popen([*words, "--join", cluster.addresses[0]], stderr=log) as server:
+            try:
+                eventually(lambda: "uses respraft as a library" in (tmp_path / "log").read_text())
+                assert [each.id for each in cluster[1].status().members if each.voter] == [1]
+            finally:
+                server.kill()
+        assert cluster[1].write(b"1") == 6
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
