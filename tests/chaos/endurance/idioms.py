@@ -5,11 +5,19 @@ from itertools import cycle
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from respraft.keyspace.deletions import CHUNK_DELETIONS, CHUNKS_MAX
 from tests.compat.idioms.catalog import IDIOMS
-from tests.compat.idioms.crowd import neighbours, run
+from tests.compat.idioms.crowd import TAG, neighbours, run
 from tests.compat.idioms.servers import spread_over
 
 REST_S = 2
+
+
+def fill_deletions(client):
+    """Delete as many keys as a node remembers. Otherwise the idioms let that record grow for the whole run."""
+    for chunk in range(CHUNKS_MAX):
+        keys = dict.fromkeys([f"{TAG}:{chunk}:{serial}" for serial in range(CHUNK_DELETIONS)], 1)
+        client.pipeline(transaction=False).mset(keys).delete(*keys).execute()
 
 
 def run_idioms(ports, db, lock, events, over):

@@ -10,7 +10,7 @@ from redis.exceptions import ClusterDownError, MovedError, TryAgainError
 
 from respraft.keyspace.slots import slot_of
 from tests.chaos.endurance.customer import CLIENTS, Customer
-from tests.chaos.endurance.idioms import run_idioms
+from tests.chaos.endurance.idioms import fill_deletions, run_idioms
 from tests.compat.idioms.crowd import TAG
 from tests.integration.commands import done, respraft
 from tests.integration.eventually import eventually
@@ -59,6 +59,8 @@ class ShardedRun:
         self.tasks.append(partial(move, sharded, self.customers, random.Random(options.seed + 1), events))
         self.idiom_lock = threading.Lock()
         self.spared = sharded.groups[first_owner(sharded, slot_of(TAG.encode()))]
+        with self.spared.client(1) as client:
+            fill_deletions(client)
         ports = [node.client_port for node in self.spared.nodes.values()]
         self.tasks.append(partial(run_idioms, ports, 0, self.idiom_lock, events))
 

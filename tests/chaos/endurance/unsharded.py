@@ -11,7 +11,7 @@ from hashlib import shake_128
 
 from benchmarks.soak import MIB
 from tests.chaos.endurance.customer import CLIENTS, Customer
-from tests.chaos.endurance.idioms import run_idioms
+from tests.chaos.endurance.idioms import fill_deletions, run_idioms
 from tests.integration.cluster import Cluster
 from tests.integration.commands import done
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
@@ -86,6 +86,8 @@ class UnshardedRun:
             assert not cluster.stop(node_id), f"node {node_id} stops with an error"
             cluster.configure(node_id, backup=backup)
             cluster.start()
+        with connect() as client:
+            fill_deletions(client)
         rate = options.rate / CLIENTS
         self.tasks = [partial(each.work, [stack.enter_context(connect())], rate) for each in self.customers]
         self.tasks.append(partial(pass_jobs, connect, random.Random(options.seed + 1), rate, events))
