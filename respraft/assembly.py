@@ -136,7 +136,7 @@ def serving(
         node,
         services.bus.sender(Farewell),
         clients=ports.leavers,
-        switchover=ports.await_switchover,
+        switchover=ports.await_agreement,
         redirect=ports.redirect_clients,
     )
     server.admin = admin = Admin(services, guard, Cluster(node, guard, farewell.prepare))

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.node.node import ConsensusNode
+from respraft.runtime.jobs import Tasks
 from respraft.server.ports import DRAIN_S, ClientPorts
 from respraft.services.saving.last_save import LastSave
 from respraft.signals import STOP_SIGNALS, end_start, exit_at_once
@@ -80,12 +81,17 @@ class Lifecycle:
     async def _serve_on(self, seconds: float) -> None:
         """Serve while load balancers take this node out, and then while consumers finish their jobs."""
         _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
-        self.ports.redirect_clients()
+        redirection = Tasks().spawn(self._redirect(seconds / 2))
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), seconds)
+        redirection.cancel()
         self.ports.close_blocked()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), min(seconds, LAST_JOBS_S))
+
+    async def _redirect(self, latest_s: float) -> None:
+        await self.ports.await_agreement(latest_s)
+        self.ports.redirect_clients()
 
     def _signalled(self, name: str) -> None:
         if name == "SIGINT" and self.last_save is not None and self.last_save.has_begun:

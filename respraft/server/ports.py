@@ -128,6 +128,12 @@ class ClientPorts(Service):
     async def await_switchover(self) -> None:
         await until(lambda: not self._server.switchover.is_under_way, LOOK_S)
 
+    async def await_agreement(self, seconds: float) -> None:
+        """Wait until all nodes name the same leader. Other groups get up to `seconds` for that."""
+        await self.await_switchover()
+        if self._server.slots is not None and not self._server.slots.has_all:
+            await self._server.groups.await_agreement(seconds)
+
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and close each one when it has its replies (`ConnectionRegistry.drain`)."""
         server = self._server

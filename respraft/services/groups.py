@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from respraft.bootstrap.members import reply_of
 from respraft.commands.moves import NO_MOVE
 from respraft.commands.registry import KEYSPACE
+from respraft.commands.shards import Versions
 from respraft.config import MIB
 from respraft.config.schema import GROUPS_MAX
 from respraft.engine.catalog.definition import INTERNAL, Args, Definition, Kind
@@ -201,6 +202,13 @@ class Groups(Service, EffectReceiver):
         self._spawn(run())
         return reply
 
+    async def await_agreement(self, seconds: float) -> None:
+        """Wait up to so long, until all groups that answer show this one in CLUSTER as this node does."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not await self._all_agree():  # noqa: ASYNC110
+                    await asyncio.sleep(CARD_S)
+
     # -- EffectReceiver ------------------------------------------------------------------------------
 
     def on_effects(self, effects: Sequence[Any]) -> None:
@@ -367,6 +375,21 @@ class Groups(Service, EffectReceiver):
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         self._tasks.spawn(work)
+
+    async def _all_agree(self) -> bool:
+        present = self.shard_map()
+        logged, seen = present.cards[present.group], card_of(self._status(), present.group)
+        if (logged.leader, logged.nodes) != (seen.leader, seen.nodes):
+            return False
+
+        async def agrees(group: int) -> bool:
+            try:
+                known = msgpack.decode(await self._send(group, VERSIONS), type=Versions)
+            except ReplyError:
+                return True  # It gives drivers no answer either.
+            return known.cards.get(logged.group, 0) >= logged.version
+
+        return all(await asyncio.gather(*[agrees(n) for n in present.groups() if n not in present.silent]))
 
     async def _send(self, group: int, command: Args) -> Any:
         """Do what `call` does, with a command that may run twice: try each node of the group."""

@@ -4,7 +4,7 @@ import json
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 import redis
@@ -14,6 +14,7 @@ from respraft.cli.shard import groups as shard_groups
 from respraft.keyspace.slots import slot_of
 from respraft.sharding import plans
 from respraft.sharding.tool import all_groups
+from tests.chaos.proxy import Proxy, Rule
 from tests.integration import wire
 from tests.integration.clients import THINK_S
 from tests.integration.cluster import STEADY, merged
@@ -301,6 +302,50 @@ def test_a_draining_node_sends_its_clients_to_the_leader_once_two_groups_have_sl
             assert client.dbsize() == 0
             shard("drain", groups.addresses()[1], 2)
             assert eventually(lambda: pipeline.set("b", 1).execute(raise_on_error=False) == [True])
+
+
+@pytest.mark.parametrize("event", ["leader stops", "follower stops", "leader is removed"])
+def test_other_groups_know_that_a_node_leaves_before_it_redirects(tmp_path, event):
+    """After MOVED, GLIDE asks all nodes. If their answers tie, it holds all commands for half a second."""
+
+    def listed():
+        return [node[1] for node in other.execute_command("CLUSTER", "SLOTS")[0][2:]]
+
+    settings = merged(STEADY, {"node": {"drain_ms": 60_000}})
+    with (
+        closing(Proxy(0)) as network,
+        ThreadPoolExecutor(2) as threads,
+        Sharded(tmp_path, nodes=2, settings=settings, between=lambda n: network.open(n.peer_port)) as groups,
+    ):
+        group = groups.start().create()[1]
+        leader, [follower] = group.leader(), group.followers()
+        leaves, stays = (follower, leader) if event == "follower stops" else (leader, follower)
+        with group.client(leaves) as client, group.client(stays) as admin, groups[2].client(1) as other:
+            eventually(lambda: listed() == [groups.port(1, leader), groups.port(1, follower)])
+            blocked = threads.submit(client.blpop, "b")
+            eventually(lambda: client.info("clients")["blocked_clients"])
+            network.set([(0, 0)], Rule(delay_s=0.03))  # Links between groups name no nodes.
+            if event == "leader is removed":
+                removal = threads.submit(admin.execute_command, "RAFT.NODE", "REMOVE", leaves)
+            else:
+                group.nodes[leaves].process.terminate()
+            assert isinstance(blocked.exception(), redis.exceptions.MovedError)
+            master, *replicas = listed()
+            assert master == groups.port(1, stays)
+            assert removal.result() if event == "leader is removed" else not replicas
+
+
+def test_a_draining_node_redirects_though_another_group_is_down(tmp_path):
+    settings = merged(STEADY, {"node": {"drain_ms": 600_000}})
+    with ThreadPoolExecutor(1) as thread, Sharded(tmp_path, nodes=2, settings=settings) as groups:
+        group = groups.start().create()[1]
+        with group.client(leader := group.leader()) as client:
+            blocked = thread.submit(client.blpop, "b")
+            eventually(lambda: client.info("clients")["blocked_clients"])
+            groups[2].kill(1)
+            groups[2].kill(2)
+            group.nodes[leader].process.terminate()
+            assert isinstance(blocked.exception(), redis.exceptions.MovedError)
 
 
 def test_a_write_that_meets_the_removal_of_its_group_is_known_not_to_have_run(pair, shard):

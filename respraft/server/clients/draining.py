@@ -2,6 +2,9 @@
 
 Any node of a group serves its keys, so nothing else would make a Cluster driver leave before the node is
 gone. While one group has all slots, clients may not be in Cluster mode yet, and get no MOVED.
+
+The node first waits until the other groups know its leader, and that it is unready if it stops. After MOVED,
+GLIDE asks all nodes for the slots, and holds its commands for half a second if their answers tie.
 """
 
 from collections.abc import Callable

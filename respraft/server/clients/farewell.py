@@ -35,7 +35,10 @@ NEXT_REPLY_S: Final = 0.3
 """A client is closed with its next reply, or if it is idle for so long. Only then can a command cross."""
 
 WAIT_S: Final = 2.5
-"""Limit for the wait for LEFT. It covers a switchover (`switchover.py`)."""
+"""Limit for the wait for LEFT. It covers a switchover (`switchover.py`), or `GROUPS_S`."""
+
+GROUPS_S: Final = 1.5
+"""Limit for the wait until the other groups of a sharded cluster know the new leader."""
 
 
 class Leaver(Protocol):
@@ -55,7 +58,7 @@ class Farewell(Service):
         send: Send,
         *,
         clients: Callable[[], Sequence[Leaver]],
-        switchover: Callable[[], Awaitable[None]],
+        switchover: Callable[[float], Awaitable[None]],
         redirect: Callable[[bool], None],
     ) -> None:
         """`clients` returns those to close. `switchover` ends when all nodes name the new leader.
@@ -117,7 +120,7 @@ class Farewell(Service):
         try:
             if self._clients():
                 await self._node.hand_over()  # Otherwise the sentinels would send them back.
-                await self._switchover()
+                await self._switchover(GROUPS_S)
                 self._tasks.spawn(self._redirect_meanwhile())
                 clients = self._clients()
                 for client in clients:
