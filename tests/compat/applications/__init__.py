@@ -1,8 +1,18 @@
 """Real applications on three nodes, unchanged. The leader is killed while they work.
 
 Each test module is one application. What its worker processes import is in a module beside it. `make
-applications` installs all applications and runs these tests. `make test-all` runs those in `conftest.ALWAYS`.
-docs/clients.md has the results. Select a part with `make applications ARGS="..."`:
+applications` runs these tests, and `make test-all` those in `conftest.ALWAYS`. docs/clients.md has the
+results.
+
+make installs only the Python packages, and the tests fetch those of Node.js, Java, Go and Rust. To skip no
+test, you need root, `make tools`, Node.js 20, Go 1.26, Rust 1.88, and these packages of Debian 12:
+
+    apt-get install haproxy libhiredis-dev ruby-redis ruby-sidekiq php-cli php-redis php-predis
+    apt-get install php-illuminate-bus php-illuminate-queue php-illuminate-redis
+
+With `RESPRAFT_REQUIRE_TOOLS=1`, a missing program is a failure.
+
+Select a part with `make applications ARGS="..."`:
 
     -k celery                    one application
     -k drivers                   the examples in Python, PHP, Ruby and C
