@@ -1,6 +1,10 @@
 """Cluster drivers with their defaults, through a rebalance and a rolling restart, here and on Redis Cluster.
 
 Each program of `defaults/` increments 16 counters in turn, and prints "ok" or "error ..." for each command.
+
+Only GLIDE's `request_timeout` is raised, as docs/clients.md says. GLIDE reconnects to a restarted node up to
+4 s late. If that node is the master by then, commands wait, also on Redis Cluster. `test_resharding.py`
+checks that a stopping node does not make GLIDE wait for the groups to agree.
 """
 
 import subprocess

@@ -13,7 +13,8 @@ if name == "redis-py":
     client = redis.RedisCluster("127.0.0.1", port)
 else:
     seeds = [glide.NodeAddress("127.0.0.1", port)]
-    client = glide.GlideClusterClient.create(glide.GlideClusterClientConfiguration(seeds))
+    configuration = glide.GlideClusterClientConfiguration(seeds, request_timeout=10_000)
+    client = glide.GlideClusterClient.create(configuration)
 for number in itertools.cycle(range(16)):
     try:
         client.incr(f"{name}:{number}")
