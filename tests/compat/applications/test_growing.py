@@ -100,6 +100,7 @@ def test_nothing_is_lost_or_repeated_and_no_token_falls(tmp_path, node_path, kil
                         group.kill(leader := group.leader())
                         group.start(leader)
                     assert done.result() == 0 and bool(killed) == kills
+            assert contents(groups[3]) == ({}, {})  # After its removal, it refuses KEYS.
             assert main(["shard", "remove", first, "3"]) == 0
             stop.touch()
             assert [program.wait(60) for program in programs] == [0, 0], trial.output()
@@ -107,8 +108,8 @@ def test_nothing_is_lost_or_repeated_and_no_token_falls(tmp_path, node_path, kil
             trial.close()
         took_ms = 1000 * (time.monotonic() - began_s)
 
-        parts = [contents(groups[number]) for number in groups.groups]
-        assert sum(len(own) for own, _ in parts) == len(values) and not parts[2][0]
+        parts = [contents(groups[number]) for number in (1, 2)]
+        assert sum(len(own) for own, _ in parts) == len(values)
         assert parts[0][0] | parts[1][0] == values
         for name, at_ms in (parts[0][1] | parts[1][1]).items():
             assert times[name] <= at_ms <= times[name] + (took_ms if times[name] > 0 else 0), name
