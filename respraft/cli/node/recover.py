@@ -162,10 +162,10 @@ def recover(config: Config) -> str:
     if is_library:
         return done + _OF_LIBRARY
     return (
-        f"{done}Next: start it with `respraft server` and the same settings, and look at the data. Then add "
-        "nodes: start each with an empty data directory, without cluster.members, and with --join "
-        f"{alone.client}. The old nodes are refused as they are; `respraft repair --rejoin --even-if-whole` "
-        "prepares them."
+        f"{done}Next: start it with `respraft server` and the same settings, and look at the data. The old "
+        "nodes are refused as they are: run `respraft repair --rejoin --even-if-whole --contact "
+        f"{alone.client}` on each, and start it. Start a new node with an empty data directory, without "
+        f"cluster.members, and with --join {alone.client}."
     ) + (_SHARDED if is_sharded else "")
 
 
