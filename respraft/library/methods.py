@@ -103,7 +103,7 @@ class Method:
         self._has_open_result = has_collection or _is_open(result)
         self._result_may_change = _is_open(result) or _has_hook(msgspec.inspect.type_info(result), set())
         self._arrivals = {
-            name: Arrival(machine, is_open=_is_open(kind))
+            name: Arrival(machine, (msgspec.inspect.type_info(kind),))
             for name, kind in (self._types | {"return": result}).items()
         }
         self.hashes: Final = {name: _hash([is_write, sorted(self._required)])} | {

@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, make_dataclass
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -232,6 +232,16 @@ class Colour(enum.Enum):
     RED = "red"
 
 
+@dataclass
+class Event:
+    tags: Sequence[str] | None
+    details: Any
+
+
+class Named(TypedDict):
+    name: str
+
+
 def labelled():
     item = Item("a", [])
     item.label = "fragile"
@@ -242,6 +252,8 @@ UNDER_ANY = [Decimal("1.5"), uuid.UUID(int=1), date(2030, 1, 1), Colour.RED, (1,
 CHANGING = [
     *[(Any, each) for each in UNDER_ANY],
     *[(dict[str, list], {"a": [1, each]}) for each in UNDER_ANY],
+    (list[Event], [Event([], (1, 2))]),
+    (Annotated[list, msgspec.Meta(title="rows")] | None, [[(1, 2)]]),
     (Price, Price(5)),
     (dict[Price, int], {Price(5): 1}),
     (frozenset[Price], frozenset([Price(5)])),
@@ -262,6 +274,8 @@ def test_an_argument_that_would_arrive_as_another_value_is_refused(annotation, v
         (dict[str, Any], OrderedDict(a=1)),
         (tuple[Decimal, Any], (Decimal("sNaN"), [1])),
         (Sequence[float], (1, math.nan)),
+        (Sequence[Any], (1, "a")),
+        (dict[str, Event], {"a": Event(("b",), {})}),
         (Collection[Item], [Favourite("a", [])]),
         (Collection[Colour], {Colour.RED}),
         (set[float], [1, 1, 2]),
@@ -273,6 +287,11 @@ def test_an_argument_that_would_arrive_as_another_value_is_refused(annotation, v
 def test_an_argument_may_be_converted_as_its_annotation_says(annotation, value):
     payload = Methods(machine_with(annotation)).by_name["method"].pack((value,), {})[2]
     assert payload == msgspec.msgpack.encode({"value": value})
+
+
+def test_a_key_that_a_typed_dict_would_lose_is_named():
+    with pytest.raises(TypeError, match="without its key 'age'"):
+        Methods(machine_with(Named)).by_name["method"].pack(({"name": "a", "age": 1},), {})
 
 
 def returning(annotation):
