@@ -479,18 +479,23 @@ def _missing(kind: type, stored: Container[str], count: int) -> dict[str, list[A
 def _varies(factory: Callable[[], object], machine: type) -> bool:
     if isinstance(factory, Constant):
         return False
-    called = {getattr(factory, "__name__", "")}
+    called: list[object] = [factory]
 
     def watched() -> object:
-        sys.setprofile(lambda _frame, event, what: called.add(what.__name__) if event == "c_call" else None)
+        sys.setprofile(lambda _frame, event, what: called.append(what) if event == "c_call" else None)
         return factory()
 
     with ThreadPoolExecutor(1) as thread:  # This one may have a profiler.
         first = digest_of(thread.submit(watched).result(), machine)
     time.sleep(0.001)  # So that a clock shows.
-    if called & _OF_THE_HOST or digest_of(factory(), machine) != first:
+    if any(map(_asks_the_host, called)) or digest_of(factory(), machine) != first:
         return True
     return isinstance(factory, type) and any(_varies(each, machine) for each in defaults_of(factory).values())
+
+
+def _asks_the_host(function: object) -> bool:
+    name = getattr(function, "__name__", "")  # `datetime` has a class and a method with the name `time`.
+    return name in _OF_THE_HOST and (name != "time" or function is time.time)
 
 
 def _have_hashes(keys: list[Any]) -> bool:

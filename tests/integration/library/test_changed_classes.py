@@ -5,7 +5,7 @@ import os
 import sys
 import uuid
 from dataclasses import field, make_dataclass
-from datetime import date
+from datetime import date, datetime, time
 from types import SimpleNamespace
 
 import msgspec
@@ -84,6 +84,13 @@ def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run, va
     with pytest.raises(respraft.StartRefused, match="new field id of Row .* in an upgrade"):
         run(with_id(varying))
     assert run(with_id(lambda: [1])) == "Row(euros=5, id=[1])"
+
+
+@pytest.mark.parametrize("midnight", [time, datetime.min.time, lambda: datetime.min.time()])  # noqa: DTZ901, PLW0108
+def test_a_new_field_may_have_a_fixed_time_of_day(run, midnight):
+    run(make_dataclass("Row", ["euros"]), count=1)
+    row = make_dataclass("Row", ["euros", ("opens", object, field(default_factory=midnight))])
+    assert run(row) == "Row(euros=5, opens=datetime.time(0, 0))"
 
 
 def test_a_renamed_member_of_an_enum_needs_its_old_name_as_an_alias(run):
