@@ -276,6 +276,8 @@ class Compat:
         """The default snapshot of the library has the newer forms of `library/values.py`."""
         self.tells_runs: Final = level >= 8
         """A server tells its peers for how long a quorum has run (`bootstrap/succession.py`)."""
+        self.hashes_long_channels: Final = level >= 8
+        """A server counts the subscribers that its peers have for a long channel."""
         self.wraps_struct_sizes: Final = level >= 8
         """In `struct.unpack`, a size of 2^64 or more before `c0` counts as 0 (`lua/libraries/struct.lua`)."""
         self.samples_memory: Final = level >= 8

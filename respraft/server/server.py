@@ -128,12 +128,17 @@ class Server(Service):
                 self.machine.settings, lambda: self.config.client.notify_keyspace_events, self.newest_revision
             ),
         )
+        self.subscriptions.remote.knows_hashes = self._hashes_long_channels
         announce = partial(self.subscriptions.announce, self.is_standalone)
         switch_master: SwitchMasterEvents = SwitchMasterEvents(
             loop, services.status, announce, lambda: self.switchover.must_wait
         )
         self.pubsub = PubSub(services, self.effects, self.subscriptions, lambda: self.compat)
         return switch_master
+
+    def _hashes_long_channels(self, node_id: NodeId) -> bool:
+        peer = self.replica.membership.linked.get(node_id)
+        return peer is not None and at_level(peer.level).hashes_long_channels
 
     def _create_logins(self, standalone: CommandTable) -> None:
         self.disabled = DisabledCommands(

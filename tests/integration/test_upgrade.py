@@ -215,3 +215,15 @@ def test_a_node_of_the_first_release_is_refused_with_the_instruction_to_stop_all
         restart(cluster, REPOSITORY, 1, 2)
         cluster.wait_ready()
         assert contents(cluster, 3) == {"0 b'key'": ["string", -1, "b'value!'"]}
+
+
+def test_only_new_nodes_are_told_the_hash_of_a_long_channel(tmp_path: Path) -> None:
+    with Cluster(tmp_path, settings=PATIENT) as cluster:
+        cluster.nodes[2].code = code_of(COMMITS["0.7.0"], tmp_path)
+        cluster.start()
+        with cluster.client(1) as new, cluster.client(2) as old, new.pubsub() as subscriber:
+            subscriber.subscribe(b"n" * 20_000, b"short")
+            eventually(lambda: b"short" in old.pubsub_channels())
+            assert old.pubsub_channels() == [b"short"]
+            with cluster.client(3) as other:
+                eventually(lambda: other.publish(b"n" * 20_000, "hello") == 1)

@@ -91,6 +91,8 @@ class RemoteSubscribers(BusReceiver):
         """How many names of all kinds the other nodes have told."""
         self.changes = 0
         """Grows when a number changes, here or on another node."""
+        self.knows_hashes: Callable[[NodeId], bool] = lambda _peer: True
+        """Tells whether a node may be told a long name. An older one would list its hash as a channel."""
 
     def changed(self, kind: int, name: bytes) -> None:
         """Tell the others at the end of this pass that the number of subscribers has changed."""
@@ -197,9 +199,11 @@ class RemoteSubscribers(BusReceiver):
             node.patterns.remove(name)
 
     def _send(self, peers: Iterable[NodeId], names: list[Name]) -> None:
-        data = _encode([(kind, _as_told(name), self._count(kind, name)) for kind, name in names])
+        changes = [(kind, _as_told(name), self._count(kind, name)) for kind, name in names]
+        data, short = _encode(changes), [each for each in changes if len(each[1]) <= NAME_BYTES_MAX]
         for peer in peers:
-            self._send_to(peer, data)
+            takes_all = len(short) == len(changes) or self.knows_hashes(peer)
+            self._send_to(peer, data if takes_all else _encode(short))
 
 
 def _as_told(name: bytes) -> bytes:
