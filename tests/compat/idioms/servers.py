@@ -15,8 +15,8 @@ from tests.integration.proxy.harness import ProxyProcess, addresses_of
 def spread_over(*ports: int, **options: Any) -> Connect:
     """Return a way to connect that takes the ports in turn.
 
-    The clients have redis-py's defaults, except `options` and the timeout: after 5 s on a busy host, they would send a
-    write again.
+    The clients have redis-py's defaults, except `options` and the timeout: after 5 s on a busy host, they
+    would send a write again.
     """
     return lambda number: redis.Redis(
         LOOPBACK, ports[number % len(ports)], socket_timeout=PATIENCE_S, **options
