@@ -14,7 +14,7 @@ REST_S = 2
 
 
 def fill_deletions(client):
-    """Delete as many keys as a node remembers. Otherwise the idioms let that record grow for the whole run."""
+    """Delete as many keys as a node remembers. Otherwise that record grows during the whole run."""
     for chunk in range(CHUNKS_MAX):
         keys = dict.fromkeys([f"{TAG}:{chunk}:{serial}" for serial in range(CHUNK_DELETIONS)], 1)
         client.pipeline(transaction=False).mset(keys).delete(*keys).execute()
