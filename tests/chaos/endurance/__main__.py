@@ -43,7 +43,7 @@ def hurt(run, rng, events, over):
     """Kill, stop or pause one node at a time: the leader in half of the cases."""
     while not over.wait(rng.uniform(0, 2 * FAULT_GAP_S)):
         group = rng.choice(run.groups)
-        with run.idiom_lock if group is run.spared else nullcontext():
+        with run.idioms.lock if group is run.spared else nullcontext():
             node_id = rng.choice((group.leader(), rng.choice(group.followers())))
             fault = group.pause if node_id == 1 else rng.choice((group.kill, group.stop, group.pause))
             assert not fault(node_id), f"node {node_id} stops with an error"
@@ -96,7 +96,7 @@ def endure(run, home, options, events):
             tasks = [threads.submit(task, over) for task in run.tasks]
             tasks.append(threads.submit(hurt, run, random.Random(options.seed), events, over))
             while time.monotonic() < end_s and not wait(tasks, SAMPLE_S, FIRST_EXCEPTION).done:
-                with run.idiom_lock:  # The connections of an idiom would hide a leak of descriptors.
+                with run.idioms.lock:  # The connections of an idiom would hide a leak of descriptors.
                     samples.append(sample(run, home / "backups"))
         finally:
             over.set()

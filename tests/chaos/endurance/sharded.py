@@ -1,7 +1,6 @@
 """Two groups with little data, whose slots move."""
 
 import random
-import threading
 from contextlib import ExitStack
 from functools import partial
 
@@ -10,7 +9,7 @@ from redis.exceptions import ClusterDownError, MovedError, TryAgainError
 
 from respraft.keyspace.slots import slot_of
 from tests.chaos.endurance.customer import CLIENTS, Customer
-from tests.chaos.endurance.idioms import fill_deletions, run_idioms
+from tests.chaos.endurance.idioms import Idioms
 from tests.compat.idioms.crowd import TAG
 from tests.integration.commands import done, respraft
 from tests.integration.eventually import eventually
@@ -44,8 +43,8 @@ class RetryingCustomer(Customer):
 class ShardedRun:
     """Starts the cluster, which ends with `stack`. Each of `tasks` runs until its argument is set.
 
-    An idiom holds `idiom_lock`. Without a proxy, a fault costs replies, which no idiom expects. So their
-    group, `spared`, has its faults between them.
+    Without a proxy, a fault costs replies, which no idiom expects. So the group of the idioms, `spared`, has
+    its faults between them.
     """
 
     def __init__(self, home, options, events, stack):
@@ -57,12 +56,10 @@ class ShardedRun:
         self.customers = [RetryingCustomer(number, options.seed) for number in range(CLIENTS)]
         self.tasks = [partial(each.work, nodes, options.rate / CLIENTS) for each in self.customers]
         self.tasks.append(partial(move, sharded, self.customers, random.Random(options.seed + 1), events))
-        self.idiom_lock = threading.Lock()
         self.spared = sharded.groups[first_owner(sharded, slot_of(TAG.encode()))]
-        with self.spared.client(1) as client:
-            fill_deletions(client)
-        ports = [node.client_port for node in self.spared.nodes.values()]
-        self.tasks.append(partial(run_idioms, ports, 0, self.idiom_lock, events))
+        self.idioms = Idioms([node.client_port for node in self.spared.nodes.values()])
+        self.idioms.warm_up()
+        self.tasks.append(partial(self.idioms.work, events))
 
     def check_restored(self, home):
         """Restore the newest point, and compare it with what the customers have written."""

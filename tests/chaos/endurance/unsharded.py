@@ -4,14 +4,13 @@ No client retries or reconnects, so any error or closed connection is an anomaly
 """
 
 import random
-import threading
 from collections import Counter
 from functools import partial
 from hashlib import shake_128
 
 from benchmarks.soak import MIB
 from tests.chaos.endurance.customer import CLIENTS, Customer
-from tests.chaos.endurance.idioms import fill_deletions, run_idioms
+from tests.chaos.endurance.idioms import Idioms
 from tests.integration.cluster import Cluster
 from tests.integration.commands import done
 from tests.integration.proxy.harness import ProxyProcess, addresses_of
@@ -86,14 +85,13 @@ class UnshardedRun:
             assert not cluster.stop(node_id), f"node {node_id} stops with an error"
             cluster.configure(node_id, backup=backup)
             cluster.start()
-        with connect() as client:
-            fill_deletions(client)
+        ports = self.proxy.port, stack.enter_context(ProxyProcess(addresses_of(cluster))).port
+        self.idioms, self.spared = Idioms(ports, IDIOMS_DB), None
+        self.idioms.warm_up()
         rate = options.rate / CLIENTS
         self.tasks = [partial(each.work, [stack.enter_context(connect())], rate) for each in self.customers]
         self.tasks.append(partial(pass_jobs, connect, random.Random(options.seed + 1), rate, events))
-        ports = self.proxy.port, stack.enter_context(ProxyProcess(addresses_of(cluster))).port
-        self.idiom_lock, self.spared = threading.Lock(), None
-        self.tasks.append(partial(run_idioms, ports, IDIOMS_DB, self.idiom_lock, events))
+        self.tasks.append(partial(self.idioms.work, events))
 
     def check_restored(self, home):
         """Restore the newest point, and compare every key with what the customers have written."""
