@@ -66,8 +66,8 @@ def test_a_directory_lists_its_files(docs):
 
 
 def test_a_section_ends_at_the_next_heading_of_its_rank(docs):
-    assert docs("install#exit-codes") == docs("docs/install.md#Exit codes")
-    assert docs("install#exit-codes").startswith("## Exit codes\n")
+    assert docs("tools#exit-codes") == docs("docs/tools.md#Exit codes")
+    assert docs("tools#exit-codes").startswith("## Exit codes\n")
     section = "## A, b\n```sh\n# a comment\n```\n### C\n"
     assert manual.sections(f"# Top\n{section}## D\n")["a-b"] == section
 
@@ -80,7 +80,7 @@ def test_a_section_ends_at_the_next_heading_of_its_rank(docs):
         ("prometheus", "Give one of these: conf/"),
         ("units", "conf/respraft.service, conf/respraft@.service, conf/respraft-proxy.service"),
         ("#kill-a-node", "PAGE#kill-a-node"),
-        ("install#nothing", "exit-codes"),
+        ("tools#nothing", "exit-codes"),
     ],
 )
 def test_a_wrong_name_gets_advice(docs, name, error):
