@@ -31,6 +31,7 @@ This is not pickle, because snapshots come over the network: decoding calls no f
 import contextlib
 import importlib
 import logging
+import os
 import sys
 import time
 from abc import ABC
@@ -42,7 +43,7 @@ from contextvars import ContextVar
 from enum import Enum, Flag
 from itertools import chain, count, islice, repeat
 from operator import attrgetter
-from types import SimpleNamespace
+from types import FrameType, SimpleNamespace
 from typing import Any, Final, Generic
 
 import msgspec
@@ -78,10 +79,17 @@ _KINDS: Final[tuple[type, ...]] = (
 )
 """The classes of the standard library that can be stored. Snapshots name them by their position."""
 
-_OF_THE_HOST: Final = frozenset(
-    ("today", "now", "utcnow", "time", "time_ns", "gmtime", "localtime", "getpid", "gethostname", "uname")
-)
+_OF_THE_HOST: Final = frozenset(("today", "now", "utcnow", "time", "time_ns", "gmtime", "localtime")) | {
+    "getpid",
+    "getcwd",
+    "getuid",
+    "gethostname",
+    "uname",
+    "cpu_count",
+}
 """Built-in functions whose results differ between nodes, although two calls in a row may not show it."""
+
+_READS_ENVIRONMENT: Final = type(os.environ).__getitem__.__code__
 
 _TREE: Final = 1
 _NEWER_TREE: Final = 3
@@ -481,21 +489,29 @@ def _varies(factory: Callable[[], object], machine: type) -> bool:
         return False
     called: list[object] = [factory]
 
-    def watched() -> object:
-        sys.setprofile(lambda _frame, event, what: called.append(what) if event == "c_call" else None)
-        return factory()
+    def note(frame: FrameType, event: str, what: object) -> None:
+        called.append(what if event == "c_call" else frame.f_code)
 
-    with ThreadPoolExecutor(1) as thread:  # This one may have a profiler.
-        first = digest_of(thread.submit(watched).result(), machine)
+    def watched() -> object:
+        sys.setprofile(note)
+        try:
+            return factory()
+        finally:
+            sys.setprofile(None)
+
+    first = digest_of(factory(), machine)  # Unwatched, because it may import a module.
     time.sleep(0.001)  # So that a clock shows.
-    if any(map(_asks_the_host, called)) or digest_of(factory(), machine) != first:
+    with ThreadPoolExecutor(1) as thread:  # This one may have a profiler.
+        second = digest_of(thread.submit(watched).result(), machine)
+    if second != first or any(map(_asks_the_host, called)):
         return True
     return isinstance(factory, type) and any(_varies(each, machine) for each in defaults_of(factory).values())
 
 
 def _asks_the_host(function: object) -> bool:
     name = getattr(function, "__name__", "")  # `datetime` has a class and a method with the name `time`.
-    return name in _OF_THE_HOST and (name != "time" or function is time.time)
+    is_listed = name in _OF_THE_HOST and (name != "time" or function is time.time)
+    return is_listed or function is _READS_ENVIRONMENT
 
 
 def _have_hashes(keys: list[Any]) -> bool:

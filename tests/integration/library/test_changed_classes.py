@@ -75,7 +75,10 @@ def this_year():
     return date.today().year  # noqa: DTZ011
 
 
-@pytest.mark.parametrize("varying", [uuid.uuid4, date.today, lambda: [this_year()], Stamp, os.getpid])
+@pytest.mark.parametrize(
+    "varying",
+    [uuid.uuid4, date.today, lambda: [this_year()], Stamp, os.getpid, os.getcwd, lambda: os.getenv("ZONE")],
+)
 def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run, varying):
     def with_id(factory):
         return make_dataclass("Row", ["euros", ("id", object, field(default_factory=factory))])
