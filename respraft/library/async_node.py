@@ -32,7 +32,7 @@ from respraft.library.agreement import Agreement
 from respraft.library.attributes import share_what_is_no_state
 from respraft.library.call import Call, error_of, node_failed, typed_error
 from respraft.library.configuration import Configuration, Member
-from respraft.library.directory import refuse_server
+from respraft.library.directory import refuse_server, refuse_snapshot_of_server
 from respraft.library.dispatch import NO_NAME, NOT_YET
 from respraft.library.divergence import MANUAL, StateCheck
 from respraft.library.errors import (
@@ -199,6 +199,7 @@ class AsyncNode(Generic[M]):
                 "its own. If a web server starts several workers, run the node in a process of its own, and "
                 "let the workers use respraft.Client"
             ) from None
+        node.check_received = lambda store: refuse_snapshot_of_server(store.get)
         for exposure in exposures(self._config):
             _log.warning("%s", exposure)
         if note := http_exposure(self._config):

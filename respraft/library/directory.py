@@ -59,6 +59,15 @@ def refuse_snapshot_of_library(get: Get) -> None:
         )
 
 
+def refuse_snapshot_of_server(get: Get) -> None:
+    """Raise WrongDirectory. A server that has joined by the log alone may lead, but has none of the state."""
+    if not is_of_library(get, None):
+        raise WrongDirectory(
+            "the snapshot belongs to `respraft server`, which cannot share a cluster with a program that "
+            "uses respraft as a library. Stop the node that does not belong there, and remove it"
+        )
+
+
 def refuse_server(data_dir: Path, get: Get, log: LogStore, own: Collection[bytes]) -> None:
     """Raise WrongDirectory if the directory has a keyspace. `own` are the commands of the state machine."""
     if is_of_library(get, log):

@@ -125,6 +125,22 @@ def test_a_server_gets_no_vote_in_a_cluster_of_the_library(tmp_path):
         assert cluster[1].write(b"1") == 6
 
 
+def test_the_library_rejects_the_snapshot_of_a_server(tmp_path, caplog):
+    client, peer = (f"{LOOPBACK}:{port}" for port in free_ports(2))
+    own = {"cluster": "test", "secret": servers.SECRET, "peer_listen": peer, "client_listen": client}
+    settings = respraft.Configuration(id=2, directory=tmp_path / "library", **own)
+    with (
+        servers.Cluster(tmp_path, nodes=1, settings=PATIENT) as cluster,
+        cluster.start().client(1) as operator,
+    ):
+        operator.set("key", "value")
+        operator.execute_command("RAFT.SNAPSHOT", "NOW")
+        with respraft.Node(Counter(), settings) as node:
+            operator.connection_pool.get_connection().send_command("RAFT.NODE", "ADD", 2, client)
+            eventually(lambda: "belongs to `respraft server`" in caplog.text)
+            assert node.status().applied_index == 0
+
+
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_the_library_refuses_the_directory_of_a_server_which_then_goes_on(tmp_path, is_killed):
     with servers.Cluster(tmp_path, nodes=1, settings=PATIENT) as cluster:
