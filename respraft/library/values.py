@@ -79,14 +79,10 @@ _KINDS: Final[tuple[type, ...]] = (
 )
 """The classes of the standard library that can be stored. Snapshots name them by their position."""
 
-_OF_THE_HOST: Final = frozenset(("today", "now", "utcnow", "time", "time_ns", "gmtime", "localtime")) | {
-    "getpid",
-    "getcwd",
-    "getuid",
-    "gethostname",
-    "uname",
-    "cpu_count",
-}
+_OF_THE_HOST: Final = (
+    *("today", "now", "utcnow", "time", "time_ns", "gmtime", "localtime"),
+    *("getpid", "getcwd", "getuid", "gethostname", "uname", "cpu_count"),
+)
 """Built-in functions whose results differ between nodes, although two calls in a row may not show it."""
 
 _READS_ENVIRONMENT: Final = type(os.environ).__getitem__.__code__

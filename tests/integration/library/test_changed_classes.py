@@ -77,7 +77,10 @@ def this_year():
 
 @pytest.mark.parametrize(
     "varying",
-    [uuid.uuid4, date.today, lambda: [this_year()], Stamp, os.getpid, os.getcwd, lambda: os.getenv("ZONE")],
+    [
+        *(uuid.uuid4, date.today, lambda: [this_year()], Stamp),
+        *(os.getpid, os.getcwd, os.getuid, os.cpu_count, lambda: os.getenv("ZONE")),
+    ],
 )
 def test_a_new_field_whose_default_would_differ_between_nodes_is_refused(run, varying):
     def with_id(factory):
