@@ -14,7 +14,7 @@
 #   docker build --target redis -t respraft-redis .
 
 # In the official image, Python is built with --enable-optimizations. Without that, respraft is 17 % slower.
-FROM python:3.11-slim AS build
+FROM python:3.14-slim AS build
 # With 0, nothing is compiled. build_backend.py has the other values.
 ARG RESPRAFT_COMPILE=release
 RUN [ "$RESPRAFT_COMPILE" = 0 ] || { apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev; }
@@ -34,7 +34,7 @@ RUN cp --no-preserve=mode docs/respraft.1 /opt/respraft/share/man/man1/ \
     && cp --no-preserve=mode --parents $(python -c "from respraft import manual; print(*manual.names())") \
         /opt/respraft/lib/*/site-packages/respraft/share
 
-FROM python:3.11-slim AS redis
+FROM python:3.14-slim AS redis
 # The base image has no bytecode, so each start and health check would compile the standard library's modules again.
 RUN python -m compileall -q -x site-packages /usr/local/lib
 # The ids are those of the image `redis`. The user comes first, because redis-tools would create it with others.
@@ -61,7 +61,7 @@ ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["redis-server"]
 
 # The last stage is the default target.
-FROM python:3.11-slim
+FROM python:3.14-slim
 RUN python -m compileall -q -x site-packages /usr/local/lib
 # A fixed user id, so that the owner of a volume is the same for each version of the image.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /data --shell /usr/sbin/nologin respraft \

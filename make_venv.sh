@@ -18,7 +18,7 @@ fi
 candidates() {
     if [ "$named" ]; then echo "$named"; return; fi
     IFS=:
-    for name in python3 python3.11 python3.12 python3.13 python3.14; do
+    for name in python3 python3.14; do
         for place in $PATH; do
             if [ -x "$place/$name" ]; then echo "$place/$name"; fi
         done
@@ -49,6 +49,6 @@ for python in $(candidates); do
 done
 for python in $usable; do try "$python"; done
 
-echo "respraft needs Python 3.11 to 3.14 with the venv module. There is none in ${named:-PATH}." >&2
-echo "On Debian, run: apt-get install python3-venv. To use another Python: make PYTHON=/path/to/python3 ..." >&2
+echo "respraft needs Python 3.14 with the venv module. There is none in ${named:-PATH}." >&2
+echo "Install it as docs/install.md says, or name it: make PYTHON=/path/to/python3 ..." >&2
 exit 1

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 VERSION: Final = "0.8.0.dev0"
 
-PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
+PYTHONS: Final = ("3.14",)
 """The supported versions. rocksdict has no wheels for later ones, and publishes no sources for pip."""
 
 _SIGNS_OF_A_PROFILE: Final = ("--enable-optimizations", "-fprofile-use", "-fprofile-instr-use")
@@ -27,9 +27,9 @@ def unsupported() -> str:
     release = ".".join(map(str, sys.version_info[:2]))
     if (system, name) == ("Linux", "CPython") and release in PYTHONS:
         return ""
-    remedy = "install it with one of these Pythons" if system == "Linux" else "run it in a Linux container"
+    remedy = "install it with that Python" if system == "Linux" else "run it in a Linux container"
     return (
-        f"respraft needs Linux and CPython {PYTHONS[0]} to {PYTHONS[-1]}, but this is {name} {release} on "
+        f"respraft needs Linux and CPython {' or '.join(PYTHONS)}, but this is {name} {release} on "
         f"{system}: {remedy}."
     )
 
@@ -44,7 +44,7 @@ def kind() -> str:
 
 
 def python() -> str:
-    """Return the version of this Python and how it was built, such as `3.11.2 (optimised)`."""
+    """Return the version of this Python and how it was built, such as `3.14.8 (optimised)`."""
     words = {True: "optimised", False: "not optimised", None: "optimisation unknown"}
     return f"{platform.python_version()} ({words[optimised()]})"
 

@@ -78,7 +78,7 @@ ANSWERS: Final = (
         b"Lua 5.1 0.33333333333333 9.007199254741e+15 2 two one four five three",
     ),
     Answer(
-        stems.PACKAGE,
+        "snowballstemmer",
         "stems",
         lambda: b" ".join(
             map(stems.stem_of, b"added internal universities generously skies running".split())

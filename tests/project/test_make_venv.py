@@ -57,18 +57,17 @@ def test_the_only_interpreter_is_used_even_if_it_is_slow(install: Install, tmp_p
 
 def test_an_optimised_interpreter_comes_before_python3_and_is_named(install: Install, tmp_path: Path) -> None:
     install("python3", USABLE)
-    install("python3.11", WITHOUT_VENV)
-    install("python3.12", BEST)
+    install("python3.14", BEST)
 
     done = make_venv(tmp_path)
 
-    assert maker(tmp_path) == "python3.12"
-    assert f"with {tmp_path}/bin/python3.12," in done.stderr
+    assert maker(tmp_path) == "python3.14"
+    assert f"with {tmp_path}/bin/python3.14," in done.stderr
 
 
 def test_an_interpreter_that_cannot_make_the_environment_is_skipped(install: Install, tmp_path: Path) -> None:
     install("python3", USABLE)
-    install("python3.11", BEST, makes_venv=False)
+    install("python3.14", BEST, makes_venv=False)
 
     assert make_venv(tmp_path).returncode == 0
     assert maker(tmp_path) == "python3"
@@ -76,22 +75,22 @@ def test_an_interpreter_that_cannot_make_the_environment_is_skipped(install: Ins
 
 def test_a_named_interpreter_is_used(install: Install, tmp_path: Path) -> None:
     install("python3", BEST)
-    install("python3.12", USABLE)
+    install("python3.14", USABLE)
 
-    assert make_venv(tmp_path, "python3.12").returncode == 0
-    assert maker(tmp_path) == "python3.12"
+    assert make_venv(tmp_path, "python3.14").returncode == 0
+    assert maker(tmp_path) == "python3.14"
 
 
 def test_without_a_usable_interpreter_the_error_says_what_to_install(
     install: Install, tmp_path: Path
 ) -> None:
     install("python3", TOO_OLD)
-    install("python3.11", WITHOUT_VENV)
+    install("python3.14", WITHOUT_VENV)
 
     done = make_venv(tmp_path)
 
     assert done.returncode == 1
-    assert "apt-get install python3-venv" in done.stderr
+    assert "needs Python 3.14 with the venv module" in done.stderr
     assert not (tmp_path / "venv").exists()
 
 

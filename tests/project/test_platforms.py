@@ -1,5 +1,6 @@
 """An unsupported system or Python gets one sentence, and all places name the same supported ones."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -22,7 +23,7 @@ def errors_of(pretence: str, entry: str) -> tuple[int, list[str]]:
     [
         ("platform.system = lambda: 'Darwin'", "on Darwin"),
         ("platform.python_implementation = lambda: 'PyPy'", "PyPy 3."),
-        ("sys.version_info = (3, 10, 0)", "CPython 3.10 on"),
+        ("sys.version_info = (3, 13, 0)", "CPython 3.13 on"),
         ("sys.version_info = (3, 15, 0)", "CPython 3.15 on"),
     ],
 )
@@ -34,8 +35,11 @@ def test_the_program_the_build_and_the_library_refuse_with_one_sentence(pretence
     assert errors_of(pretence, "from respraft import Node")[1][-1] == f"ImportError: {sentence}"
 
 
-def test_the_package_and_the_docs_name_the_supported_pythons() -> None:
-    first, last = version.PYTHONS[0], version.PYTHONS[-1]
-    assert f'requires-python = ">={first},<3.{int(last[2:]) + 1}"' in (PROJECT / "pyproject.toml").read_text()
+def test_the_package_and_the_docs_name_the_supported_python() -> None:
+    [python] = version.PYTHONS
+    assert (PROJECT / ".python-version").read_text() == f"{python}\n"
+    bounds = f">={python},<3.{int(python[2:]) + 1}"
+    assert f'requires-python = "{bounds}"' in (PROJECT / "pyproject.toml").read_text()
     for name in ("README.md", "CONTRIBUTING.md", "docs/install.md", "make_venv.sh", "constraints.txt"):
-        assert f"Python {first} to {last}" in (PROJECT / name).read_text(), name
+        assert f"Python {python}" in (PROJECT / name).read_text(), name
+    assert set(re.findall(r"FROM python:(\S+)-slim", (PROJECT / "Dockerfile").read_text())) == {python}

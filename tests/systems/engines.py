@@ -133,11 +133,11 @@ class Podman(Docker):
 
     def _import_base(self) -> None:
         settings = ("ENV LANG=C.UTF-8", "ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin")
-        run("podman", "import", *(f"--change={each}" for each in settings), BASE, "python:3.11-slim")
+        run("podman", "import", *(f"--change={each}" for each in settings), BASE, "python:3.14-slim")
         (context := self._directory / "prometheus").mkdir()
         shutil.copy(shutil.which("prometheus"), context)
         (context / "Dockerfile").write_text("""
-            FROM python:3.11-slim
+            FROM python:3.14-slim
             COPY prometheus /usr/local/bin/
             RUN install --directory --owner=nobody /prometheus
             USER nobody
@@ -165,7 +165,7 @@ def _in_host_network(*words, **options) -> None:
 
 
 def make_base() -> None:
-    """Make a stand-in for `python:3.11-slim` of the host's Debian, unless it is there."""
+    """Make a stand-in for `python:3.14-slim` of the host's Debian, unless it is there."""
     if BASE.exists():
         return
     BASE.parent.mkdir(parents=True, exist_ok=True)
