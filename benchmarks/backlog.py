@@ -367,7 +367,7 @@ def _summary(reply: object) -> object:
 
 
 @contextmanager
-def _bystander(port: int) -> Iterator["Synchronized[float]"]:
+def _bystander(port: int) -> Iterator[Synchronized[float]]:
     """Let another process send GET. Yield the seconds of the longest one."""
     longest = multiprocessing.Value("d", 0.0)
     began, ends = multiprocessing.Event(), multiprocessing.Event()

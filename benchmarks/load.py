@@ -104,7 +104,7 @@ class Sent:
     worst_second: float = 0.0
 
     @classmethod
-    def parse(cls, line: str) -> "Sent":
+    def parse(cls, line: str) -> Sent:
         """Read what one of our own generators printed."""
         fields = json.loads(line)
         return cls(fields.pop("requests"), Figures(**fields))

@@ -242,7 +242,7 @@ def _round(meters: Meters, clients: dict[str, _Clients], rate: str) -> dict[tupl
         before, began_s = clocks(name), time.perf_counter()
         commands = clients[name].send(TURN_S).completed
         turns[name].append(
-            (commands, time.perf_counter() - began_s, *map(operator.sub, clocks(name), before))
+            (commands, time.perf_counter() - began_s, *map(operator.sub, clocks(name), before, strict=False))
         )
     found = {}
     for name, own in turns.items():

@@ -56,7 +56,7 @@ class Report:
         windows = zip(*(self.ticks[at:] for at in range(TICKS_PER_SECOND)), strict=False)
         return [sum(window) / TICKS_PER_SECOND for window in windows]
 
-    def add(self, later: "Report") -> None:
+    def add(self, later: Report) -> None:
         """Append the report of the next process."""
         self.seconds += later.seconds
         self.latencies_ms += later.latencies_ms

@@ -37,7 +37,7 @@ class Once:
         while True:
             try:
                 return self.node.execute_command("RAFT.ONCE", self.client_id, self.sequence, *command)
-            except (redis.ConnectionError, redis.TimeoutError, ClusterDownError, TryAgainError):
+            except redis.ConnectionError, redis.TimeoutError, ClusterDownError, TryAgainError:
                 self.node = next(self.nodes)
             except redis.ResponseError as error:
                 code = str(error).partition(" ")[0]

@@ -15,13 +15,13 @@ BYTE: Final = [bytes((number,)) for number in range(256)]
 """Each number below 256 as one byte."""
 
 
-def uint32_at(row: bytes, at: "i64") -> int:
+def uint32_at(row: bytes, at: i64) -> int:
     """Return the big-endian integer of 4 bytes at an offset."""
     first: i64 = row[at]
     return ((first << 8 | row[at + 1]) << 8 | row[at + 2]) << 8 | row[at + 3]
 
 
-def uint64_at(row: bytes, at: "i64") -> int:
+def uint64_at(row: bytes, at: i64) -> int:
     """Return the big-endian integer of 8 bytes at an offset."""
     return uint32_at(row, at) << 32 | uint32_at(row, at + 4)
 

@@ -289,7 +289,7 @@ class Compat:
         """Tell whether a command exists whose definition names this level."""
         return level <= max(self.level, 1)
 
-    def for_acl_file(self) -> "Compat":
+    def for_acl_file(self) -> Compat:
         """Return the switches for parsing an ACL file, whose rules always have the order of Redis."""
         return at_level(max(self.level, 2))
 

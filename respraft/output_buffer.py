@@ -45,7 +45,7 @@ LAST_WORDS_BYTES: Final = 16 << 10
 THREAD_NAME: Final = "respraft-output"
 """Also the name that the kernel has for the thread."""
 
-_installed: Final[list["OutputBuffer"]] = []
+_installed: Final[list[OutputBuffer]] = []
 
 
 class OutputBuffer(io.TextIOBase):

@@ -97,7 +97,7 @@ class NewObject(NamedTuple):
     bucket: Bucket
     key: str
 
-    def __truediv__(self, name: str) -> "NewObject":
+    def __truediv__(self, name: str) -> NewObject:
         return NewObject(self.bucket, f"{self.key}/{name}")
 
     @property

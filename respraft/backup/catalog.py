@@ -43,7 +43,7 @@ class Label(NamedTuple):
     """Only if its node has an archive."""
 
     @classmethod
-    def of(cls, file: BackupPath) -> "Label":
+    def of(cls, file: BackupPath) -> Label:
         with suppress(ValueError):
             if found := _NAME.fullmatch(file.name):
                 taken = datetime.strptime(found[3], TIME_FORMAT).replace(tzinfo=UTC)
@@ -105,7 +105,7 @@ class Span:
             self.offsets.append((segment.last, segment.offset_ms))
         self.last, self.until_ms = max(self.last, segment.last), max(self.until_ms, segment.until_ms)
 
-    def split(self, stamp: Stamp, damage: str) -> tuple["Span", "Span"]:
+    def split(self, stamp: Stamp, damage: str) -> tuple[Span, Span]:
         """Return the part up to an entry, and the part after it."""
         before = [each for each in self.backups if each.point.last <= stamp]
         until_ms = max([stamp.time_ms, *[each.point.until_ms for each in before]])

@@ -38,7 +38,7 @@ class SavedGroup(msgspec.Struct, frozen=True):
     """The first and the last slot of each range."""
 
     @classmethod
-    def of(cls, known: ShardMap) -> "SavedGroup":
+    def of(cls, known: ShardMap) -> SavedGroup:
         """Return the group that has this map."""
         return cls(known.group, [(each.first, each.last) for each in known.ranges_of(known.group)])
 

@@ -64,12 +64,12 @@ class Segment(NamedTuple):
     def name(self) -> str:
         return f"{_name_of(self.after)}_{_name_of(self.last)}_{self.until_ms}_{self.offset_ms}{_SUFFIX}"
 
-    def replaces(self, proof: "Segment") -> bool:
+    def replaces(self, proof: Segment) -> bool:
         """Tell whether it covers all that an earlier proof does. After a gap it does not."""
         return self != proof and self.after == proof.last and self.until_ms >= proof.until_ms
 
     @classmethod
-    def named(cls, name: str) -> "Segment | None":
+    def named(cls, name: str) -> Segment | None:
         if not (found := _SEGMENT.fullmatch(name)):
             return None
         after_ms, after, last_ms, last, until_ms, offset_ms = map(int, found.groups())
@@ -119,12 +119,12 @@ class NodeArchive:
         self._filled: BackupPath | None = None  # The last one with entries.
 
     @classmethod
-    def all_in(cls, directory: BackupPath) -> Iterator["NodeArchive"]:
+    def all_in(cls, directory: BackupPath) -> Iterator[NodeArchive]:
         for history in (directory / ARCHIVE).folders() if (directory / ARCHIVE).is_dir() else ():
             yield from cls.all_of(directory, history)
 
     @classmethod
-    def all_of(cls, directory: BackupPath, history: str) -> Iterator["NodeArchive"]:
+    def all_of(cls, directory: BackupPath, history: str) -> Iterator[NodeArchive]:
         for name in (directory / ARCHIVE / history).folders():
             if found := re.fullmatch(r"node-([0-9]{1,20})", name):
                 yield cls(directory, history, int(found[1]))

@@ -114,7 +114,7 @@ def _new_store(
         )
     except OSError as error:
         raise ConfigError(f"AWS_CA_BUNDLE: {error.filename} cannot be read: {error.strerror}") from None
-    except (BaseError, ValueError):
+    except BaseError, ValueError:
         raise ConfigError(f"one of these variables has a wrong value: {', '.join(sorted(given))}") from None
 
 
@@ -140,7 +140,7 @@ class _Client:
         self.store(offset=0)  # Or each thread of a reader would make one.
 
 
-def object_place(bucket: str, key: str) -> "BucketPath":
+def object_place(bucket: str, key: str) -> BucketPath:
     """Return a place, without a request. Raises ConfigError if the variables cannot work."""
     return BucketPath(_Client(bucket), bucket, key)
 
@@ -156,7 +156,7 @@ class BucketPath:
     def __repr__(self) -> str:
         return f"{SCHEME}{self.bucket}/{self.key}".removesuffix("/")
 
-    def __truediv__(self, name: str) -> "BucketPath":
+    def __truediv__(self, name: str) -> BucketPath:
         return BucketPath(self.client, self.bucket, f"{self.key}/{name}".removeprefix("/"))
 
     @property
@@ -164,7 +164,7 @@ class BucketPath:
         return self.key.rpartition("/")[2]
 
     @property
-    def parent(self) -> "BucketPath":
+    def parent(self) -> BucketPath:
         return BucketPath(self.client, self.bucket, self.key.rpartition("/")[0])
 
     def is_file(self) -> bool:

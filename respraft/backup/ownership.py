@@ -79,7 +79,7 @@ class Mark(NamedTuple):
         return any(name.startswith(self.prefix) for name in names)
 
     @classmethod
-    def named(cls, name: str) -> "Mark | None":
+    def named(cls, name: str) -> Mark | None:
         if not (found := _MARK.fullmatch(name)):
             return None
         node_id, serial, time_ms, index = map(int, found.group(3, 4, 5, 6))

@@ -16,13 +16,13 @@ from respraft.storage.directory import PARTIAL, make_directory, new_file
 class BackupPath(Protocol):
     """Like a `Path`. Its calls block, work on any thread, and raise OSError."""
 
-    def __truediv__(self, name: str) -> "BackupPath": ...
+    def __truediv__(self, name: str) -> BackupPath: ...
 
     @property
     def name(self) -> str: ...
 
     @property
-    def parent(self) -> "BackupPath": ...
+    def parent(self) -> BackupPath: ...
 
     def is_file(self) -> bool: ...
 
@@ -61,7 +61,7 @@ class LocalPath:
     def __str__(self) -> str:
         return str(self.path)
 
-    def __truediv__(self, name: str) -> "LocalPath":
+    def __truediv__(self, name: str) -> LocalPath:
         return LocalPath(self.path / name)
 
     @property
@@ -69,7 +69,7 @@ class LocalPath:
         return self.path.name
 
     @property
-    def parent(self) -> "LocalPath":
+    def parent(self) -> LocalPath:
         return LocalPath(self.path.parent)
 
     def is_file(self) -> bool:

@@ -30,7 +30,7 @@ class Stamp(NamedTuple):
     entry: Index
 
     @classmethod
-    def of(cls, entry: Entry) -> "Stamp":
+    def of(cls, entry: Entry) -> Stamp:
         return cls(entry.time_ms, entry.index)
 
 
@@ -48,7 +48,7 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     """Of the groups that save in one."""
 
     @classmethod
-    def of(cls, slots: Slots | None) -> "Share | None":
+    def of(cls, slots: Slots | None) -> Share | None:
         if slots is None:
             return None
         known = slots.map

@@ -63,7 +63,7 @@ class Reader:
                 with suppress(OSError):
                     history.writers[mark.node_id] = marks[mark].read_bytes().decode(errors="replace").strip()
 
-    def again(self) -> "Reader":
+    def again(self) -> Reader:
         """Return a reader of what the place has now."""
         return Reader(self.place, self._at_once)
 

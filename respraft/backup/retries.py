@@ -32,7 +32,7 @@ NOTICE_S: Final = 15
 UPLOADS_MAX: Final = 5
 """How often a tool begins one upload."""
 
-_T = TypeVar("_T")
+T = TypeVar("T")
 
 
 class TransientError(OSError):
@@ -46,7 +46,7 @@ class BrokenUploadError(OSError):
     """A part has failed for a reason that may pass, but only the writer can make the content again."""
 
 
-def uploading(write: Callable[[], _T], warn: Callable[[str], object]) -> _T:
+def uploading[T](write: Callable[[], T], warn: Callable[[str], object]) -> T:
     """Run what creates and fills a file, and repeat all of it if the upload breaks."""
     for _ in range(UPLOADS_MAX - 1):
         try:
@@ -68,7 +68,7 @@ class Retries:
         self._has_succeeded = False
         self._has_given_up = False  # Then a tool does not wait again for each further file.
 
-    def run(self, request: Callable[[], _T]) -> _T:
+    def run(self, request: Callable[[], T]) -> T:
         """Repeat a request while it raises TransientError."""
         began, pause_s = time.monotonic(), 0.0
         while True:
@@ -88,13 +88,13 @@ class Retries:
                 self._has_succeeded, self._has_given_up = True, False
                 return result
 
-    def interruptibly(self, place: object, work: Callable[[], _T]) -> _T:
+    def interruptibly(self, place: object, work: Callable[[], T]) -> T:
         """Keep a tool's main thread out of obstore, where Ctrl-C would wait for the end of a request."""
         if self._warn is None or threading.current_thread() is not threading.main_thread():
             return work()
         return self.result_of(place, on_thread(work))
 
-    def result_of(self, place: object, future: Future[_T]) -> _T:
+    def result_of(self, place: object, future: Future[T]) -> T:
         while not wait([future], SLOW_S).done:
             self.note_delay(place)
         return future.result()
@@ -134,9 +134,9 @@ def current_retries() -> Retries:
     return _OF_TOOL.get(None) or Retries()
 
 
-def on_thread(work: Callable[[], _T]) -> Future[_T]:
+def on_thread[T](work: Callable[[], T]) -> Future[T]:
     """Begin work that does not delay the exit of the process."""
-    future = Future[_T]()
+    future = Future[T]()
     future.set_running_or_notify_cancel()  # A waiter that gives up cannot stop the work.
 
     def run() -> None:

@@ -137,7 +137,7 @@ class EmptyStart:
             try:
                 with (self._directory / name).open() as stream, opened(stream) as backup:
                     self._manifests[name] = backup.manifest
-            except (BadBackup, FileNotFoundError):
+            except BadBackup, FileNotFoundError:
                 continue
             except OSError:
                 self._unread.append(name)

@@ -120,7 +120,7 @@ class Inquiry:
                 lack = Lack.HUNG
             is_absent = isinstance(cause, OSError) and cause_of_error(cause) in OF_ABSENT
             return Silence(contact, lack, str(error), is_absent=is_absent)
-        except (TypeError, ValueError, KeyError, AttributeError):
+        except TypeError, ValueError, KeyError, AttributeError:
             return Silence(contact, Lack.UNREACHABLE, f"{address}: this is not a respraft node")
 
     async def recoveries(self, contact: Contact, timeout_s: float) -> tuple[Recovery, ...]:

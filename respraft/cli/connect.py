@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import structs
 
@@ -30,8 +30,6 @@ from respraft.net.client import (
     text_of,
 )
 from respraft.net.url import Url, is_ip_address, parse_urls
-
-T = TypeVar("T")
 
 _SOURCE_HINTS: Final = {
     "password": "name its file with --source-password-file, or put it into the address",
@@ -142,7 +140,7 @@ def sources_of(arguments: argparse.Namespace) -> list[Server]:
     ]
 
 
-def first_answer(servers: Sequence[Server], ask: Callable[[Server], T]) -> T:
+def first_answer[T](servers: Sequence[Server], ask: Callable[[Server], T]) -> T:
     """Return the first result of `ask` that is no ServerFailed. If all fail, raise one with all reasons."""
     errors: list[ServerFailed] = []
     for server in servers:

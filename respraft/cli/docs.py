@@ -16,7 +16,7 @@ _INDEX_LINE: Final = re.compile(r"^## (.+)|^\| \[.+?\]\((.+?)\) \| (.+) \|$", re
 _COMMENT: Final = re.compile(r"^<!--[^>]*-->\n+|<!--[^>]*-->", re.MULTILINE)
 
 
-def add_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def add_parser(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the subcommand."""
     parser = commands.add_parser(
         "docs",

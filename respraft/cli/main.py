@@ -235,7 +235,7 @@ def make_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _add_server_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def _add_server_parser(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     server = commands.add_parser(
         "server",
         help="run one node",
@@ -265,7 +265,7 @@ def _version() -> str:
     return f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
 
 
-def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def _add_rescue_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the commands that work on the data directory of a node."""
     adopt = commands.add_parser(
         "adopt",

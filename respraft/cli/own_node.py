@@ -51,7 +51,7 @@ class OwnNode:
             host, named = parse_address(client.listen)[0], _resolved(server.host)
             is_open = host in processes.LOOPBACK_OF or not named.isdisjoint(_resolved(host))
             return is_open and all(map(_is_local, named))
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return False
 
     def with_login(self, server: Server) -> Server:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -44,8 +44,6 @@ from respraft.status.node_view import (
     NodeView,
 )
 from respraft.watchdog.stall import Stall, ask, place_of_file, places_of
-
-T = TypeVar("T")
 
 SILENCE_S: Final = 3.0
 """A node that needs longer for a reply is not reached."""
@@ -280,7 +278,7 @@ def _ask(server: Server) -> _Answer | _Miss:
         return _Miss(str(error), SILENT)
 
 
-def _unless_stuck(server: Server, talk: Callable[[Connection], T]) -> T:
+def _unless_stuck[T](server: Server, talk: Callable[[Connection], T]) -> T:
     """Return what `talk` does with a new connection. Raises ServerFailed, and ServerStuck without waiting."""
     result: Future[T] = Future()
 

@@ -6,7 +6,7 @@ continue a scan on another node, and no node keeps state for a scan.
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from respraft.commands.types.table import TYPES
 from respraft.costs import FLUSH_STEPS, SCAN_STEPS, SEARCHED_BYTES_PER_STEP
@@ -60,8 +60,6 @@ _NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN", b"NOSCORES": b"ZSCAN"}
 """The options that leave out values or scores, and the command that has each."""
 
 _CURSORS: Final = 1 << 64
-
-_Elements = TypeVar("_Elements", Hash, Set, SortedSet)
 
 
 @command("DEL", arity=-2, flags=WRITE, keys=ALL)
@@ -196,9 +194,9 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     return [b"%d" % following, found]
 
 
-def scan_elements(
-    ctx: Context, args: list[bytes], kind: type[_Elements], name: Callable[[Any], bytes]
-) -> tuple[bytes, list[Any], bool, _Elements]:
+def scan_elements[E: (Hash, Set, SortedSet)](
+    ctx: Context, args: list[bytes], kind: type[E], name: Callable[[Any], bytes]
+) -> tuple[bytes, list[Any], bool, E]:
     """The common part of HSCAN, SSCAN and ZSCAN.
 
     Args:
@@ -227,7 +225,9 @@ def scan_elements(
     return b"%d" % following, matching, names_only, found
 
 
-def remove_named(ctx: Context, args: list[bytes], kind: type[_Elements], event: str) -> int:
+def remove_named[E: (Hash, Set, SortedSet)](
+    ctx: Context, args: list[bytes], kind: type[E], event: str
+) -> int:
     """HDEL, SREM and ZREM."""
     changed = ctx.open(kind, args[1])
     removed = remove_all(ctx, changed, args[2:])

@@ -63,7 +63,7 @@ class Versions(msgspec.Struct, frozen=True):
     begun: int = 0
 
     @staticmethod
-    def of(known: ShardMap) -> "Versions":
+    def of(known: ShardMap) -> Versions:
         """Return those of a map."""
         cards = known.cards.values()
         return Versions(

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import islice, takewhile
 from operator import itemgetter
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from respraft.commands.sorted_sets import store
 from respraft.costs import COMPARED_MEMBERS_PER_STEP, SEEK_STEPS
@@ -33,8 +33,6 @@ from respraft.keyspace.types.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.large_replies import Array
 from respraft.resp.replies import EncodedParts, Pairs, Reply
-
-_Array = TypeVar("_Array", bound=Array)
 
 Interval: TypeAlias = tuple[bytes, bytes | None]
 
@@ -214,13 +212,13 @@ def _reply(ctx: Context, args: list[bytes], wanted: _Range) -> Reply:
     return read_all(ctx, args, found, stop - start, part) if start < stop else []
 
 
-def _find(
+def _find[A: Array](
     ctx: Context,
     args: list[bytes],
     key: bytes,
     wanted: _Range,
-    shape: Callable[[Iterable[bytes]], _Array],
-) -> _Array | EncodedParts:
+    shape: Callable[[Iterable[bytes]], A],
+) -> A | EncodedParts:
     """Return what `shape` makes of the entries of a range."""
     if wanted.by == RANK:
         start, stop = parse_int64(wanted.low), parse_int64(wanted.high)
@@ -256,7 +254,7 @@ def _find(
         return shape(())
     spend_on_ranks(ctx, found, 2)
 
-    def part(first: int, last: int) -> _Array:
+    def part(first: int, last: int) -> A:
         position = len(found) - 1 - start - first if wanted.reverse else start + first
         return shape(islice(found.entries_from(position, reverse=wanted.reverse), last - first))
 

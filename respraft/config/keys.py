@@ -23,7 +23,7 @@ class Key:
     """One key of the configuration."""
 
     section: str
-    field: "dataclasses.Field[Any]"
+    field: dataclasses.Field[Any]
 
     def __str__(self) -> str:
         return f"{self.section}.{self.field.name}"

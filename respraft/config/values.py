@@ -45,12 +45,12 @@ def secret(*, lines_max: int = 1) -> str:
     return text
 
 
-def is_secret(declared: "dataclasses.Field[Any]") -> bool:
+def is_secret(declared: dataclasses.Field[Any]) -> bool:
     """Return whether a key was declared by `secret`."""
     return _SECRET in declared.metadata
 
 
-def secret_lines(declared: "dataclasses.Field[Any]") -> int:
+def secret_lines(declared: dataclasses.Field[Any]) -> int:
     """Return how many lines the file of a secret may have."""
     lines: int = declared.metadata[_SECRET]
     return lines

@@ -53,7 +53,7 @@ class Answer(NamedTuple):
 def _rewritten(text: bytes) -> bytes:
     try:
         return msgspec.json.encode(msgspec.json.decode(text))
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return b""
 
 

@@ -73,7 +73,7 @@ class Usage:
         self.took_us += calls * each_us
         self.histogram[min(int(each_us).bit_length(), BUCKETS - 1)] += calls
 
-    def add(self, other: "Usage") -> None:
+    def add(self, other: Usage) -> None:
         """Add the calls of another command."""
         self.calls += other.calls
         self.untimed += other.untimed

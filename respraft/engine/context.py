@@ -75,12 +75,12 @@ class CannotUndo(Exception):
     """
 
 
-_Value = TypeVar("_Value", bound=Value)
+V = TypeVar("V", bound=Value)
 
 _WITH_ROW_FOR_EACH: Final[dict[int, type[Value]]] = {kind.TYPE: kind for kind in (Hash, Set, SortedSet)}
 
 
-def _opened(kind: type[_Value], data: Database, number: int, value: bytes) -> _Value:
+def _opened[V: Value](kind: type[V], data: Database, number: int, value: bytes) -> V:
     """Return `kind(data, number, value)`. Compiled code calls a class faster if it is named."""
     opened: Value
     if kind is Hash:
@@ -95,7 +95,7 @@ def _opened(kind: type[_Value], data: Database, number: int, value: bytes) -> _V
         opened = Set(data, number, value)
     else:
         opened = kind(data, number, value)
-    return cast(_Value, opened)
+    return cast(V, opened)
 
 
 class Context(Moment):
@@ -359,7 +359,7 @@ class Context(Moment):
 
     # Collections.
 
-    def open(self, kind: type[_Value], key: bytes) -> _Value:
+    def open(self, kind: type[V], key: bytes) -> V:
         """Return the collection of a key, empty for a missing key; raise WRONGTYPE for another type."""
         stored = self.data.get(key)
         if stored is None:

@@ -124,7 +124,7 @@ _WRAPPER: Final = Caller.WRAPPER
 class CallingContext(Context):
     """The context as the commands see it that run scripts or other commands."""
 
-    def __init__(self, keyspace: Keyspace, rng: random.Random, meter: Meter, executor: "Executor") -> None:
+    def __init__(self, keyspace: Keyspace, rng: random.Random, meter: Meter, executor: Executor) -> None:
         super().__init__(keyspace, rng, meter.large, meter.lookups)
         self.executor: Final = executor
 

@@ -9,7 +9,7 @@ It is a guess. No command runs here, nothing is charged, and no result depends o
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from itertools import islice
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from respraft.engine.acl.users import original
 from respraft.engine.catalog.definition import FIRST, WRAPPER_ARGUMENTS, WRAPS, Args, keys_of
@@ -56,7 +56,6 @@ too, and the other nodes notice."""
 FIRST_TRIED: Final = 4
 """A sample has all of the first keys and arguments of a command, because they differ in kind."""
 
-_Item = TypeVar("_Item")
 
 _WITH_MEMBERS: Final[dict[int, type[Value]]] = {HASH: Hash, SET: Set, SORTED_SET: SortedSet}
 
@@ -152,7 +151,7 @@ class Foresight:
             args = args[WRAPPER_ARGUMENTS:]
 
 
-def _thinned(items: list[_Item], stride: int) -> list[_Item]:
+def _thinned[I](items: list[I], stride: int) -> list[I]:
     return items if len(items) <= FIRST_TRIED else items[:FIRST_TRIED] + items[FIRST_TRIED::stride]
 
 

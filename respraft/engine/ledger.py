@@ -217,5 +217,5 @@ def _encoded(reply: Any, protocol: int) -> bytes | None:
         return b""
     try:
         return encode_short(reply, protocol, max(REPLY_BYTES_MAX, ERROR_BYTES_MAX))
-    except (KeyError, TypeError, ValueError, AssertionError):  # Such a defect must not stop every node.
+    except KeyError, TypeError, ValueError, AssertionError:  # Such a defect must not stop every node.
         return None

@@ -5,9 +5,6 @@ All nodes must draw the same. Python promises that for `random()` alone, not for
 
 from collections.abc import Callable
 from random import Random
-from typing import TypeVar
-
-_Element = TypeVar("_Element")
 
 
 def draw_positions(random: Random, size: int, count: int) -> list[int]:
@@ -30,9 +27,7 @@ def draw_positions(random: Random, size: int, count: int) -> list[int]:
     return drawn
 
 
-def draw(
-    random: Random, size: int, count: int, elements_at: Callable[[list[int]], list[_Element]]
-) -> list[_Element]:
+def draw[E](random: Random, size: int, count: int, elements_at: Callable[[list[int]], list[E]]) -> list[E]:
     """Draw elements as `draw_positions` does; `elements_at` returns those at positions in ascending order."""
     positions = draw_positions(random, size, count)
     in_order = sorted(set(positions))

@@ -341,7 +341,7 @@ class KeyspaceMachine(ServedMachine):
         task = self._workers.start_write(self._store, partial(_run_entry, self._copier(), apply, trace))
         return SuspectRun(task, self._reopen)
 
-    def _copier(self) -> Callable[[StateStore], "KeyspaceMachine"]:
+    def _copier(self) -> Callable[[StateStore], KeyspaceMachine]:
         """Return what opens a worker's copy of the state. It can be pickled."""
         return partial(KeyspaceMachine, lookup=self._lookup, changed_bytes_max=NO_LIMIT)
 

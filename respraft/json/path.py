@@ -31,7 +31,7 @@ _QUOTES: Final = re.compile(r'\\.|"', re.DOTALL)
 
 
 class Segment(NamedTuple):
-    selectors: tuple["Selector", ...]
+    selectors: tuple[Selector, ...]
     descends: bool
 
 
@@ -64,7 +64,7 @@ class Comparison(NamedTuple):
 class Logic(NamedTuple):
     operator: str
     """&&, || or !."""
-    operands: tuple["Condition", ...]
+    operands: tuple[Condition, ...]
 
 
 Condition: TypeAlias = Path | Comparison | Logic

@@ -68,7 +68,7 @@ def parse(text: bytes, spend: Spend, compat: Compat = CURRENT) -> Any:
             return value
         spend(3 * work)
         return _with_doubles(value)
-    except (msgspec.DecodeError, UnicodeDecodeError, OverflowError):
+    except msgspec.DecodeError, UnicodeDecodeError, OverflowError:
         raise ReplyError(
             "ERR",
             "the value is not valid JSON. A string needs double quotes and UTF-8, and a number must fit a "

@@ -161,7 +161,7 @@ class Cache:
                 bytes_left -= ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys))
         return changed
 
-    def succeed(self, earlier: "Cache", changed: dict[int, list[bytes]] | None = None) -> None:
+    def succeed(self, earlier: Cache, changed: dict[int, list[bytes]] | None = None) -> None:
         """Take the row cache of a keyspace that is not used again. It counts here until it is freed.
 
         Args:

@@ -24,7 +24,7 @@ class _Asked:
 
     __slots__ = ("_clock", "_revision", "_written_us")
 
-    def __init__(self, clock: "CommandClock") -> None:
+    def __init__(self, clock: CommandClock) -> None:
         self._clock = clock
         self._written_us, self._revision = clock.written_us, clock.revision
 

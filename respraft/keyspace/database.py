@@ -97,7 +97,7 @@ class _Indexed:
 
     __slots__ = ("_database", "_indexes")
 
-    def __init__(self, database: "Database") -> None:
+    def __init__(self, database: Database) -> None:
         self._database = database
         self._indexes = database.indexes
 
@@ -110,7 +110,7 @@ class _Counts:
 
     __slots__ = ("_counts", "_database", "_first")
 
-    def __init__(self, database: "Database") -> None:
+    def __init__(self, database: Database) -> None:
         self._database = database
         self._counts = database.count, database.expiring
         self._first = database.first_entry, database.first_expiry
@@ -126,7 +126,7 @@ class _Created:
 
     __slots__ = ("_database", "_number")
 
-    def __init__(self, database: "Database", number: int) -> None:
+    def __init__(self, database: Database, number: int) -> None:
         self._database = database
         self._number = number
 
@@ -139,7 +139,7 @@ class _Dropped:
 
     __slots__ = ("_database", "_prefix", "_rows")
 
-    def __init__(self, database: "Database", prefix: bytes, rows: Rows | None) -> None:
+    def __init__(self, database: Database, prefix: bytes, rows: Rows | None) -> None:
         self._database = database
         self._prefix = prefix
         self._rows = rows
@@ -153,7 +153,7 @@ class _Cleared:
 
     __slots__ = ("_collections", "_counts", "_database", "_maps")
 
-    def __init__(self, database: "Database") -> None:
+    def __init__(self, database: Database) -> None:
         self._database = database
         self._counts = _Counts(database)
         self._maps = database.records, database.expiries, database.values, database.slot_index

@@ -45,7 +45,7 @@ class _Added:
 
     __slots__ = ("_deletions",)
 
-    def __init__(self, deletions: "Deletions") -> None:
+    def __init__(self, deletions: Deletions) -> None:
         self._deletions = deletions
 
     def undo(self) -> None:
@@ -57,7 +57,7 @@ class _Sealed:
 
     __slots__ = ("_deletions", "_newest")
 
-    def __init__(self, deletions: "Deletions") -> None:
+    def __init__(self, deletions: Deletions) -> None:
         self._deletions = deletions
         self._newest = deletions.newest
 

@@ -166,7 +166,7 @@ class Flusher:
         """
         return self._hand_over().result
 
-    def begin_scan(self, low: bytes = b"") -> "Future[Iterator[tuple[bytes, bytes]]]":
+    def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
         """Begin to read the committed rows from `low` on. Later changes do not change the result."""
         self._hand_over()
         return self._store.begin_scan(low)
@@ -203,7 +203,7 @@ class Flusher:
         dropped = [crc32(prefix) for database in self._databases for prefix in database.dropped]
         return sum([rows.checksum_of_changes() for rows in self._tally.changed]) + sum(dropped) & 0xFFFFFFFF
 
-    def _hand_over(self) -> "Future[None]":
+    def _hand_over(self) -> Future[None]:
         """Hand the changes of all ended runs to the store's thread, which writes them in order."""
         assert not self._uncommitted, "a run is written whole or not at all"
         self._due = self._full = False
@@ -330,6 +330,6 @@ def _sorted_blocks(prefix: bytes, changes: WriteBuffer, bounds: list[bytes]) -> 
             yield in_order(changes.stored_keys(prefix, names[start:end]), rows[start:end])
 
 
-def _mark(write: StoreWrite, future: "Future[Any]") -> None:
+def _mark(write: StoreWrite, future: Future[Any]) -> None:
     if future.exception() is None:
         write.done = True

@@ -654,7 +654,7 @@ class Indexes:
         self._behind += [each for each in self._incomplete if each.name not in backlog]
         self.is_building = bool(self._behind)
 
-    def with_backlog(self, backlog: dict[bytes, bytes]) -> "Indexes":
+    def with_backlog(self, backlog: dict[bytes, bytes]) -> Indexes:
         """Return the same indexes with another backlog."""
         changed = copy(self)
         changed._plan(backlog)

@@ -179,7 +179,7 @@ class Keyspace:
         """Let changes happen, or let them raise ReadOnly before they change anything."""
         self._tally.writable = allowed
 
-    def expire(self, time_ms: int, revision: int, most: int, *, in_worker: bool = False) -> list["Expired"]:
+    def expire(self, time_ms: int, revision: int, most: int, *, in_worker: bool = False) -> list[Expired]:
         """Delete about `most` records and fields of hashes that expire at or before a time.
 
         Args:

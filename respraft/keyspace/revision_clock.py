@@ -133,7 +133,7 @@ class RevisionClock:
             return one >> PLACE_BITS == other >> PLACE_BITS
         return bisect_right(self._firsts, one) == bisect_right(self._firsts, other) > 0
 
-    def succeed(self, earlier: "RevisionClock") -> None:
+    def succeed(self, earlier: RevisionClock) -> None:
         """Take over the recent entries of the state that a worker or a snapshot has replaced."""
         if earlier._index <= self._index:
             self._indexes, self._firsts = earlier._indexes, earlier._firsts

@@ -140,7 +140,7 @@ class Plan(msgspec.Struct, frozen=True):
         """Return how many slots are left."""
         return sum([each.last + 1 - each.first for each in self.ranges])
 
-    def without(self, first: int, last: int) -> "Plan":
+    def without(self, first: int, last: int) -> Plan:
         """Return the plan without a range."""
         return replace(
             self, ranges=tuple(part for each in self.ranges for part in _outside(each, first, last))
@@ -198,7 +198,7 @@ class ShardMap(msgspec.Struct, frozen=True):
         found = self.overlapping(first, last)
         return 0 <= first <= last < SLOTS and all(each.group == self.group for each in found)
 
-    def assigned(self, new: SlotRange) -> "ShardMap":
+    def assigned(self, new: SlotRange) -> ShardMap:
         """Return the map with another owner of some slots."""
         places = self._places(new.first - 1, new.last + 1)
         rest = [part for each in self.ranges[places] for part in _outside(each, new.first, new.last)]
@@ -218,7 +218,7 @@ class ShardMap(msgspec.Struct, frozen=True):
         bound, rounded = self.revision_bound, self.base() << PLACE_BITS | LAST_PLACE
         return bound if bound is not msgspec.UNSET and bound | LAST_PLACE == rounded else rounded
 
-    def with_revisions_above(self, least: int, present: int) -> "ShardMap":
+    def with_revisions_above(self, least: int, present: int) -> ShardMap:
         """Return a map whose revisions exceed `least` after the `present` entry. Both lack their places."""
         if least <= present:
             return self
@@ -238,7 +238,7 @@ class ShardMap(msgspec.Struct, frozen=True):
         ranges = self.ranges_of(group)
         return ",".join([f"{r.first}-{r.last}" if r.last > r.first else f"{r.first}" for r in ranges])
 
-    def has_place_of(self, other: "ShardMap") -> bool:
+    def has_place_of(self, other: ShardMap) -> bool:
         """Tell whether both give a group the same number in the same cluster, with the same slots."""
         mine = self.name, self.group, self.ranges, self.cards.keys()
         return mine == (other.name, other.group, other.ranges, other.cards.keys())

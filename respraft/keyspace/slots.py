@@ -46,7 +46,7 @@ def without_slot(row: bytes) -> bytes:
 class Slots:
     """The map of a group, ready for look-ups. A change replaces the object."""
 
-    def __init__(self, shard_map: ShardMap, earlier: "Slots | None" = None) -> None:
+    def __init__(self, shard_map: ShardMap, earlier: Slots | None = None) -> None:
         """Take a map without a `mistake`."""
         self.map: Final = shard_map
         self.group: Final[int] = shard_map.group

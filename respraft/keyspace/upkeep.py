@@ -24,7 +24,7 @@ EXPIRY_PAUSE_MS: Final = 600_000
 FIRST_TRY_STEPS: Final = 120_000
 """As many as the first try of a write has."""
 
-_Result = TypeVar("_Result")
+R = TypeVar("R")
 
 
 class Upkeep:
@@ -85,7 +85,7 @@ class FirstTry:
         self._budget: Final = budget
         self._left = FIRST_TRY_STEPS + more_steps
 
-    def run(self, work: Callable[[], _Result]) -> _Result | None:
+    def run(self, work: Callable[[], R]) -> R | None:
         """Return the result of some work, or None at the limit. Nothing is undone."""
         if self._left <= 0:
             return None
@@ -103,6 +103,6 @@ class FirstTry:
             budget.steps_max, self._left = outer, end - budget.steps
 
 
-def within(limit: FirstTry | None, work: Callable[[], _Result]) -> _Result | None:
+def within[R](limit: FirstTry | None, work: Callable[[], R]) -> R | None:
     """Return the result of some work. None: there is a limit, and it was reached."""
     return work() if limit is None else limit.run(work)

@@ -25,7 +25,7 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from hashlib import blake2b
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -89,7 +89,6 @@ COMMAND_OVERHEAD_BYTES: Final = 250
 READS_S_MAX: Final = 0.005
 """How long the reads of one call may take together. The first one always runs."""
 
-T = TypeVar("T")
 
 _log: Final = logging.getLogger("respraft.machine")
 
@@ -118,7 +117,7 @@ class Fresh(NamedTuple):
     """Of its attributes."""
 
     @classmethod
-    def of(cls, machine: OfUser) -> "Fresh":
+    def of(cls, machine: OfUser) -> Fresh:
         """Take the snapshot, if possible in a form that earlier releases can read. Raises SnapshotFailed."""
         names = frozenset(vars(machine))
         with contextlib.suppress(SnapshotFailed):
@@ -611,7 +610,7 @@ def pieces_of(machine: OfUser, *, newer: bool = True) -> Iterator[bytes]:
 
 
 @contextlib.contextmanager
-def _setting(variable: ContextVar[T], value: T) -> Iterator[None]:
+def _setting[T](variable: ContextVar[T], value: T) -> Iterator[None]:
     before = variable.get()
     variable.set(value)
     try:

@@ -85,7 +85,7 @@ class Arrival:
             if name in fields or self._digest(before) != self._digest(after):  # It may have a cycle.
                 self._of_part(name).check(before, after, f", in {kind.__name__}.{name}")
 
-    def _of_part(self, field: str = "") -> "Arrival":
+    def _of_part(self, field: str = "") -> Arrival:
         """Return the check for one field, or for all items, keys and fields."""
         if field not in self._inner:
             parts = tuple([each if type(each) is AnyType else astuple(each) for each in self._types])

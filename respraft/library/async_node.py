@@ -280,7 +280,7 @@ class AsyncNode(Generic[M]):
 
     def watch(
         self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
-    ) -> AsyncGenerator[R, None]:
+    ) -> AsyncGenerator[R]:
         """Yield the result of a typed read, and then each changed one: `async for x in node.watch(...)`.
 
         The first result is linearizable, so it waits for a leader. The node repeats the read after it has
@@ -293,7 +293,7 @@ class AsyncNode(Generic[M]):
         """
         return AsyncCalls(self, None, stale=False).watch(method, *args, **kwargs)
 
-    def using(self, *, timeout: float | None = None, stale: bool = False) -> "AsyncCalls[M]":
+    def using(self, *, timeout: float | None = None, stale: bool = False) -> AsyncCalls[M]:
         """Return an object whose `call` and `watch` have options: `node.using(timeout=1).call(...)`.
 
         Args:
@@ -321,7 +321,7 @@ class AsyncNode(Generic[M]):
         except TimeoutError as error:
             if not limit.expired() or type(error) is not TimeoutError:
                 raise
-        except (Stopped, NodeFailed):  # A call in the block may learn of it before the block is cancelled.
+        except Stopped, NodeFailed:  # A call in the block may learn of it before the block is cancelled.
             if lead.active:
                 raise
         finally:
@@ -637,7 +637,7 @@ class AsyncNode(Generic[M]):
                 try:
                     await self._call(watch.method, watch.command, timeout, stale=stale)
                     watch.begin(node)
-                except (NoLeader, ReadTimeout, Loading, Busy):
+                except NoLeader, ReadTimeout, Loading, Busy:
                     if timeout is not None:
                         raise
                     await self._changes.after(self._changes.count)
@@ -739,12 +739,12 @@ class AsyncCalls(Generic[M]):
 
     def watch(
         self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
-    ) -> AsyncGenerator[R, None]:
+    ) -> AsyncGenerator[R]:
         """See `AsyncNode.watch`."""
         found = self._node._methods.find(method)
         watch = Watch(found, found.pack(args, kwargs))
 
-        async def results() -> AsyncGenerator[R, None]:
+        async def results() -> AsyncGenerator[R]:
             while True:
                 yield (await self._node._next_result(watch, self._timeout, stale=self._stale))[0]
 
@@ -781,6 +781,6 @@ def _within_open_files(config: Config) -> Config:
     return config
 
 
-def _close_unused(opening: "asyncio.Future[ConsensusNode[UserMachine]]") -> None:
+def _close_unused(opening: asyncio.Future[ConsensusNode[UserMachine]]) -> None:
     if not opening.cancelled() and opening.exception() is None:
         opening.result().close()

@@ -143,7 +143,7 @@ def _in_newer_forms(
             del plain[name]
     try:
         return msgspec.msgpack.encode(encoded)
-    except (OverflowError, UnicodeError):
+    except OverflowError, UnicodeError:
         for name in plain:
             as_tree(name)
         return msgspec.msgpack.encode(encoded)
@@ -323,5 +323,5 @@ def _equals_default(value: object, default: object, form: Form) -> bool:
         return False  # A large state need not be encoded twice.
     try:
         return form.encode(value) == form.default
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         return False

@@ -98,14 +98,14 @@ class Node(Generic[M]):
 
     def watch(
         self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
-    ) -> Generator[R, None, None]:
+    ) -> Generator[R]:
         """Yield the result of a typed read, and then each changed one.
 
         In a block of `leading`, the iteration ends with the leadership.
         """
         return Calls(self, None, stale=False).watch(method, *args, **kwargs)
 
-    def using(self, *, timeout: float | None = None, stale: bool = False) -> "Calls[M]":
+    def using(self, *, timeout: float | None = None, stale: bool = False) -> Calls[M]:
         """Return an object whose `call` and `watch` have options: `node.using(timeout=1).call(...)`."""
         return Calls(self, timeout, stale=stale)
 
@@ -204,7 +204,7 @@ class Node(Generic[M]):
                     raise Stopped("the node is not running")
                 loop = self._loop
                 loop.call_soon_threadsafe(begin)
-        except (RuntimeError, Stopped):
+        except RuntimeError, Stopped:
             coroutine.close()
             raise
         try:
@@ -246,12 +246,12 @@ class Calls(Generic[M]):
 
     def watch(
         self, method: Callable[Concatenate[M, Context, P], R], /, *args: P.args, **kwargs: P.kwargs
-    ) -> Generator[R, None, None]:
+    ) -> Generator[R]:
         """See `Node.watch`."""
         found = self._node._methods.find(method)
         watch, lead = Watch(found, found.pack(args, kwargs)), getattr(self._outer._of_thread, "lead", None)
 
-        def results() -> Generator[R, None, None]:
+        def results() -> Generator[R]:
             while lead is None or lead.active:
                 waiting = self._node._next_result(watch, self._timeout, stale=self._stale, lead=lead)
                 yield from self._outer._wait_for(waiting, cancels=True)

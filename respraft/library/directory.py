@@ -96,7 +96,7 @@ def _names_in(log: LogStore) -> Iterator[bytes]:
                         [[_PROXIED]] if parse_spans(entry.payload) else parse_commands(entry.payload)[0]
                     )
                     names = {args[0].upper() for args in commands} - seen
-                except (UnknownPayload, IndexError):  # The node reports that when it applies the entry.
+                except UnknownPayload, IndexError:  # The node reports that when it applies the entry.
                     continue
                 seen |= names
                 yield from names

@@ -216,5 +216,5 @@ def _covers(kept: Any, sent: Any) -> bool:
     if isinstance(sent, Mapping) and isinstance(kept, Mapping):
         return all(key in kept and _covers(kept[key], each) for key, each in sent.items())
     if isinstance(sent, list) and isinstance(kept, list):
-        return len(kept) >= len(sent) and all(map(_covers, kept, sent))
+        return len(kept) >= len(sent) and all(map(_covers, kept, sent, strict=False))
     return True

@@ -174,7 +174,7 @@ class Method:
             return digest_of(result, self._machine)
         try:  # As the caller sees it. The defaults of its fields may differ between the nodes.
             return digest_of(self._result_in(reply), self._machine, has_defaults=True)
-        except (msgspec.DecodeError, TypeError):
+        except msgspec.DecodeError, TypeError:
             return RETURNED
 
     def _result_in(self, reply: bytes) -> Any:

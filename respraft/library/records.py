@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import MISSING
 from functools import lru_cache
 from types import FunctionType, MemberDescriptorType, ModuleType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -18,14 +18,13 @@ ALIAS: Final = "__orig_class__"
 CACHED_HASH: Final = "_attrs_cached_hash"
 """Attributes that are no state: those of `Box[int](1)`, and of attrs."""
 
-T = TypeVar("T")
 
 _allocate: Final = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object, ctypes.c_ssize_t)(
     ("PyType_GenericAlloc", ctypes.pythonapi)
 )
 
 
-def _cached(function: Callable[[type], T]) -> Callable[[type], T]:
+def _cached[T](function: Callable[[type], T]) -> Callable[[type], T]:
     return lru_cache(CLASSES_KEPT)(function)
 
 

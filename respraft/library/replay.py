@@ -87,7 +87,7 @@ def _imported(task: Task) -> ModuleType:
     name = "__checked__" if task.module == "__main__" else task.module
     try:
         spec = importlib.util.find_spec(name)
-    except (ImportError, ValueError):
+    except ImportError, ValueError:
         spec = None
     if spec is None or spec.origin != task.file:
         spec = importlib.util.spec_from_file_location(name, task.file)

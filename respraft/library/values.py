@@ -380,7 +380,7 @@ class Form:
                 self._scope.unfilled.append((value, dict, (list(keys), list(own))))
             return values
         pieces = _split(zip(*items, strict=True) if kind is dict else items, parts[1])
-        deque(map(dict.update if kind is dict else list.extend, values, pieces), 0)
+        deque(map(dict.update if kind is dict else list.extend, values, pieces, strict=False), 0)
         return values
 
     def _object(self, kind: Any, items: Any, attributes: dict[str, Any]) -> Any:
@@ -444,7 +444,7 @@ class Form:
         for name, column in columns.items():
             _keep_alive(len(values))
             if name in slots:
-                deque(map(slots[name].__set__, values, column), 0)
+                deque(map(slots[name].__set__, values, column, strict=False), 0)
             elif hasattr(values[0], "__dict__"):
                 deque(map(dict.__setitem__, map(vars, values), repeat(name), column), 0)  # type: ignore[arg-type]
             elif (kind, name) not in self._scope.dropped:

@@ -86,7 +86,7 @@ class _Function:
     """Upvalues, parameters, kind of `...`, registers."""
     code: list[int]
     constants: bytes
-    functions: "list[_Function]"
+    functions: list[_Function]
     lines: list[int]
     variables: bytes
     upvalues: list[bytes]

@@ -301,7 +301,7 @@ class Interpreter:
             return self._use(ADDRESSES).run(self, called, text, words, keys, host, seed)
         return result
 
-    def _use(self, keys: bytes) -> "_Runner":
+    def _use(self, keys: bytes) -> _Runner:
         if keys not in self._runners:
             self._runners[keys] = _Runner(self._limits, keys, self.compat)
         self._running = self._runners[keys]

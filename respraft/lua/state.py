@@ -289,7 +289,7 @@ class State:
         environment = self._core[b"library_environment"] if library else None
         try:
             return self._core[b"compile_for_host"](source, name, environment)
-        except (MemoryError, lua51.LuaError):
+        except MemoryError, lua51.LuaError:
             raise self._failure or OutOfMemory from None
         finally:
             self._lift_limit()

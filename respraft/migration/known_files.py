@@ -35,10 +35,10 @@ class _Stamp(msgspec.Struct):
     home_ns: int = 0
     """The time of the lock file. If it differs, a copy of the directory has changed all times."""
 
-    def has_content_of(self, other: "_Stamp") -> bool:
+    def has_content_of(self, other: _Stamp) -> bool:
         return (self.size, self.tail) == (other.size, other.tail)
 
-    def is_among(self, others: Iterable["_Stamp"]) -> bool:
+    def is_among(self, others: Iterable[_Stamp]) -> bool:
         return any(
             (self.size, self.modified_ns) == (each.size, each.modified_ns)
             or (self.home_ns != each.home_ns and self.has_content_of(each))

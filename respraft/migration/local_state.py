@@ -134,7 +134,7 @@ class LocalState:
         keyspace.allow_writes(allowed=True)
         try:
             _create(ctx, entry.key, entry.value, entry.expire_at)
-        except (StorageFailed, OSError, MemoryError):
+        except StorageFailed, OSError, MemoryError:
             raise
         except Exception:  # As in the executor, where it becomes the reply.
             ctx.undo(0)

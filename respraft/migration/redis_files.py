@@ -41,7 +41,7 @@ class Instance(msgspec.Struct):
     address: str
 
     @classmethod
-    def of(cls, config: Config) -> "Instance":
+    def of(cls, config: Config) -> Instance:
         storage, address = config.storage, config.client.listen or config.client.unixsocket
         return cls(storage.rdb_name, f"{storage.appenddirname}/{storage.appendfilename}", address)
 
@@ -57,7 +57,7 @@ class RedisFiles(NamedTuple):
     """A manifest, the single file of Redis before 7, or a directory that lacks the manifest."""
 
     @classmethod
-    def of(cls, config: Config) -> "RedisFiles":
+    def of(cls, config: Config) -> RedisFiles:
         data_dir, storage = config.node.data_dir, config.storage
         rdb, directory = data_dir / storage.rdb_name, data_dir / storage.appenddirname
         manifest, single = directory / (storage.appendfilename + MANIFEST), data_dir / storage.appendfilename

@@ -52,7 +52,7 @@ class SourceChanged(ServerFailed):
 class Shard:
     """A master, and the keys that it serves."""
 
-    def __init__(self, source: "Source", server: Server, slots: int = ALL_SLOTS) -> None:
+    def __init__(self, source: Source, server: Server, slots: int = ALL_SLOTS) -> None:
         self.source: Final = source
         self.server = server
         """As of the last `Source.refresh`."""
@@ -259,7 +259,7 @@ class _Sharded(Source):
         lines = text_of(self.demand(server, "CLUSTER", "NODES")).splitlines()
         try:
             return [_node(line.split()) for line in lines if line]
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             raise ServerRefused(f"{server.address} has an unknown form of CLUSTER NODES") from None
 
     def _server_of(self, node: _Node) -> Server:

@@ -72,7 +72,7 @@ class _Parcel:
     def is_transaction(self) -> bool:
         return self.ordered and len(self.steps) > 1
 
-    def by_slot(self) -> "list[_Parcel]":
+    def by_slot(self) -> list[_Parcel]:
         """Return parcels that can be repeated independently of each other."""
         if not self.ordered:
             return [self]
@@ -87,7 +87,7 @@ class Target:
 
     databases: Final = range(DATABASES)
 
-    def __init__(self, connection: Connection, beside: "Target | None" = None) -> None:
+    def __init__(self, connection: Connection, beside: Target | None = None) -> None:
         """Take an open connection. `beside`: a node of another group, whose tallies this one shares."""
         self.omissions: Omissions = Omissions() if beside is None else beside.omissions
         self.done: Counter[str] = Counter() if beside is None else beside.done
@@ -108,7 +108,7 @@ class Target:
         self._argument_bytes_max = int(limit[1]) if isinstance(limit, list) and limit else ARGUMENT_BYTES_MAX
 
     @property
-    def parts(self) -> "list[Target]":
+    def parts(self) -> list[Target]:
         """A target for each group of the cluster, as `Router` has them."""
         return [self]
 

@@ -122,7 +122,7 @@ class HttpServer:
         for connection in list(self.connections):
             connection.abort()
 
-    def take(self, connection: "_Connection") -> None:
+    def take(self, connection: _Connection) -> None:
         """Add a new connection. If there are too many, choose the host with the most connections, and close
         the one that has sent no request for the longest time."""
         if len(self.connections) >= self._connections_max:
@@ -132,7 +132,7 @@ class HttpServer:
             oldest.abort()
         self.connections[connection] = None
 
-    def respond(self, request: "_Request", host: str) -> "_Response":
+    def respond(self, request: _Request, host: str) -> _Response:
         """Return the response to a valid request from `host`."""
         path = request.path
         if path not in ("/metrics", *self._checks, *(_PAGE_PATHS if self._page else ())):

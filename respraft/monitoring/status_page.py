@@ -398,7 +398,7 @@ def _login_of(authorization: str) -> tuple[bytes, bytes]:
         return b"", b""
     try:
         name, _, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return b"", b""
     return name, password
 

@@ -101,7 +101,7 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
         words = filter(None, ("AUTH", self.user, self.password))
         return [word.encode("utf-8", "surrogateescape") for word in words]
 
-    def second_try(self) -> "Server | None":
+    def second_try(self) -> Server | None:
         """Return the server with `password_as_saved` as its password. None: there is none."""
         saved = self.password_as_saved
         return msgspec.structs.replace(self, password=saved, password_as_saved="") if saved else None
@@ -281,7 +281,7 @@ class Connection:
         self._silence_s = silence_s
         self._socket.settimeout(silence_s)
 
-    def __enter__(self) -> "Connection":
+    def __enter__(self) -> Connection:
         return self
 
     def __exit__(self, *_: object) -> None:

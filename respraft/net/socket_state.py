@@ -34,7 +34,7 @@ def input_age_s(connection: socket.socket) -> float | None:
     """Return how long ago the last data has arrived. None: the kernel does not say, as for a Unix socket."""
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAST_DATA_RECV.size)
-    except (OSError, ValueError, AttributeError):  # It is closed, or this is not Linux.
+    except OSError, ValueError, AttributeError:  # It is closed, or this is not Linux.
         return None
     return int(_LAST_DATA_RECV.unpack(info)[0]) / 1000
 
@@ -44,7 +44,7 @@ def sending_state(connection: socket.socket) -> tuple[int, int]:
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.size)
         acknowledged = int(_BYTES_ACKED.unpack(info)[0])
-    except (OSError, ValueError, AttributeError, struct.error):  # As for a Unix socket.
+    except OSError, ValueError, AttributeError, struct.error:  # As for a Unix socket.
         acknowledged = 0
     return acknowledged, _queued_bytes(connection, termios.TIOCOUTQ)
 
@@ -57,5 +57,5 @@ def has_input(connection: socket.socket) -> bool:
 def _queued_bytes(connection: socket.socket, request: int) -> int:
     try:
         return int.from_bytes(fcntl.ioctl(connection.fileno(), request, bytes(4)), sys.byteorder)
-    except (OSError, ValueError):  # It is closed.
+    except OSError, ValueError:  # It is closed.
         return 0

@@ -112,7 +112,7 @@ class TlsPort:
         for _ in range(min(ACCEPTED_AT_ONCE, self._share // 4) - len(self._ending)):
             try:
                 connection, _address = listening.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:  # Too many open files. The socket stays readable.
                 self._tls.warn(f"cannot accept a connection: {error.strerror}")

@@ -48,7 +48,7 @@ class TraceFile:
         try:
             content = self._path.read_bytes()
             length, checksum = _HEAD.unpack_from(content)
-        except (OSError, struct.error):
+        except OSError, struct.error:
             return None
         data = content[_HEAD.size : _HEAD.size + length]
         blame: Blame | None = (

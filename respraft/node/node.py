@@ -24,7 +24,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, Generic, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 from respraft.config import SECRETS_MAX, Config, is_wildcard
 from respraft.config.file_watch import Poll
@@ -85,10 +85,8 @@ REFUSED_REPEAT_S: Final = 30.0
 
 _log: Final = logging.getLogger("respraft.node")
 
-M = TypeVar("M", bound=Machine)
 
-
-class ConsensusNode(Generic[M]):
+class ConsensusNode[M: Machine]:
     """One node, from its data directory to its peers. Call it only on the thread of its event loop."""
 
     driver: Driver

@@ -161,7 +161,7 @@ def foreign_addresses(config: Config) -> list[str]:
             for family, kind, _, _, place in socket.getaddrinfo(parse_address(address)[0], 0)[:1]:
                 with socket.socket(family, kind) as trial:
                     trial.bind(place)
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             found.append(f"{key} is {address}, which is no address of this host. The node cannot start here")
     return found
 

@@ -133,7 +133,7 @@ class _Snapshot:
     """A snapshot of the state that is being sent to peers."""
 
     index: Index  # It holds all entries up to here. The log keeps the entries after it for the peers.
-    taken: "asyncio.Task[tuple[Offer, StateFiles]]"
+    taken: asyncio.Task[tuple[Offer, StateFiles]]
     users: int = 0  # Transfers that use it.
 
 
@@ -416,7 +416,7 @@ class StateThread(States, SnapshotOwner):
         if not self._stopped:
             owner.snapshot_ended(peer)
 
-    async def _transfer(self, transfer: Transfer, snapshot: "_Snapshot") -> None:
+    async def _transfer(self, transfer: Transfer, snapshot: _Snapshot) -> None:
         peer, begin_s, counted = transfer.peer, time.monotonic(), 0
 
         def progress(position: int, sent_bytes: int) -> None:
@@ -466,7 +466,7 @@ class StateThread(States, SnapshotOwner):
             if course != (network.links_to(transfer.peer), self._replica.status().raft.term):
                 return
 
-    def _snapshot_to_send(self, peer: NodeId) -> "_Snapshot":
+    def _snapshot_to_send(self, peer: NodeId) -> _Snapshot:
         """Return the snapshot that other peers are being sent if the log reaches back to it, or a new one."""
         status, snapshot = self._replica.status(), self._shared
         learners = set(self._replica.lag.learners())
@@ -476,7 +476,7 @@ class StateThread(States, SnapshotOwner):
             snapshot = self._shared = _Snapshot(index, self._loop.create_task(self.take_snapshot()))
         return snapshot
 
-    def _release(self, snapshot: "_Snapshot") -> None:
+    def _release(self, snapshot: _Snapshot) -> None:
         """End one use of a snapshot. The last one removes its files."""
         snapshot.users -= 1
         if snapshot.users:

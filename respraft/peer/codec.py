@@ -23,7 +23,7 @@ its values make sense.
 import struct
 import types
 import typing
-from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
+from typing import Any, Final, TypeAlias, cast
 
 import msgspec
 
@@ -55,14 +55,11 @@ Frame: TypeAlias = tuple[int, int, Buffer]
 """Kind, group, body. A long body is a view of the bytes given to `FrameReader.feed`: copy what you keep."""
 
 
-T = TypeVar("T")
-
-
 class PeerProtocolError(Exception):
     """The peer has broken the protocol. Close the connection; the node continues."""
 
 
-class Codec(Generic[T]):
+class Codec[T]:
     """Encodes messages to frame bodies and decodes them, for one union of message classes.
 
     The union is a parameter, because higher layers add message classes:

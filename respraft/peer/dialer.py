@@ -15,14 +15,14 @@ import logging
 import random
 from collections.abc import Callable
 from itertools import product
-from typing import Final, Generic
+from typing import Final
 
 from respraft.net.limited_log import Grace, LimitedLog
 from respraft.net.resolver import RESOLVER, Resolver
 from respraft.net.tls import Outgoing
 from respraft.peer.failure import OF_ABSENT, Cause, cause_of_end, cause_of_error
 from respraft.peer.handshake import Refusal, objection_of
-from respraft.peer.interface import Introduction, M, Receiver
+from respraft.peer.interface import Introduction, PeerMessage, Receiver
 from respraft.peer.link import SendingLink
 from respraft.raft.message import NodeId
 
@@ -61,7 +61,7 @@ class Backoff:
         return pause_ms * self._rng.uniform(0.5, 1.0)
 
 
-class Dialer(Generic[M]):
+class Dialer[M: PeerMessage]:
     """Owns the sending link to one peer."""
 
     def __init__(
@@ -69,7 +69,7 @@ class Dialer(Generic[M]):
         *,
         peer: NodeId,
         address: tuple[str, int],
-        new_link: "Callable[[Dialer[M]], SendingLink[M]]",
+        new_link: Callable[[Dialer[M]], SendingLink[M]],
         receiver: Receiver[M],
         limited_log: LimitedLog,
         backoff: Backoff,

@@ -489,11 +489,11 @@ class Accepting(Handshake):
         return self._refuse(code, text, Refused(told.code, told.text, digest))
 
 
-def _fields(form: "msgspec.msgpack.Decoder[Any]", body: bytes) -> Any:
+def _fields(form: msgspec.msgpack.Decoder[Any], body: bytes) -> Any:
     """Return the fields of a message; None if it has another form."""
     try:
         return form.decode(body)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return None
 
 

@@ -22,7 +22,7 @@ import logging
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Generic, Protocol, Self, TypeVar, cast
+from typing import Final, Protocol, Self, TypeVar, cast
 
 from respraft.config import PeerConfig
 from respraft.peer.codec import FRAGMENT, HANDSHAKE, MESSAGE, Buffer, Codec, FrameReader, PeerProtocolError
@@ -35,7 +35,7 @@ from respraft.peer.handshake import (
     decode_refused,
     encode_refused,
 )
-from respraft.peer.interface import Introduction, M, Objection
+from respraft.peer.interface import Introduction, Objection, PeerMessage
 from respraft.raft.message import NodeId
 
 UNACKNOWLEDGED_MS_MAX: Final = 3000
@@ -149,7 +149,7 @@ class Link(asyncio.Protocol):
         """What the connection is for (`FOR_MESSAGES` and the others in `handshake.py`)."""
         return self.handshake.purpose
 
-    def hand_over(self, successor: "Link") -> None:
+    def hand_over(self, successor: Link) -> None:
         """Give the connection to a link of another class. The owner of this link gets no more events."""
         transport = self._stop("handed over")
         assert transport is not None and self.peer is not None
@@ -244,7 +244,7 @@ class Link(asyncio.Protocol):
         return self._transport
 
 
-class SendingLink(Link, Generic[M]):
+class SendingLink[M: PeerMessage](Link):
     """A link that this node has dialled, to send messages."""
 
     def __init__(
@@ -326,7 +326,7 @@ class SendingLink(Link, Generic[M]):
             self._on_late_refusal(body)
 
 
-class ReceivingLink(Link, Generic[M]):
+class ReceivingLink[M: PeerMessage](Link):
     """A link that the peer has dialled, to send its messages to this node."""
 
     def __init__(

@@ -27,7 +27,7 @@ import random
 import secrets
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, Generic
+from typing import Final
 
 from respraft.config import OFF, PeerConfig
 from respraft.config.open_files import shares
@@ -52,7 +52,15 @@ from respraft.peer.handshake import (
     objection_of,
 )
 from respraft.peer.identify import identify
-from respraft.peer.interface import Caller, Gatekeeper, Identity, Introduction, M, PeerStatus, Receiver
+from respraft.peer.interface import (
+    Caller,
+    Gatekeeper,
+    Identity,
+    Introduction,
+    PeerMessage,
+    PeerStatus,
+    Receiver,
+)
 from respraft.peer.link import UNKNOWN_HOST, ReceivingLink, SendingLink, Traffic
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, SnapshotOwner
 from respraft.peer.snapshot_transfer import Offer
@@ -64,7 +72,7 @@ _CLOSE_S: Final = 1.0
 _LOG: Final = logging.getLogger("respraft.peer")
 
 
-class _Peer(Generic[M]):
+class _Peer[M: PeerMessage]:
     """One peer, with its links in both directions."""
 
     def __init__(self) -> None:
@@ -81,7 +89,7 @@ def refuse_group(link: GroupLink) -> None:
     link.end("this node serves no other groups")
 
 
-class PeerNetwork(Generic[M]):
+class PeerNetwork[M: PeerMessage]:
     """All links of one node."""
 
     def __init__(
@@ -503,7 +511,7 @@ class PeerNetwork(Generic[M]):
             del self._peers[node_id]
 
 
-def _status_of(node_id: NodeId, peer: _Peer[M], now: float) -> PeerStatus:
+def _status_of[M: PeerMessage](node_id: NodeId, peer: _Peer[M], now: float) -> PeerStatus:
     dialer = peer.dialer
     up = dialer.up if dialer is not None else None
     standing = up if up is not None else peer.receiving

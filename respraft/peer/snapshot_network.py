@@ -15,7 +15,7 @@ import math
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from respraft.config import PeerConfig
 from respraft.net.limited_log import LimitedLog
@@ -53,9 +53,6 @@ RESUME_S: Final = 60.0
 """How long a transfer whose connection was lost can continue without a comparison of its files."""
 
 _LOG: Final = logging.getLogger("respraft.peer")
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class SnapshotFailed(Exception):
@@ -303,7 +300,7 @@ class SnapshotNetwork:
                 link.finish("the transfer has ended")
                 await self._end(target.discard)
                 return
-            except (LinkLost, PeerProtocolError):
+            except LinkLost, PeerProtocolError:
                 if reception.link is link:
                     self._expire(reception)
                 raise
@@ -412,5 +409,5 @@ def _kept_digest(target: SnapshotTarget, block: Block) -> bytes:
         return b""  # It matches nothing, so the block is written anew.
 
 
-async def _in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+async def _in_thread[**P, R](function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
     return await asyncio.get_running_loop().run_in_executor(None, partial(function, *args, **kwargs))

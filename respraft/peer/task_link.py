@@ -6,14 +6,12 @@ Then the link stops reading from the socket.
 
 import asyncio
 from collections import deque
-from typing import Final, Generic, Self, TypeVar, cast
+from typing import Final, Self, cast
 
 from respraft.config import PeerConfig
 from respraft.peer.codec import HANDSHAKE, FrameReader, PeerProtocolError, encode_frame
 from respraft.peer.handshake import Handshake
 from respraft.peer.link import Link
-
-T = TypeVar("T")
 
 WAITING_MAX: Final = 4
 """With this many waiting messages the link stops reading from the socket."""
@@ -23,7 +21,7 @@ class LinkLost(Exception):
     """The connection has ended, or the peer does not respond. The text says why."""
 
 
-class TaskLink(Link, Generic[T]):
+class TaskLink[T](Link):
     """Either side of the connection. A task waits for events with `wait` or `next`."""
 
     def __init__(self, handshake: Handshake, config: PeerConfig, kind: int, frame_bytes_max: int) -> None:

@@ -53,7 +53,7 @@ class Node:
         address: str,
         environment: ProxyEnvironment,
         proxy_id: bytes,
-        heard: Callable[["Node"], None],
+        heard: Callable[[Node], None],
         *,
         is_given: bool,
     ) -> None:

@@ -169,7 +169,7 @@ class Configuration(msgspec.Struct, array_like=True, frozen=True):
         return msgspec.msgpack.encode(msgspec.structs.astuple(self)[: -unset or None])
 
     @staticmethod
-    def decode(payload: bytes) -> "Configuration":
+    def decode(payload: bytes) -> Configuration:
         """Read the payload of a configuration entry.
 
         Raises:

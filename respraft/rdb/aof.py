@@ -62,7 +62,7 @@ def files_of_manifest(text: bytes) -> list[str]:
             words = [os.fsdecode(word) for word in split_inline(line.strip()) or ()]
             fields = dict(zip(map(str.lower, words[::2]), words[1::2], strict=True))
             names[fields["type"]].append(fields["file"])
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise BadValue(f"line {number} of the manifest is damaged") from None
         if "/" in fields["file"] or "\0" in fields["file"]:
             raise BadValue(f"line {number} of the manifest names no file of its directory")

@@ -61,7 +61,7 @@ class Answer:
         self.position = position
         """The position of the first write in that entry."""
 
-    def with_replies(self, count: int, replies: Sequence[Reply], unrun: Sequence[Command]) -> "Answer":
+    def with_replies(self, count: int, replies: Sequence[Reply], unrun: Sequence[Command]) -> Answer:
         """Return a copy in which these three fields differ."""
         return Answer(self.client, count, replies, self.refusal, unrun, self.index, self.position)
 

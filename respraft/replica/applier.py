@@ -147,7 +147,7 @@ class Applier:
                 if decoded is None or decoded[0] is not payload:
                     decoded = self.decoded[entry.index] = payload, parse_commands(payload)
                 sample.add_batch(decoded[1][0], decoded[1][1])
-            except (UnknownPayload, IndexError):  # `apply` deals with a malformed entry.
+            except UnknownPayload, IndexError:  # `apply` deals with a malformed entry.
                 return
             if has_reads:
                 _, session, sequence = parse_header(payload)
@@ -238,7 +238,7 @@ class Applier:
                 last = entry
                 if self.machine.run_is_full() or (is_configuration and self._is_removed()):
                     break
-        except (StorageFailed, UnknownPayload, UnsupportedLevel):  # The entry is not at fault.
+        except StorageFailed, UnknownPayload, UnsupportedLevel:  # The entry is not at fault.
             activity.end()
             raise
         except Exception as error:  # The record stays, so that the next start suspects the entry.

@@ -48,7 +48,7 @@ class SessionTable:
         self._members = members
 
     @staticmethod
-    def decode(data: bytes) -> "SessionTable":
+    def decode(data: bytes) -> SessionTable:
         """Return the table that `encode` wrote. It has no members: call `retain` next."""
         return SessionTable({node_id: Session(*fields) for node_id, fields in _decode(data).items()})
 
@@ -58,7 +58,7 @@ class SessionTable:
             {node: (each.number, each.nonce, each.sequence) for node, each in self._by_node.items()}
         )
 
-    def copy(self) -> "SessionTable":
+    def copy(self) -> SessionTable:
         """Return an independent copy."""
         return SessionTable(
             {

@@ -321,7 +321,7 @@ class Machine:
         """Tell whether a long write gets no worker, because a similar one has ended nodes."""
         return False
 
-    def begin_entry(self, apply: Callable[["Machine"], Sequence[Effect]], trace: Trace) -> EntryRun:
+    def begin_entry(self, apply: Callable[[Machine], Sequence[Effect]], trace: Trace) -> EntryRun:
         """Let a worker call `apply` with a copy of this state machine, which writes its steps to `trace`.
 
         Only the state machine of a node that keeps marks needs this method and the next one.

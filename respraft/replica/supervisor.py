@@ -4,7 +4,7 @@ The gate (`gate.py`) and the suspects (`bad_entries/`) both use this. They decid
 """
 
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from respraft.raft.message import Entry
 from respraft.replica.bad_entries.deaths import Deaths
@@ -30,8 +30,6 @@ STARVED_SHARE: Final = 2 / 3
 STARVED_MS_MAX: Final = 10_000.0
 """A worker has starved if it was busy for less than this share of its time, and less than this. Without the
 second limit, upkeep that hangs would come again for ever on a crowded host."""
-
-_Run = TypeVar("_Run", bound=Run)
 
 
 class WorkerClock:
@@ -60,12 +58,12 @@ class WorkerClock:
         return Verdict.STARVED if has_starved else Verdict.TIMED_OUT
 
 
-class Supervisor(Generic[_Run]):
+class Supervisor[R: Run]:
     """The workers of one entry, one after the other."""
 
-    def __init__(self, entry: Entry, begin: Callable[[], _Run], deaths: Deaths) -> None:
+    def __init__(self, entry: Entry, begin: Callable[[], R], deaths: Deaths) -> None:
         """Begin without a worker. `begin` starts one."""
-        self.run: _Run | None = None
+        self.run: R | None = None
         """The present worker. None: there has been none, or the last one has failed."""
         self.state = TaskState.PREPARING
         """Of the last worker, at the last `look`."""
@@ -115,7 +113,7 @@ class Supervisor(Generic[_Run]):
         return True
 
     @property
-    def finished(self) -> _Run | None:
+    def finished(self) -> R | None:
         """The worker, if it has a result."""
         return self.run if self.state is TaskState.DONE else None
 

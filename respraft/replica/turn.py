@@ -81,7 +81,7 @@ class Samples:
     batch_commands: list[int]  # Writes in each of them.
     barrier_ms: list[float]  # From asking for each read barrier to its confirmation.
 
-    def take(self) -> "Samples":
+    def take(self) -> Samples:
         """Return the measurements and begin new ones."""
         taken = Samples(self.batch_ms, self.batch_commands, self.barrier_ms)
         self.batch_ms, self.batch_commands, self.barrier_ms = [], [], []

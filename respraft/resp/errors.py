@@ -33,7 +33,7 @@ class ReplyError(Exception):
         """Redis would have run the command, so no transaction or script expects this error. If a nested
         command raises it, the client's whole command is undone, and fails with it."""
 
-    def caught(self) -> "ReplyError":
+    def caught(self) -> ReplyError:
         """Return an error that was raised as a reply to keep.
 
         Its traceback has frames that refer to the reply again. This cycle would keep the request, and all

@@ -410,7 +410,7 @@ def _split_few(data: bytes) -> list[list[bytes]] | None:
     return commands
 
 
-def _header_at(data: bytes, start: "i64", kind: "i64") -> tuple["i64", "i64"]:
+def _header_at(data: bytes, start: i64, kind: i64) -> tuple[i64, i64]:
     """Return the number in a header, and the position behind the header. -1: anything is unusual."""
     size: i64 = len(data)
     if start >= size or data[start] != kind:
@@ -429,7 +429,7 @@ def _header_at(data: bytes, start: "i64", kind: "i64") -> tuple["i64", "i64"]:
     return number, end + 2
 
 
-def _ends_line(data: bytes, position: "i64") -> bool:
+def _ends_line(data: bytes, position: i64) -> bool:
     return position + 1 < len(data) and data[position] == _CR and data[position + 1] == _LF
 
 

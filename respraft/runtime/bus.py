@@ -5,7 +5,7 @@ The first byte of a message is its topic, which says which service gets it.
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 import msgspec
 
@@ -14,9 +14,6 @@ from respraft.raft.message import NodeId
 
 Send: TypeAlias = Callable[[NodeId, bytes], None]
 """Sends a bus message to the same service of another node."""
-
-
-T = TypeVar("T")
 
 
 class Bus(BusReceiver):
@@ -53,7 +50,7 @@ class Bus(BusReceiver):
         self._send(to, topic + data)
 
 
-def decoded(decode: Callable[[bytes], T], data: bytes) -> T:
+def decoded[T](decode: Callable[[bytes], T], data: bytes) -> T:
     """Decode a bus message with msgspec. Raises ValueError, as `on_bus_message` must for an invalid one."""
     try:
         return decode(data)

@@ -31,7 +31,6 @@ REPORTED_S: Final = 600.0
 Work: TypeAlias = Callable[[], Awaitable[object]]
 
 T = TypeVar("T")
-E = TypeVar("E", bound=Exception)
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -195,7 +194,7 @@ async def until(holds: Callable[[], object], look_s: float) -> None:
         await asyncio.sleep(look_s)
 
 
-async def retry(
+async def retry[E: Exception](
     work: Work,
     expected: tuple[type[E], ...],
     report: Callable[[E, float], None],

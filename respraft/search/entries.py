@@ -191,7 +191,7 @@ def lengths_of(schema: Schema, documents: Sequence[Sequence[Cell]]) -> list[int]
     for position, field in enumerate(schema.fields):
         if field.kind == TEXT:
             more = [0 if cell is None else cell[0][place] for cell in map(itemgetter(position), documents)]
-            lengths = list(map(add, lengths, more))
+            lengths = list(map(add, lengths, more, strict=False))
     return lengths
 
 

@@ -70,30 +70,30 @@ class Near:
 
 @dataclass(frozen=True)
 class Not:
-    operand: "Node"
+    operand: Node
 
 
 @dataclass(frozen=True)
 class And:
-    operands: tuple["Node", ...]
+    operands: tuple[Node, ...]
 
 
 @dataclass(frozen=True)
 class Or:
-    operands: tuple["Node", ...]
+    operands: tuple[Node, ...]
 
 
 @dataclass(frozen=True)
 class Text:
     """One word, pattern or phrase in some TEXT fields. Each term scores once, whichever field has it."""
 
-    operand: "Node"
+    operand: Node
     is_phrase: bool = False
 
 
 @dataclass(frozen=True)
 class Weighted:
-    operand: "Node"
+    operand: Node
     weight: float
 
 
@@ -101,7 +101,7 @@ class Weighted:
 class Maybe:
     """All documents match. Those that match the operand get its score."""
 
-    operand: "Node"
+    operand: Node
 
 
 Node: TypeAlias = (

@@ -49,7 +49,7 @@ def packed(numbers: Sequence[Any], number_type: bytes) -> bytes | None:
             words = struct.unpack(f"<{len(numbers)}I", struct.pack(f"<{len(numbers)}f", *numbers))
             numbers = [(word + 0x7FFF + (word >> 16 & 1)) >> 16 for word in words]  # To the nearest even.
         return struct.pack(f"<{len(numbers)}{FORMATS[number_type]}", *numbers)
-    except (struct.error, OverflowError):
+    except struct.error, OverflowError:
         return None
 
 
@@ -138,7 +138,7 @@ def without_numpy(vectors: bytes, query: bytes, number_type: bytes, metric: byte
     for start in range(0, len(vectors), len(query)):
         row = _doubles(vectors[start : start + len(query)], number_type)
         if metric == b"L2":
-            difference = list(map(sub, row, target))
+            difference = list(map(sub, row, target, strict=False))
             distance = _dot(difference, difference)
         elif metric == b"IP":
             distance = 1 - _dot(row, target)
@@ -160,8 +160,8 @@ def _doubles(vector: bytes, number_type: bytes) -> Sequence[float]:
 
 def _dot(one: Sequence[float], other: Sequence[float]) -> float:
     """Return the sum of the products, added as in `_sums`."""
-    terms: list[float] = list(map(mul, one, other))
+    terms: list[float] = list(map(mul, one, other, strict=False))
     while (count := len(terms)) > 1:
         half = (count + 1) // 2
-        terms = [*map(add, terms, terms[half:]), *terms[count - half : half]]
+        terms = [*map(add, terms, terms[half:], strict=False), *terms[count - half : half]]
     return terms[0]

@@ -477,7 +477,7 @@ class Groups(Service, EffectReceiver):
                     link.write(msgpack.encode(_Response(reply if isinstance(reply, bytes | int) else None)))
                 except ReplyError as error:
                     link.write(msgpack.encode(_Response(None, error.code, error.text)))
-        except (LinkLost, msgspec.DecodeError):
+        except LinkLost, msgspec.DecodeError:
             pass
         finally:
             link.end("no more requests")

@@ -176,7 +176,7 @@ def boot_of(file: int | Path) -> bytes:
     return blake2b(b"%b %d" % (boot, inode), digest_size=_BOOT_BYTES).digest()
 
 
-def _start(record: int, arguments: Sequence[str]) -> "subprocess.Popen[bytes]":
+def _start(record: int, arguments: Sequence[str]) -> subprocess.Popen[bytes]:
     """Start the watchdog with this copy of respraft, and without site-packages: it needs only 10 MB then."""
     return subprocess.Popen(
         [sys.executable, "-S", "-P", "-m", watchdog.__name__, f"/proc/self/fd/{record}", *arguments],

@@ -139,7 +139,7 @@ async def ask_again(tool: Tool, group: Group) -> Group:
     return await ask_group(tool, group, group.about.card)
 
 
-async def patiently(tool: Tool, call: Callable[[], Awaitable[T]]) -> T:
+async def patiently[T](tool: Tool, call: Callable[[], Awaitable[T]]) -> T:
     """Repeat a call while nodes are lost or elect a leader. Raises its last error."""
     end_s = tool.now_s() + PATIENCE_S
     while True:

@@ -212,7 +212,7 @@ class Counters:
     misses: int = 0
     """Keys that these reads have not found."""
 
-    def since(self, before: "Counters") -> "Counters":
+    def since(self, before: Counters) -> Counters:
         """Return how much has been counted since an earlier moment."""
         return Counters(
             **{field.name: getattr(self, field.name) - getattr(before, field.name) for field in fields(self)}

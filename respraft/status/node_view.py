@@ -237,7 +237,7 @@ class NodeView:
     stuck_in: Stall | None = None
     """What its watchdog has told `respraft status`."""
 
-    def amended(self, **changes: object) -> "NodeView":
+    def amended(self, **changes: object) -> NodeView:
         """Return what `dataclasses.replace` does, which is slow for so many fields."""
         view = NodeView(*_values_of(self))
         for name, value in changes.items():

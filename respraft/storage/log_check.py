@@ -127,7 +127,7 @@ def _check_database(directory: DataDirectory, logs: Path, share: float) -> tuple
         raise refusal_of(directory, error) from error
     try:
         return _check_content(directory, database, marked, share)
-    except (LogDamaged, WrongDirectory, StorageFailed):
+    except LogDamaged, WrongDirectory, StorageFailed:
         raise
     except Exception as error:
         raise refusal_of(directory, error) from error

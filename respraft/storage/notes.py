@@ -2,7 +2,7 @@
 
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -12,11 +12,9 @@ from respraft.storage.interface import StartRefused
 DAMAGE: Final = (msgspec.DecodeError, UnicodeError)
 ANY_FAILURE: Final = (*DAMAGE, OSError)
 
-Content = TypeVar("Content")
-
 
 @dataclass(frozen=True)
-class Note(Generic[Content]):
+class Note[Content]:
     """A file's name, from `files.py`, and the type of its content. Methods block, and raise OSError."""
 
     name: str

@@ -111,7 +111,7 @@ def read_metadata(path: Path) -> Metadata:
         (offset, length), _ = _varints(tail, tail.rindex(_PROPERTIES) + len(_PROPERTIES), 2)
         found = _entries(tail[offset - start : offset - start + length])
         size = sum(_varints(found[b"rocksdb.%b.size" % name], 0, 1)[0][0] for name in (b"index", b"filter"))
-    except (OSError, ValueError, LookupError):
+    except OSError, ValueError, LookupError:
         return Metadata()
     return Metadata(size, b"rocksdb.index.partitions" in found)
 

@@ -65,7 +65,7 @@ class CopyStateStore(StateStore):
             values = [
                 None if self._cleared.has(key) else value for key, value in zip(keys, values, strict=True)
             ]
-        return list(map(self._rows.get, keys, values)) if self._rows else values
+        return list(map(self._rows.get, keys, values, strict=False)) if self._rows else values
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return self._merged(low, high, reverse=reverse, values=True)

@@ -67,7 +67,7 @@ class StateStore(Protocol):
         """Read rows until one has come from the disk, and tell whether one has."""
         return False
 
-    def fetch(self, keys: list[bytes]) -> "list[Future[None]]":
+    def fetch(self, keys: list[bytes]) -> list[Future[None]]:
         """Do what `read_ahead` does for all keys. The caller waits for the futures before it sends more."""
         return []
 
@@ -86,7 +86,7 @@ class StateStore(Protocol):
         """Yield the keys of `iterate`."""
         ...
 
-    def begin_scan(self, low: bytes = b"") -> "Future[Iterator[tuple[bytes, bytes]]]":
+    def begin_scan(self, low: bytes = b"") -> Future[Iterator[tuple[bytes, bytes]]]:
         """Begin to read the rows from `low` on, with all changes that were begun earlier, and no later ones.
 
         The rows do not take the place of others in a cache. Any thread may use the iterator, also after
@@ -114,7 +114,7 @@ class StateStore(Protocol):
         """
         ...
 
-    def begin_write_down(self, build: Callable[[], Step]) -> "Future[None]":
+    def begin_write_down(self, build: Callable[[], Step]) -> Future[None]:
         """Build a change and make it with `write_down`, after all changes that were begun earlier.
 
         Both happen on the store's thread if it has one, and otherwise during this call. The future raises any

@@ -175,7 +175,7 @@ class ThreadedStateStore(StateStore):
             yield row
             waits.note(1)
 
-    def _submit(self, task: Callable[[], _Result]) -> "Future[_Result]":
+    def _submit(self, task: Callable[[], _Result]) -> Future[_Result]:
         if self._last_write is not None:
             end_rests_until(self._last_write)
         return self._writer.submit(self._run, task)

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic
 
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import END, StateStore
@@ -44,7 +43,7 @@ class _Copy(MemoryStateStore):
         self.puts, self.cleared = puts, cleared
 
 
-class _Done(Generic[Result]):
+class _Done[Result]:
     state = TaskState.DONE
     busy_ms = math.inf
 

@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any, Final, Generic
+from typing import Any, Final
 
 from respraft.config.memory import resident_bytes
 from respraft.storage.files import File
@@ -130,7 +130,7 @@ class ProcessWorkers(Workers):
         request = Request(job, self._shared.path, self._block_cache_bytes, None)
         return self._start(self._reads, self._shared, request, buffered)
 
-    def new_call(self) -> "Call":
+    def new_call(self) -> Call:
         """Return a worker for an export. The caller brings the thread and the checkpoint."""
         return Call(self._launcher, EXPORT)
 
@@ -162,7 +162,7 @@ class ProcessWorkers(Workers):
         self._tasks.add(task)
         return task
 
-    def _closed(self, task: "_ProcessTask[Any]") -> None:
+    def _closed(self, task: _ProcessTask[Any]) -> None:
         self._tasks.remove(task)
         self._read_count -= not task.is_write
         checkpoint = task.checkpoint
@@ -231,7 +231,7 @@ class Call:
                 self._worker.kill()
 
 
-class _ProcessTask(Generic[Result]):
+class _ProcessTask[Result]:
     running: Future[None]
     """Done when `run` has returned."""
 
@@ -241,7 +241,7 @@ class _ProcessTask(Generic[Result]):
         checkpoint: _Checkpoint,
         request: Request,
         buffered: Callable[[], Step] | None,
-        closed: Callable[["_ProcessTask[Any]"], None],
+        closed: Callable[[_ProcessTask[Any]], None],
     ) -> None:
         self.state = TaskState.PREPARING
         self.is_write: Final = request.table_file is not None

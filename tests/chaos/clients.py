@@ -80,7 +80,7 @@ class Record:
     """How long each reply took, by the slot of `slot_s` seconds in which it came."""
     waits_s: dict[str, float] = field(default_factory=lambda: defaultdict(float))
     """The longest time that a client waited after the end of a fault, by the name of the fault."""
-    stamps: "itertools.count[int]" = field(default_factory=itertools.count)
+    stamps: itertools.count[int] = field(default_factory=itertools.count)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def keys(self) -> list[bytes]:

@@ -140,7 +140,7 @@ class Clerk(Client):
         ledger = self._ledger
         numbers = [tuple(next(ledger.numbers) for _ in unit) for unit in units]
         ledger.sent += numbers
-        scripts = [list(map(booking, *each)) for each in zip(numbers, units, strict=True)]
+        scripts = [list(map(booking, *each, strict=False)) for each in zip(numbers, units, strict=True)]
         sent = [each if len(each) == 1 else [(b"MULTI",), *each, (b"EXEC",)] for each in scripts]
         commands = list(itertools.chain.from_iterable(sent))
         replies: list[Any] = list(self._exchange(connection, commands, waits=any(map(any, units))))

@@ -52,7 +52,7 @@ class About(NamedTuple):
     """Length of the intervals for which latencies were summed up."""
 
     @classmethod
-    def now(cls, arguments: Sequence[str], machine: Machine, slot_s: float) -> "About":
+    def now(cls, arguments: Sequence[str], machine: Machine, slot_s: float) -> About:
         """Describe a run that begins."""
         return cls(arguments, machine, time.time(), time.monotonic(), slot_s)
 

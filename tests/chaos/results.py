@@ -35,7 +35,7 @@ class Latencies(NamedTuple):
     max_s: float
 
     @classmethod
-    def of(cls, taken_s: list[float]) -> "Latencies":
+    def of(cls, taken_s: list[float]) -> Latencies:
         """Summarise at least one latency."""
         ordered = sorted(taken_s)
         p99 = ordered[min(len(ordered) - 1, len(ordered) * 99 // 100)]

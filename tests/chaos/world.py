@@ -332,7 +332,7 @@ class World:
                 number, protocol=3, decode_responses=True, socket_timeout=2.0, socket_connect_timeout=2.0
             ) as client:
                 status = client.execute_command("RAFT.STATUS")
-        except (redis.RedisError, OSError):
+        except redis.RedisError, OSError:
             return None
         assert isinstance(status, dict)
         self.ids[number] = status["node_id"]

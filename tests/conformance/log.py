@@ -23,7 +23,7 @@ class Configuration:
         sets = [self.voters, self.old_voters] if self.old_voters else [self.voters]
         return all(2 * len(voters & present) > len(voters) for voters in sets)
 
-    def may_become(self, new: "Configuration") -> bool:
+    def may_become(self, new: Configuration) -> bool:
         """Return True if each majority of this configuration overlaps with each majority of the new one."""
         if self.old_voters:  # C-old,new is followed by C-new
             return not new.old_voters and new.voters == self.voters
@@ -105,7 +105,7 @@ class Log:
         while len(self._configurations) > 1 and self._configurations[1][0] <= index:
             self._configurations.pop(0)
 
-    def copy(self) -> "Log":
+    def copy(self) -> Log:
         copy = Log(self._configurations[0][1], self.base_index, self.base_term)
         copy.entries = self.entries.copy()
         copy._configurations = self._configurations.copy()

@@ -65,7 +65,7 @@ class Server:
     votes_granted: set[int] = field(default_factory=set)
     match_index: dict[int, int] = field(default_factory=dict)
 
-    def summary(self) -> "Summary":
+    def summary(self) -> Summary:
         """Return a short copy of the state, for error messages."""
         log, vote = self.log, self.voted_for
         range_ = log.base_index, log.last_index, log.last_term

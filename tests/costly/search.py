@@ -206,7 +206,7 @@ class Search:
         ended = self._gauge.read(), UNITS_MAX, 0, 0  # If the calls have reached a limit.
         self._gauge.switch(on=False)
         before, after = [*self._marks, ended, ended][:2]
-        cost, elements, steps, others = map(operator.sub, after, before)
+        cost, elements, steps, others = map(operator.sub, after, before, strict=False)
         steps += sum(map(len, chain(*calls))) / CHECKED_BYTES_PER_STEP / STEPS_PER_ELEMENT
         return cost, max(elements + work_of(calls), steps) + max(others, 0)
 

@@ -35,7 +35,7 @@ class Bounds:
     def __post_init__(self) -> None:
         assert self.budget.count(Event.READ) <= 1, "the invariants follow only one read"
 
-    def plus(self, event: Event) -> "Bounds":
+    def plus(self, event: Event) -> Bounds:
         return replace(self, budget=(*self.budget, event))
 
     def __str__(self) -> str:

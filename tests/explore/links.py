@@ -46,7 +46,7 @@ ANSWERS: Final = (PreVoteResponse, VoteResponse, AppendResponse, HeartbeatRespon
 class Link(NamedTuple):
     """A connection, and what its ends have said in the handshake."""
 
-    receiver: "Server"
+    receiver: Server
     sender_said: PeerIdentity
     receiver_said: PeerIdentity
 
@@ -84,7 +84,7 @@ class Server:
             committed_address=membership.committed_address,
         )
 
-    def accepts(self, peer: "Server", said: PeerIdentity) -> bool:
+    def accepts(self, peer: Server, said: PeerIdentity) -> bool:
         """Check a peer, and tell it of an objection."""
         objection = self.membership.check_peer(said, 0)
         if objection is not None:

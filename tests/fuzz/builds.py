@@ -89,7 +89,7 @@ def outcomes(seed):
         for results in (
             _commands(file, len(file) if number % 3 else None),
             read_commands(io.BytesIO(data), len(data)),
-            map(values.decode_value, [data], [found.append], [found.append], [form]),
+            map(values.decode_value, [data], [found.append], [found.append], [form], strict=False),
         ):
             try:
                 found.extend(results)

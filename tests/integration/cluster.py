@@ -143,7 +143,7 @@ class Cluster:
             node.directory.mkdir(parents=True, exist_ok=True)
             self._config_path(node).write_text(self._configuration(node), encoding="utf-8")
 
-    def __enter__(self) -> "Cluster":
+    def __enter__(self) -> Cluster:
         return self
 
     def __exit__(
@@ -153,7 +153,7 @@ class Cluster:
 
     # Processes.
 
-    def start(self, *node_ids: int) -> "Cluster":
+    def start(self, *node_ids: int) -> Cluster:
         """Start these nodes, or all that do not run, and wait until they are ready."""
         chosen = node_ids or [node_id for node_id, node in self.nodes.items() if not node.alive]
         for node_id in chosen:
@@ -241,7 +241,7 @@ class Cluster:
             )
             assert self.nodes[node_id].alive, f"node {node_id} died:\n{self.log_text(node_id)[-4000:]}"
 
-    def wait_for_features(self) -> "Cluster":
+    def wait_for_features(self) -> Cluster:
         """Wait until all living nodes have the newest feature level. An upgraded one is ready before that."""
         eventually(lambda: all(self.status(each)["feature_level"] == FEATURE_LEVEL for each in self.living()))
         return self
@@ -396,7 +396,7 @@ class Cluster:
         for node_id in self.living() if among is None else among:
             try:
                 reports.append(self.status(node_id))
-            except (redis.ConnectionError, redis.TimeoutError):
+            except redis.ConnectionError, redis.TimeoutError:
                 continue  # It is starting or ending; the others decide.
         newest = max((report["term"] for report in reports), default=0)
         leading = [report for report in reports if report["role"] == "leader" and report["term"] == newest]
@@ -412,7 +412,7 @@ class Cluster:
                 with suppress(redis.AuthenticationError):  # Asking for a password is an answer.
                     client.ping()
                 return self.http(node_id, "/livez")[0] == 200
-        except (redis.ConnectionError, OSError):
+        except redis.ConnectionError, OSError:
             return False
 
     def _configuration(self, node: NodeProcess, own: Settings | None = None) -> str:

@@ -2,9 +2,7 @@
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _POLL_S: Final = 0.02
 
@@ -12,7 +10,7 @@ _REST: Final = 3
 """A costly condition rests for this multiple of its processor time, which the servers need meanwhile."""
 
 
-def eventually(condition: Callable[[], T | None], timeout_s: float = 60.0, *, what: str = "") -> T:
+def eventually[T](condition: Callable[[], T | None], timeout_s: float = 60.0, *, what: str = "") -> T:
     """Return the first true result of `condition`. Only a test that fails waits for long.
 
     Raises:

@@ -66,7 +66,7 @@ def _unpacked(commit: str, part: str) -> Path:
     words = ["git", "archive", "--format=zip", commit, part]
     try:
         zipped = subprocess.run(words, cwd=REPOSITORY, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         reason = f"needs git and a clone with commit {commit}. In a shallow one, run `git fetch --unshallow`"
         if os.environ.get("RESPRAFT_REQUIRE_TOOLS") == "1":
             pytest.fail(reason, pytrace=False)

@@ -37,9 +37,7 @@ sys.addaudithook(wait)
 
 
 @contextmanager
-def signalled_at(
-    directory: Path, module: str, command: str, number: int
-) -> Iterator["subprocess.Popen[str]"]:
+def signalled_at(directory: Path, module: str, command: str, number: int) -> Iterator[subprocess.Popen[str]]:
     """Yield a first process that has got a signal at the import of a module."""
     os.mkfifo(directory / "gate")
     (directory / "sitecustomize.py").write_text(GATE.format(module=module))

@@ -102,7 +102,7 @@ def fill(client: Any) -> None:
     pipe.execute()
 
 
-def importing(*words: object) -> "subprocess.Popen[str]":
+def importing(*words: object) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "respraft", "import", *map(str, words)],
         cwd=REPOSITORY,

@@ -73,7 +73,7 @@ def redis_cluster(stack: contextlib.ExitStack, directory: Path) -> list[Any]:
     return nodes
 
 
-def following(stack: contextlib.ExitStack, *words: object) -> "subprocess.Popen[str]":
+def following(stack: contextlib.ExitStack, *words: object) -> subprocess.Popen[str]:
     process = stack.enter_context(importing(*words))
     stack.callback(process.kill)
     assert process.stdout is not None
@@ -85,7 +85,7 @@ def following(stack: contextlib.ExitStack, *words: object) -> "subprocess.Popen[
     raise AssertionError("".join(lines))
 
 
-def switch(process: "subprocess.Popen[str]") -> str:
+def switch(process: subprocess.Popen[str]) -> str:
     process.send_signal(signal.SIGINT)
     text, _ = process.communicate()
     assert process.returncode == 0, text

@@ -8,7 +8,7 @@ from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.eventually import eventually
 
 
-def recover(cluster: Cluster, node_id: int, answer: str) -> "subprocess.CompletedProcess[str]":
+def recover(cluster: Cluster, node_id: int, answer: str) -> subprocess.CompletedProcess[str]:
     config = cluster.nodes[node_id].directory / "respraft.toml"
     command = [sys.executable, "-m", "respraft", "recover", "--config", str(config)]
     return subprocess.run(

@@ -19,7 +19,7 @@ def is_offered(cluster: Cluster, asked: int, node_id: int) -> bool | None:
         client.response_callbacks.clear()
         try:
             replies = str([client.execute_command(*question.split()) for question in questions])
-        except (redis.ResponseError, redis.BusyLoadingError):
+        except redis.ResponseError, redis.BusyLoadingError:
             return None
     return f"b'{port}'" in replies or f" {port}," in replies
 

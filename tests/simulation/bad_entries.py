@@ -62,7 +62,7 @@ class Marks(MemoryMarks):
 
 
 class DefectiveMachine(WatchedMachine):
-    node: "DefectiveNode"
+    node: DefectiveNode
     in_worker = False
 
     def apply(self, batch):

@@ -82,7 +82,7 @@ class SentBundle:
 
     def __init__(
         self,
-        client: "Client | ReadsBehind",
+        client: Client | ReadsBehind,
         node: SimulatedNode,
         database: int,
         commands: list[Command],

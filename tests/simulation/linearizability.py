@@ -32,7 +32,7 @@ class Operation:
 
     command: tuple[bytes, ...]
     invoked: int
-    before: "Operation | None" = None  # The previous operation of the same bundle on this key.
+    before: Operation | None = None  # The previous operation of the same bundle on this key.
     returned: int | None = None  # None: the outcome is unknown.
     reply: Reply = None
     log_place: int = NEVER  # Position in the log, if known. It only guides the search.

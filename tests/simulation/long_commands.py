@@ -48,7 +48,7 @@ OVERTAKEN: Final = 0.3
 class LongCommands:
     """The part of a run that concerns long commands."""
 
-    def __init__(self, world: "Simulation") -> None:
+    def __init__(self, world: Simulation) -> None:
         self.struck: Counter[tuple[Step, str]] = Counter()
         self.verdicts: dict[Index, Verdict] = {}
         """Of the long entries that a node has applied."""
@@ -70,12 +70,12 @@ class LongCommands:
         """Tell whether the next read of a node counts as too long."""
         return self._rng.random() < self._world.faults.long_reads
 
-    def appended(self, node: "SimulatedNode", entry: Entry) -> None:
+    def appended(self, node: SimulatedNode, entry: Entry) -> None:
         """A leader has created an entry."""
         if _verdict_of(entry) is not None:
             self.reached(node, Step.DECIDED)
 
-    def applies(self, node: "SimulatedNode", index: Index, verdict: Verdict) -> None:
+    def applies(self, node: SimulatedNode, index: Index, verdict: Verdict) -> None:
         """A node is about to apply a long entry. It must obey the first verdict, which must be committed."""
         committed = self._world.durability.commit_index
         later = (_verdict_of(entry) for entry in node.core.log.iterate(index + 1) if entry.index <= committed)
@@ -92,19 +92,19 @@ class LongCommands:
         if verdict is Verdict.KILLED:
             self._killed.add(index)
 
-    def reached(self, node: "SimulatedNode", step: Step) -> None:
+    def reached(self, node: SimulatedNode, step: Step) -> None:
         """A node is at a step. Perhaps let a fault follow at once, or within a few messages."""
         faults = self._world.faults
         if self.strikes and self._rng.random() < faults.long_faults:
             delay_us = self._rng.choice((0, 1, 4)) * faults.delay_us * self._rng.random()
             self._world.schedule.after(delay_us, partial(self._strike, node, step, self._rng.choice(FAULTS)))
 
-    def continues(self, node: "SimulatedNode") -> None:
+    def continues(self, node: SimulatedNode) -> None:
         """A node sends the reads behind a long write to the leader. A snapshot may overtake them."""
         if self.strikes and self._world.faults.long_faults and self._rng.random() < OVERTAKEN:
             self._world.schedule.after(0, lambda: node.up and self._world.chaos.replace_state(node))
 
-    def _strike(self, node: "SimulatedNode", step: Step, fault: str) -> None:
+    def _strike(self, node: SimulatedNode, step: Step, fault: str) -> None:
         if not self.strikes or not node.up:
             return
         self.struck[step, fault] += 1
@@ -118,7 +118,7 @@ class LongCommands:
         else:
             node.give(partial(self._kill, node))
 
-    def _kill(self, node: "SimulatedNode") -> None:
+    def _kill(self, node: SimulatedNode) -> None:
         status = node.replica.status().long_write
         node.wake()
         if status is not None and node.replica.kill_long_write(_Killer(self, status.index)):
@@ -145,7 +145,7 @@ def _verdict_of(entry: Entry) -> tuple[Index, Verdict] | None:
 class SimulatedWorkers:
     """The workers of one life."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self.open: list[SimulatedTask] = []
         self.read_us = -1
         """When the last long read began."""
@@ -170,8 +170,8 @@ class SimulatedTask:
 
     def __init__(
         self,
-        node: "SimulatedNode",
-        open_tasks: "list[SimulatedTask]",
+        node: SimulatedNode,
+        open_tasks: list[SimulatedTask],
         done: Task[Any],
         *,
         writes: bool,

@@ -43,7 +43,7 @@ CRASHES: Final = len(STEPS) * 2 * 2 * 2
 
 
 class MoveFaults:
-    def __init__(self, cluster: "ShardedSimulation") -> None:
+    def __init__(self, cluster: ShardedSimulation) -> None:
         self.crashes: Counter[Crash] = Counter()
         self._cluster = cluster
         self._rng = rng = random.Random(f"move faults {cluster.seed}")
@@ -53,7 +53,7 @@ class MoveFaults:
         self._earlier: dict[int, list[Command]] = {}
         self._paused: list[tuple[RaftGroup, SimulatedNode, int]] = []
 
-    def reached(self, group: "RaftGroup", index: Index, command: Sequence[bytes]) -> None:
+    def reached(self, group: RaftGroup, index: Index, command: Sequence[bytes]) -> None:
         """A leader has appended a SHARD command, or the first node is applying it. A fault may follow."""
         step, move = command[1].decode(), group.slots and group.slots.map.move
         if step == "FREEZE":
@@ -75,7 +75,7 @@ class MoveFaults:
         if self._rng.random() < self._shares[step]:
             schedule.after(0, partial(self._strike, group, index, step, move))
 
-    def _meddle(self, group: "RaftGroup", step: str, move: Move, command: Sequence[bytes]) -> None:
+    def _meddle(self, group: RaftGroup, step: str, move: Move, command: Sequence[bytes]) -> None:
         """Send what could do the most harm right after a step."""
         cluster, rng, earlier = self._cluster, self._rng, self._earlier[group.number]
         if cluster.is_calm:
@@ -101,7 +101,7 @@ class MoveFaults:
                 address = group.address_of(rng.choice(group.members()).id)
                 cluster.start(ShardedClient(cluster, 0).read(keys, address))
 
-    def _strike(self, group: "RaftGroup", index: Index, step: str, move: Move) -> None:
+    def _strike(self, group: RaftGroup, index: Index, step: str, move: Move) -> None:
         if self._cluster.is_calm:
             return
         rng, groups = self._rng, self._cluster.groups
@@ -130,12 +130,12 @@ class MoveFaults:
             for command in rng.sample(earlier, min(len(earlier), 4)):
                 self._send(hit, command)
 
-    def _resume(self, paused: "tuple[RaftGroup, SimulatedNode, int]") -> None:
+    def _resume(self, paused: tuple[RaftGroup, SimulatedNode, int]) -> None:
         _, node, life = paused
         if paused in self._paused:
             self._paused.remove(paused)
             if node.up and node.paused and node.lives == life:
                 node.resume()
 
-    def _send(self, group: "RaftGroup", command: Command) -> None:
+    def _send(self, group: RaftGroup, command: Command) -> None:
         group.submit(group.leader() or self._rng.choice(group.members()), [command]).begin(lambda _: None)

@@ -71,10 +71,10 @@ class World(Protocol):
     resumes: Counter[str]
     configuration: Configuration | None
     """The newest committed configuration."""
-    core_type: "type[WatchedCore]"
+    core_type: type[WatchedCore]
     """The class of the nodes' cores."""
 
-    def add_node(self, replaces: NodeId = NOBODY) -> "SimulatedNode":
+    def add_node(self, replaces: NodeId = NOBODY) -> SimulatedNode:
         """Add a node that belongs to no cluster yet. It may replace a node that lost its disk."""
 
     def contacts(self) -> Mapping[NodeId, str]:
@@ -83,67 +83,67 @@ class World(Protocol):
     def say(self, text: str) -> None:
         """Add to the trace."""
 
-    def send(self, node: "SimulatedNode", to: NodeId, message: ReplicaMessage) -> None:
+    def send(self, node: SimulatedNode, to: NodeId, message: ReplicaMessage) -> None:
         """Send a message."""
 
-    def set_peers(self, node: "SimulatedNode", peers: Mapping[NodeId, str]) -> None:
+    def set_peers(self, node: SimulatedNode, peers: Mapping[NodeId, str]) -> None:
         """A node sets the peers to which it connects."""
 
-    def answered(self, node: "SimulatedNode", answer: Answer) -> None:
+    def answered(self, node: SimulatedNode, answer: Answer) -> None:
         """A client of the node gets its answer."""
 
-    def died(self, node: "SimulatedNode") -> None:
+    def died(self, node: SimulatedNode) -> None:
         """A life has ended."""
 
-    def may_lose(self, node: "SimulatedNode") -> bool:
+    def may_lose(self, node: SimulatedNode) -> bool:
         """Whether the cluster can do without this running node's disk, and the node may rejoin."""
 
-    def ruined(self, node: "SimulatedNode") -> None:
+    def ruined(self, node: SimulatedNode) -> None:
         """A node has died, and its state on disk is incomplete, so it could not start."""
 
-    def wiped(self, node: "SimulatedNode") -> None:
+    def wiped(self, node: SimulatedNode) -> None:
         """A node is about to lose its disk."""
 
-    def booted(self, node: "SimulatedNode", hard_state: HardState) -> None:
+    def booted(self, node: SimulatedNode, hard_state: HardState) -> None:
         """A life has begun."""
 
-    def ready(self, node: "SimulatedNode", ready: Ready) -> None:
+    def ready(self, node: SimulatedNode, ready: Ready) -> None:
         """The core returns this `Ready`."""
 
-    def appended(self, node: "SimulatedNode", entry: Entry) -> None:
+    def appended(self, node: SimulatedNode, entry: Entry) -> None:
         """A core has created an entry as a leader."""
 
-    def committed(self, node: "SimulatedNode") -> None:
+    def committed(self, node: SimulatedNode) -> None:
         """A core has a higher commit index."""
 
-    def durable(self, node: "SimulatedNode", write: LogWrite) -> None:
+    def durable(self, node: SimulatedNode, write: LogWrite) -> None:
         """A log write is durable."""
 
-    def reach(self, node: "SimulatedNode", to: NodeId) -> "SimulatedNode | None":
+    def reach(self, node: SimulatedNode, to: NodeId) -> SimulatedNode | None:
         """Return the peer if `node` can connect to it now."""
 
-    def links_to(self, node: "SimulatedNode", to: NodeId) -> int:
+    def links_to(self, node: SimulatedNode, to: NodeId) -> int:
         """Return how often a link from `node` to this peer has come up."""
 
-    def flushed(self, node: "SimulatedNode", index: Index) -> None:
+    def flushed(self, node: SimulatedNode, index: Index) -> None:
         """The present state is on disk, at least up to entry `index`."""
 
-    def installed(self, node: "SimulatedNode") -> None:
+    def installed(self, node: SimulatedNode) -> None:
         """A node has switched to another node's state."""
 
-    def compare(self, node: "SimulatedNode") -> None:
+    def compare(self, node: SimulatedNode) -> None:
         """Let a node write its state, and compare all of it."""
 
-    def applied(self, node: "SimulatedNode", index: Index, time_ms: int, batch: Batch | None) -> None:
+    def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
         """A node's state machine has applied an entry."""
 
-    def applied_long(self, node: "SimulatedNode", write: LongWrite, verdict: Verdict) -> bytes:
+    def applied_long(self, node: SimulatedNode, write: LongWrite, verdict: Verdict) -> bytes:
         """A node is about to apply a long entry. Return the right reply to it."""
 
-    def gave_up_state(self, node: "SimulatedNode") -> None:
+    def gave_up_state(self, node: SimulatedNode) -> None:
         """A node waits for another node's state from now on."""
 
-    def turned(self, node: "SimulatedNode", applied: int, effects: Sequence[KeyEffect]) -> None:
+    def turned(self, node: SimulatedNode, applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended, in which this many entries were applied, with these effects."""
 
 
@@ -222,7 +222,7 @@ class SimulatedNode:
     habits: habits.Habits
     rng: random.Random
     """For what only this life does."""
-    replica: "WatchedReplica"
+    replica: WatchedReplica
     driver: Driver
     room: Room
     space: Space

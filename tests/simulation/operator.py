@@ -36,7 +36,7 @@ REJOIN_US: Final = 300_000
 class Request:
     """A request to one life of a node."""
 
-    def __init__(self, operator: "Operator", node: SimulatedNode, what: str) -> None:
+    def __init__(self, operator: Operator, node: SimulatedNode, what: str) -> None:
         self.change_id: ChangeId | None = None  # Set for a change of the members.
         self.node_id = node.id
         self.life = node.lives

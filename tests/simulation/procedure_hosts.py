@@ -65,7 +65,7 @@ class Disk(NamedTuple):
 class Site:
     """One life of a group. It is also the `Owner` and the event loop of its blocked clients."""
 
-    def __init__(self, world: "ProcedureSimulation", port: int, disk: Disk, *, needs_map: bool) -> None:
+    def __init__(self, world: ProcedureSimulation, port: int, disk: Disk, *, needs_map: bool) -> None:
         self.world, self.port, self.needs_map = world, port, needs_map
         self.origin, self._index, self._term = disk.origin, disk.applied, disk.term + 1
         self.server = Server(host=HOST, port=port)
@@ -269,7 +269,7 @@ def port_of(address: str) -> int:
 
 
 def exchange(
-    world: "ProcedureSimulation", sender: Site | None, port: int, arrive: Callable[[Site, Resume], None]
+    world: ProcedureSimulation, sender: Site | None, port: int, arrive: Callable[[Site, Resume], None]
 ) -> Until:
     """Send a request of a group or of the tool. It, or its reply, may be lost or come after the timeout."""
 
@@ -295,7 +295,7 @@ class Killed(BaseException):
 class SimulatedTool(Tool):
     """One call of `respraft shard`. It may be killed before and after each request."""
 
-    def __init__(self, world: "ProcedureSimulation") -> None:
+    def __init__(self, world: ProcedureSimulation) -> None:
         self._world = world
         self._kills = world.rng.choice((0.0, 0.1, 0.3)) if world.has_faults else 0.0
 

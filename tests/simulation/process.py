@@ -28,7 +28,7 @@ READS_PER_PASS: Final = 20
 class SimulatedLoop(EventLoop):
     """The event loop of one life."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self._node = node
         self._life = node.lives
         self._late: list[Callable[[], None]] = []  # Callbacks that became due during a pause.
@@ -89,7 +89,7 @@ class SimulatedDisk(LogWriter):
     The thread continues during a pause, because its system call has already begun.
     """
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self._node = node
         self._life = node.lives
         self._written: Callable[[int, float], None]
@@ -153,7 +153,7 @@ class SimulatedDisk(LogWriter):
 class SimulatedLinks(Links):
     """The links of one node to its peers."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self._node = node
         self._queue: list[tuple[NodeId, ReplicaMessage]] = []
 
@@ -175,7 +175,7 @@ class SimulatedLinks(Links):
 class SimulatedClocks(Clocks):
     """The clocks of one node."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self._node = node
 
     def monotonic_s(self) -> float:

@@ -39,7 +39,7 @@ class Timer:
 class Room:
     """Implements `blocked_client.Owner`, and the event loop of the blocked clients."""
 
-    def __init__(self, node: "SimulatedNode", loop: SimulatedLoop) -> None:
+    def __init__(self, node: SimulatedNode, loop: SimulatedLoop) -> None:
         self._node = node
         self._loop = loop
         self.call_soon = loop.call_soon

@@ -25,7 +25,7 @@ class Step:
     invoked: int
     returned: int | None = None
     """None: the client does not know the outcome."""
-    before: "Step | None" = None
+    before: Step | None = None
     """The previous operation of the same pipeline."""
     found: Versions = field(default_factory=dict)
     made: Versions = field(default_factory=dict)

@@ -115,7 +115,7 @@ PROBE: Final = b"probe"
 class _Submitted:
     """Commands that wait on a node."""
 
-    def __init__(self, group: "RaftGroup", node: SimulatedNode, count: int, resume: Resume) -> None:
+    def __init__(self, group: RaftGroup, node: SimulatedNode, count: int, resume: Resume) -> None:
         self.node = node
         self.resume = resume
         self.since_us = group.schedule.now_us
@@ -141,7 +141,7 @@ class _Sessions(checkers.ExactlyOnce):
 class RaftGroup(Simulation):
     """One group."""
 
-    def __init__(self, cluster: "ShardedSimulation", number: int, overrides: Mapping[str, Any]) -> None:
+    def __init__(self, cluster: ShardedSimulation, number: int, overrides: Mapping[str, Any]) -> None:
         overrides = {**cluster.draw_group(), **overrides, **OF_EACH_GROUP}
         super().__init__(10 * cluster.seed + number, overrides=overrides, schedule=cluster.schedule)
         self.cluster = cluster

@@ -72,7 +72,7 @@ def code_of(reply: Any) -> str:
 class ShardedClient:
     """One client. It has one pipeline under way at a time."""
 
-    def __init__(self, cluster: "ShardedSimulation", number: int) -> None:
+    def __init__(self, cluster: ShardedSimulation, number: int) -> None:
         self._cluster = cluster
         self._number = number
         self._rng = rng = random.Random(f"client {cluster.seed} {number}")

@@ -35,7 +35,7 @@ WAIT_S: Final = 30.0
 class GroupNetwork:
     """Carries requests and replies between groups. It loses, repeats and delays them, each by itself."""
 
-    def __init__(self, cluster: "ShardedSimulation", scale: float) -> None:
+    def __init__(self, cluster: ShardedSimulation, scale: float) -> None:
         """`scale` shortens cuts, delays and timeouts."""
         self._scale = scale
         self._cluster = cluster
@@ -78,7 +78,7 @@ class GroupNetwork:
 class SimulatedHost(Groups):
     """The `GroupAccess` of one life. It runs every coroutine that `Groups` spawns, until the node dies."""
 
-    def __init__(self, group: "RaftGroup", node: SimulatedNode) -> None:
+    def __init__(self, group: RaftGroup, node: SimulatedNode) -> None:
         replica, machine = node.replica, node.machine
         consensus = SimpleNamespace(
             replica=replica, origin=lambda: replica.membership.origin, network=SimpleNamespace()

@@ -22,7 +22,7 @@ STALLS_ABOVE: Final = 5
 """With more `slow_syncs`, the nodes of runs with probes are so slow that they all count as stalled."""
 
 
-def replace_leader(world: "Simulation") -> None:
+def replace_leader(world: Simulation) -> None:
     """Require a leader that commits and stays, although the disks stay slow. Then end the fault."""
     faults, members = world.faults, world.members()
     sync_ms = faults.slow_syncs * faults.raft.election_timeout_ms
@@ -54,7 +54,7 @@ def replace_leader(world: "Simulation") -> None:
     world.wait(sync_ms + 2 * RECOVERY_MS, lambda: world.liveness.recovered(members))
 
 
-def _has_leader(members: list["SimulatedNode"]) -> None:
+def _has_leader(members: list[SimulatedNode]) -> None:
     cores = [node.core for node in members if node.up]
     leaders = [core for core in cores if core.role is Role.LEADER and core.knows_commits]
     assert leaders and [core.leader for core in cores] == [leaders[0].node_id] * len(members), (
@@ -62,5 +62,5 @@ def _has_leader(members: list["SimulatedNode"]) -> None:
     )
 
 
-def _pass_ms(world: "Simulation", ms: int) -> None:
+def _pass_ms(world: Simulation, ms: int) -> None:
     world.schedule.run_until(world.schedule.now_us + 1000 * ms)

@@ -18,7 +18,7 @@ LOOK_S: Final = 0.1
 
 
 class Space:
-    def __init__(self, node: "SimulatedNode", loop: "SimulatedLoop") -> None:
+    def __init__(self, node: SimulatedNode, loop: SimulatedLoop) -> None:
         self.was_full = False
         self.was_told_to_compact = False
         self._node, self._loop = node, loop

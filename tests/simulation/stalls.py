@@ -20,7 +20,7 @@ PARTS: Final = ((LOG,), (STATE,), (LOG, STATE))
 class Hangs:
     """The condition of the disks of one host. It outlasts the lives of the node."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self.extra_us = 0
         """Each write to the log's disk takes so much longer."""
         self._node = node

@@ -71,7 +71,7 @@ class StateDisk(MemoryStateStore):
 class SimulatedWaits(DiskWaits):
     """Lookups are cold by chance. Simulated reads make few, so the first one can already end a slice."""
 
-    def __init__(self, node: "SimulatedNode", keep_alive: Callable[[], None]) -> None:
+    def __init__(self, node: SimulatedNode, keep_alive: Callable[[], None]) -> None:
         super().__init__(keep_alive, self._draw, lambda: 0.0)
         self._node = node
         self._drawn = 0
@@ -91,7 +91,7 @@ class SimulatedWaits(DiskWaits):
 class SimulatedAhead(ReadAhead):
     """Reads ahead without a thread. A fetch takes a random time."""
 
-    def __init__(self, node: "SimulatedNode", disk: StateDisk) -> None:
+    def __init__(self, node: SimulatedNode, disk: StateDisk) -> None:
         super().__init__(disk.get_many, Executor())
         self._node = node
         self._disk = disk
@@ -114,7 +114,7 @@ class SimulatedAhead(ReadAhead):
 class _Task(Future[Any]):
     """A task for the thread."""
 
-    def __init__(self, thread: "SimulatedThread", action: Callable[[], Any]) -> None:
+    def __init__(self, thread: SimulatedThread, action: Callable[[], Any]) -> None:
         super().__init__()
         self._thread = thread
         self._action = action
@@ -135,7 +135,7 @@ class _Task(Future[Any]):
 class SimulatedThread(Executor):
     """The thread of one life. It runs tasks in order, each after a delay or when somebody waits for it."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self._node = node
         self._life = node.lives
         self._tasks: list[_Task] = []

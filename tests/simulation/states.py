@@ -32,7 +32,7 @@ VOUCHES_FROM_LEVEL: Final = 8
 class SimulatedStates(States):
     """The state thread of one life, and the snapshots that this life sends."""
 
-    def __init__(self, node: "SimulatedNode") -> None:
+    def __init__(self, node: SimulatedNode) -> None:
         self._node = node
         self._life = node.lives
         self._sending: set[NodeId] = set()
@@ -87,7 +87,7 @@ class SimulatedStates(States):
         install = InstallSnapshot(term, point, configuration, number, store)
         self._later(self._some_us(50_000), lambda: node.give(lambda: self._install(install, disk)))
 
-    def _install(self, install: InstallSnapshot, disk: "StateDisk") -> None:
+    def _install(self, install: InstallSnapshot, disk: StateDisk) -> None:
         node = self._node
         node.storage_point(node.world.faults.opening_crashes)
         if install.state_number < max(node.states):
@@ -104,7 +104,7 @@ class SimulatedStates(States):
         self._later(self._some_us(100), lambda: self._node.give(self._owner.flushed))
 
     def _take_snapshot(
-        self, peer: NodeId, index: Index, store: StateStore, disk: "StateDisk", flush: Callable[[], None]
+        self, peer: NodeId, index: Index, store: StateStore, disk: StateDisk, flush: Callable[[], None]
     ) -> None:
         flush()
         path = Path(str(len(disk.checkpoints)))

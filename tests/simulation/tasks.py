@@ -17,7 +17,7 @@ class Until:
     def __init__(self, begin: Callable[[Resume], object]) -> None:
         self.begin = begin
 
-    def __await__(self) -> Generator["Until", Any, Any]:
+    def __await__(self) -> Generator[Until, Any, Any]:
         return (yield self)
 
 

@@ -71,7 +71,7 @@ class PartialState:
 class Connection:
     """A connection between two lives, for one transfer."""
 
-    def __init__(self, dialer: "SimulatedNode", acceptor: "SimulatedNode") -> None:
+    def __init__(self, dialer: SimulatedNode, acceptor: SimulatedNode) -> None:
         self._ends = (dialer, acceptor)
         self._lives = (dialer.lives, acceptor.lives)
         self._last_us = {dialer.id: 0, acceptor.id: 0}
@@ -87,14 +87,14 @@ class Connection:
         """Break the connection."""
         self._broken = True
 
-    def carry(self, to: "SimulatedNode", deliver: Callable[[], None]) -> None:
+    def carry(self, to: SimulatedNode, deliver: Callable[[], None]) -> None:
         """Deliver something to one end, after everything that was sent to it earlier."""
         world = to.world
         delay_us = int(world.faults.delay_us * (0.5 + world.rng.random()))
         self._last_us[to.id] = max(self._last_us[to.id], world.schedule.now_us + delay_us)
         world.schedule.after(self._last_us[to.id] - world.schedule.now_us, lambda: self._arrive(to, deliver))
 
-    def _arrive(self, to: "SimulatedNode", deliver: Callable[[], None]) -> None:
+    def _arrive(self, to: SimulatedNode, deliver: Callable[[], None]) -> None:
         dialer, acceptor = self._ends
         if not self.stands:
             return
@@ -110,7 +110,7 @@ class Sending:
 
     def __init__(
         self,
-        node: "SimulatedNode",
+        node: SimulatedNode,
         peer: NodeId,
         offer: Offer,
         files: dict[str, bytes],
@@ -252,7 +252,7 @@ class _Reception:
 class Arriving:
     """Receives the snapshots of one life, one at a time."""
 
-    def __init__(self, node: "SimulatedNode", arrived: Callable[[Offer, bytes], None]) -> None:
+    def __init__(self, node: SimulatedNode, arrived: Callable[[Offer, bytes], None]) -> None:
         """`arrived` is called with each snapshot that is complete and on disk."""
         self._node = node
         self._life = node.lives

@@ -92,7 +92,7 @@ class TtlsLast:
 class LockHolder:
     """Takes locks, and reads them on any node until they are gone."""
 
-    def __init__(self, world: "Simulation") -> None:
+    def __init__(self, world: Simulation) -> None:
         self._world = world
         self._rng = random.Random(f"locks {world.seed}")
         self._held: dict[bytes, tuple[int, int]] = {}  # When each was requested, and its TTL.

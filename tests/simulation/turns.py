@@ -45,7 +45,7 @@ class _Waiter:
 
 
 class Turns:
-    def __init__(self, world: "Simulation", most_ms: int) -> None:
+    def __init__(self, world: Simulation, most_ms: int) -> None:
         self._world = world
         self._most_ms = most_ms
         self._rng = random.Random(f"turns {world.seed}")

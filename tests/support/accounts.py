@@ -150,7 +150,7 @@ class Customer:
     """One client. It remembers what it has seen, and repeats each RAFT.ONCE until it has a reply."""
 
     def __init__(
-        self, accounts: "Accounts", name: bytes, rng: random.Random, *, once_in_multi: bool = False
+        self, accounts: Accounts, name: bytes, rng: random.Random, *, once_in_multi: bool = False
     ) -> None:
         """No other client has this name. `once_in_multi`: some requests with RAFT.ONCE are transactions."""
         self._once_in_multi = once_in_multi

@@ -14,7 +14,7 @@ _UNSHARE: Final = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mou
 
 
 @contextmanager
-def first_process(words: Sequence[object], **options: Any) -> Iterator[tuple["subprocess.Popen[str]", int]]:
+def first_process(words: Sequence[object], **options: Any) -> Iterator[tuple[subprocess.Popen[str], int]]:
     """Yield the process that gets the exit code, and the pid of the command. It is killed at the end."""
     if subprocess.run([*_UNSHARE, "true"], capture_output=True).returncode:
         pytest.skip("this user cannot create namespaces")

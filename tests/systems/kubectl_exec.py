@@ -11,7 +11,7 @@ def main() -> None:
     directory, _exec, name, *words = sys.argv[1:]
     try:
         pod = json.loads(Path(directory, f"{name.removeprefix('deploy/')}.json").read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         sys.exit(f"pod {name} does not run")
     places = pod["places"]
     pattern = re.compile("|".join(map(re.escape, places)))

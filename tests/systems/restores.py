@@ -265,7 +265,7 @@ def _archived(it: Installation, place: str, groups: int) -> list[Any]:
         output = it.start(f"{TOOLS} respraft backups {place} --json", quiet=True).communicate()[0]
         try:
             histories = json.loads(output)["histories"]
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             return False
         found[:] = [each for each in histories if any(span["until"] > now for span in each["spans"])]
         return len(found) == groups

@@ -313,7 +313,7 @@ def main() -> int:
             try:
                 reset(guest)
                 check(guest)
-            except (AssertionError, OSError, redis.RedisError):
+            except AssertionError, OSError, redis.RedisError:
                 failed, result = failed + 1, "FAILED"
                 traceback.print_exc()
                 with contextlib.suppress(OSError):

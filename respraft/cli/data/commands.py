@@ -44,7 +44,7 @@ EXPORT_VERSIONS: Final = {
 """The newest RDB version for each value of --for."""
 
 
-def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the commands to the parser of `respraft`. Each one sets `run`."""
     backup = add_tool(
         commands,
@@ -155,7 +155,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     _add_import(commands)
 
 
-def _add_points(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def _add_points(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     backups = commands.add_parser(
         "backups",
         help="list the points in time that can be restored",
@@ -222,7 +222,7 @@ def _place_in_log(text: str) -> tuple[int, int]:
     return int(found[1]), int(found[2] or 0)
 
 
-def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def _add_import(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     load = add_tool(
         commands,
         "import",
@@ -326,7 +326,7 @@ def _add_one_group(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _warn_of_other_groups(server: "Server") -> None:
+def _warn_of_other_groups(server: Server) -> None:
     from respraft.cli.connect import warn_of_other_groups
     from respraft.net.client import Connection
 
@@ -369,7 +369,7 @@ def _backup(arguments: argparse.Namespace) -> None:
         say(f"Next: check it with `respraft verify {arguments.file}`.")
 
 
-def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
+def _servers_before_file(arguments: argparse.Namespace) -> list[Server]:
     """Return the servers of a command whose last argument is a new file. That must not be an address."""
     from respraft.cli.connect import servers_of
 
@@ -547,7 +547,7 @@ def _export_once(arguments: argparse.Namespace) -> None:
     report_gaps(exported, writes)
 
 
-def _backup_file(arguments: argparse.Namespace) -> "BackupPath | None":
+def _backup_file(arguments: argparse.Namespace) -> BackupPath | None:
     """Return the backup that `export` is to read, whether it exists or not. None: it is to read a node."""
     from respraft.backup.paths import backup_path
     from respraft.net.url import is_ip_address
@@ -573,7 +573,7 @@ def _import(arguments: argparse.Namespace) -> int:
 
 
 @contextlib.contextmanager
-def _new_file(path: "BackupPath", size: int | None = None) -> Iterator[BinaryIO]:
+def _new_file(path: BackupPath, size: int | None = None) -> Iterator[BinaryIO]:
     """Write a new file, which has its name when it is complete."""
     _check_new(path)
     if str(path) == STANDARD_STREAM:
@@ -584,7 +584,7 @@ def _new_file(path: "BackupPath", size: int | None = None) -> Iterator[BinaryIO]
         yield file
 
 
-def _check_new(path: "BackupPath") -> None:
+def _check_new(path: BackupPath) -> None:
     from respraft.backup.paths import LocalPath
 
     if str(path) == STANDARD_STREAM:

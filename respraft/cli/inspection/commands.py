@@ -24,7 +24,7 @@ PREFIX: Final = "respraft-bench:"
 """How the keys of `bench` begin."""
 
 
-def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the commands to the parser of `respraft`. Each one sets `look`."""
     status = add_tool(
         commands,
@@ -106,7 +106,7 @@ def _status(arguments: argparse.Namespace) -> int:
         return 0
     try:
         return show(servers, as_json=arguments.json)
-    except (ServerRefused, ServerStuck):
+    except ServerRefused, ServerStuck:
         raise
     except ServerFailed as error:
         raise ServerFailed(f"{error}. Name another node of the cluster") from error

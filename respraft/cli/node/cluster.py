@@ -144,11 +144,11 @@ class LaunchPlan:
         """Return the ids of all nodes."""
         return range(1, self.nodes + 1)
 
-    def parts(self) -> "list[LaunchPlan]":
+    def parts(self) -> list[LaunchPlan]:
         """Return a plan for each group."""
         return [dataclasses.replace(self, group=group + 1) for group in range(self.groups)] or [self]
 
-    def all_nodes(self) -> "list[tuple[LaunchPlan, int]]":
+    def all_nodes(self) -> list[tuple[LaunchPlan, int]]:
         """Return the plan of each node's group, and its id."""
         return [(part, node_id) for part in self.parts() for node_id in self.node_ids()]
 
@@ -507,7 +507,7 @@ def _is_ready(plan: LaunchPlan, node_id: int) -> bool:
     try:
         connection.request("GET", "/readyz")
         return connection.getresponse().status == http.client.OK
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
     finally:
         connection.close()

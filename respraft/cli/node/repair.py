@@ -134,7 +134,7 @@ def _is_prepared(directory: DataDirectory, config: Config) -> bool:
         if is_new(directory):
             return False
         found = check_log(directory)[0]
-    except (StartRefused, StorageFailed):
+    except StartRefused, StorageFailed:
         return False
     return found.identity.replaces == config.node.id and found.head.last_index == 0
 
@@ -166,7 +166,7 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
         if not state.exists():
             return False
         RocksStateStore(state, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES).close()
-    except (StartRefused, StorageFailed):
+    except StartRefused, StorageFailed:
         return True
     return is_damaged(state, state_options(_READ_BYTES, _READ_BYTES))
 

@@ -36,7 +36,7 @@ _REFUSALS: Final = ("ERR", "NOPERM")
 T = TypeVar("T")
 
 
-def finish(procedure: Awaitable[T]) -> T:
+def finish[T](procedure: Awaitable[T]) -> T:
     """Run a procedure on a `BlockingTool`, which needs no event loop."""
     try:
         next(procedure.__await__())

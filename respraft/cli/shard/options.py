@@ -7,7 +7,7 @@ from respraft.cli.connection_options import add_address, add_tool
 from respraft.cli.output import add_json
 
 
-def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the command to the parser of `respraft`. It sets `look`."""
     shard = commands.add_parser(
         "shard",

@@ -211,7 +211,7 @@ class Matcher:
                 self._work.spend(CELLS_ELEMENTS * len(block))
                 held, cells = budget.held, index.cells_of(block, decode)
                 budget.set_held(budget.held if decode is None else held)
-                yield block, list(map(self._cells.get, block, cells))
+                yield block, list(map(self._cells.get, block, cells, strict=False))
             else:
                 yield block, list(map(self._cells_of, block))
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
 from itertools import chain
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 from respraft.byte_strings import uint64_at
 from respraft.commands.types.data_type import DataType
@@ -43,15 +43,13 @@ WHOLE_BYTES_MAX: Final = 4 << 20
 
 _STREAM_VERSIONS: Final = {streams.FORM_8_6: REDIS_8_6, streams.FORM_8_8: REDIS_8_8}
 
-_Element = TypeVar("_Element")
-
 
 def _forms(kind: Kind) -> set[int]:
     return {form for form in KINDS if KINDS[form] is kind}
 
 
-def _in_parts(
-    form: int, count: int, elements: Iterable[_Element], encode: Callable[[_Element], bytes]
+def _in_parts[E](
+    form: int, count: int, elements: Iterable[E], encode: Callable[[E], bytes]
 ) -> Iterator[bytes]:
     yield bytes((form,)) + encode_length(count)
     for element in elements:

@@ -232,7 +232,7 @@ class Definition:
     """See `command`."""
     checks_arity: bool = False
     """The function checks the number of arguments itself. EXEC does this, to end its transaction."""
-    subcommands: Mapping[bytes, "Definition"] = field(default_factory=dict)
+    subcommands: Mapping[bytes, Definition] = field(default_factory=dict)
     """By their first argument, upper-case."""
     args_min: int = field(init=False)
     args_max: int = field(init=False)

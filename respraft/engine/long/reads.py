@@ -118,7 +118,7 @@ class LongReadStarter:
                 for number, place in enumerate(places):
                     outcomes[left.positions[place] + place] = InWorker(run, number)
 
-    def _start(self, calls: list[_Call], copy: StateCopy) -> "LongReadRun":
+    def _start(self, calls: list[_Call], copy: StateCopy) -> LongReadRun:
         executor = self._executor
         context = executor.context
         job = _Job(
@@ -255,7 +255,7 @@ def _run(job: _Job, store: StateStore) -> _Result | None:
         outcomes.append(outcome)
     reads = [call.args for call in job.calls if not call.revision]
     if is_large(replies_of(outcomes)):
-        outcomes = list(map(_encoded, reads, outcomes))
+        outcomes = list(map(_encoded, reads, outcomes, strict=False))
     meter.count(reads[:-1], meter.clock_s())
     return _Result(outcomes, took_s.index(max(took_s)), job.counting.counted(meter, reads[-1]))
 

@@ -14,7 +14,7 @@ Nested commands and the reads in a log entry are not sliced, because the state m
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from respraft.engine.acl.users import AS
 from respraft.engine.catalog.definition import Args
@@ -37,9 +37,6 @@ a worker if it is long. If it may not be long, it takes one turn."""
 COLD_PAGES_MAX: Final = 16_384
 """A read whose interrupted tries have fetched these 64 MiB runs to its end. The page cache may be too small
 to keep its rows."""
-
-_Element = TypeVar("_Element")
-_Array = TypeVar("_Array", bound=Array)
 
 
 class _Progress:
@@ -110,9 +107,9 @@ def interrupted(args: Args, pages: int, draws: random.Random) -> Unfinished:
     return unfinished
 
 
-def read_all(
-    ctx: Context, args: Args, found: Value, size: int, part: Callable[[int, int], _Array]
-) -> _Array | EncodedParts:
+def read_all[A: Array](
+    ctx: Context, args: Args, found: Value, size: int, part: Callable[[int, int], A]
+) -> A | EncodedParts:
     """Return a reply with all elements that a command asks for, however many they are.
 
     Args:
@@ -149,9 +146,9 @@ def read_all(
     return progress.encoder.reply()
 
 
-def read_keys(
-    ctx: Context, args: Args, part: Callable[[list[bytes]], list[_Element]], most: int | None = None
-) -> list[_Element]:
+def read_keys[E](
+    ctx: Context, args: Args, part: Callable[[list[bytes]], list[E]], most: int | None = None
+) -> list[E]:
     """Look at all keys of a database. If this takes several turns, keys that change meanwhile may be missed,
     as in SCAN.
 

@@ -212,7 +212,7 @@ class Scripting(ScriptHost):
         interpreter.compat = self._ctx.compat
         return interpreter
 
-    def take_over(self, other: "Scripting") -> None:
+    def take_over(self, other: Scripting) -> None:
         """Go on with the Lua state of an earlier keyspace, and with what it has learned about scripts."""
         self.limits, self._interpreter = other.limits, other._interpreter
         self._reads, self._unloadable = other._reads, other._unloadable
@@ -366,7 +366,7 @@ class Scripting(ScriptHost):
             return self._whole(self.interpreter.run(script, args[3:], keys, self, self._seed()))
         except (ReplyError, _Exhausted) as error:
             raise self._failure(error) from None
-        except (NeedsLogEntry, NeedsSeed):
+        except NeedsLogEntry, NeedsSeed:
             raise self.needs_log(args) from None
         finally:
             self._end(args)
@@ -385,7 +385,7 @@ class Scripting(ScriptHost):
             return self._whole(reply)
         except (ReplyError, _Exhausted) as error:
             raise self._failure(error) from None
-        except (NeedsLogEntry, NeedsSeed):
+        except NeedsLogEntry, NeedsSeed:
             raise self.needs_log(args) from None
         finally:
             self._end(args)

@@ -19,7 +19,7 @@ Both kinds of scan can go on with a cursor of the other kind:
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from respraft.keyspace.rows.ordered_map import Rows
 from respraft.keyspace.rows.record import PLACES, place_start
@@ -28,12 +28,10 @@ _BUCKET_PLACES: Final = 256
 _HALF: Final = PLACES // 2
 _UPPER: Final = 128
 
-_Element = TypeVar("_Element")
 
-
-def short_page(
-    rows: Rows, cursor: int, count: int, read: Callable[[int, int, int], tuple[int, list[_Element]]]
-) -> tuple[int, list[_Element]]:
+def short_page[E](
+    rows: Rows, cursor: int, count: int, read: Callable[[int, int, int], tuple[int, list[E]]]
+) -> tuple[int, list[E]]:
     """Return the next short cursor, and about `count` elements from a cursor of either kind on.
 
     Args:

@@ -84,7 +84,7 @@ class _Changes:
 
     __slots__ = ("_before", "_created", "_keys", "_rows")
 
-    def __init__(self, rows: "Rows", recent: WriteBuffer, keys: list[bytes]) -> None:
+    def __init__(self, rows: Rows, recent: WriteBuffer, keys: list[bytes]) -> None:
         self._rows = rows
         self._keys = list(keys)
         self._before = {key: recent.rows[key] for key in keys if key in recent.rows} if recent.rows else {}
@@ -100,7 +100,7 @@ class _Range:
 
     __slots__ = ("_rows",)
 
-    def __init__(self, rows: "Rows") -> None:
+    def __init__(self, rows: Rows) -> None:
         self._rows = rows
 
     def undo(self) -> None:
@@ -272,7 +272,7 @@ class Rows:
             self._tally.dropped.append(self._read)
             self._read = RowCache(ROW_OVERHEAD_BYTES)
 
-    def inherit_cache(self, earlier: "Rows", stale: list[bytes]) -> None:
+    def inherit_cache(self, earlier: Rows, stale: list[bytes]) -> None:
         """Take the row cache of a map that had the same rows, except for these keys."""
         assert not (self.changed or self._below), "the cache would have rows that were changed here"
         self.drop_cache()

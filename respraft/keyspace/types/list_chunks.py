@@ -60,7 +60,7 @@ def between(chunk: bytes, count: int, first: int, stop: int) -> list[bytes]:
     return unpack(chunk, at) if stop >= count else unpack(chunk[at : offset(chunk, stop - first, at)])
 
 
-def offset(chunk: bytes, index: "i64", start: int = 0) -> int:
+def offset(chunk: bytes, index: i64, start: int = 0) -> int:
     """Return where an element begins, its length included; past the last element: where the chunk ends.
 
     `index` counts from the element at the offset `start`.

@@ -108,7 +108,7 @@ class BlockedClient:
         """Whether it has neither its reply nor a try under way."""
         return self.state is WaitState.NEW or self.state is WaitState.BLOCKED
 
-    def set_try(self, request: "Request | None") -> None:
+    def set_try(self, request: Request | None) -> None:
         """Begin a try, or end it with None."""
         self.tried = request
         if self.confirmed:
@@ -131,7 +131,7 @@ class BlockedClient:
         assert after is not None, "the caller has checked that the client only reads"
         return [after(self.args, place, self.key_count) for place in self.keys[name]]
 
-    def finds(self, owner: "Owner", ready: ReadyKeys) -> bool:
+    def finds(self, owner: Owner, ready: ReadyKeys) -> bool:
         """Tell whether a key has something for it, or lacks its consumer group."""
         if any(self.available(ready, name, 1) != 0 for name in self.keys):
             return True

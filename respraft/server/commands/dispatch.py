@@ -7,7 +7,6 @@ A local command is a function `fn(server, client, args) -> LocalReply` with the 
 """
 
 from functools import partial
-from typing import TypeVar
 
 from respraft.engine.access import admit
 from respraft.engine.catalog.definition import Args, Definition, Kind
@@ -16,8 +15,6 @@ from respraft.resp.errors import ReplyError
 from respraft.runtime.deferred import Deferred
 from respraft.server.clients.multi import HELD
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView, after
-
-R = TypeVar("R", bound=LocalReply)
 
 
 def execute(server: ServerView, client: ClientView, args: Args, definition: Definition) -> LocalReply:
@@ -63,7 +60,7 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
     return after(reply, end) if isinstance(reply, Ask) else end(reply)
 
 
-def _end_audit(server: ServerView, client: ClientView, last: R) -> R:
+def _end_audit[R: LocalReply](server: ServerView, client: ClientView, last: R) -> R:
     server.accounts.audit.end(client, last)
     return last
 

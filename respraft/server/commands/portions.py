@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Encoded, Reply, encode_all
@@ -14,10 +14,8 @@ ITEMS_AT_ONCE: Final = 1000
 
 STEPS_AN_ITEM: Final = 2
 
-Item = TypeVar("Item")
 
-
-def array_of(
+def array_of[Item](
     server: ServerView, client: ClientView, items: Sequence[Item], elements_of: Callable[[Item], list[Reply]]
 ) -> Reply | Deferred:
     """Return an array with the elements for each item: at once if the items are few."""
@@ -26,7 +24,7 @@ def array_of(
     return array_in_portions(server, client, items, elements_of)
 
 
-def array_in_portions(
+def array_in_portions[Item](
     server: ServerView, client: ClientView, items: Iterable[Item], elements_of: Callable[[Item], list[Reply]]
 ) -> Deferred:
     """Return the same later, or the error that `elements_of` raises."""

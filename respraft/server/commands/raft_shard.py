@@ -1,7 +1,7 @@
 """RAFT.SHARD: what `respraft shard` sends. Maps and descriptions are JSON."""
 
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import msgpack
@@ -25,7 +25,6 @@ from respraft.sharding.directory import SHARED, VERSIONS
 
 LEVEL: Final = 4
 
-T = TypeVar("T")
 
 _RENAMING_LEVEL: Final = 5
 """Earlier releases keep the name of their map in SHARD SETTLE."""
@@ -127,7 +126,7 @@ def _is_number(arg: bytes, digits_max: int = 17) -> bool:
     return arg.isdigit() and len(arg) <= digits_max
 
 
-def _parsed(text: bytes, kind: type[T]) -> T:
+def _parsed[T](text: bytes, kind: type[T]) -> T:
     try:
         found = msgspec.json.decode(text, type=kind)
         msgpack.encode(found)

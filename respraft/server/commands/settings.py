@@ -177,7 +177,9 @@ def _change_output_limits(name: str, value: bytes, config: Config) -> Config:
         if kind.lower() not in (b"normal", b"slave", b"replica", b"pubsub"):
             raise refused(name, "Invalid client class specified in buffer limit configuration.")
         try:
-            limits = list(map(partial(parse_setting, name), numbers, (_SIZE, _SIZE, Limits(0, INT32_MAX))))
+            limits = list(
+                map(partial(parse_setting, name), numbers, (_SIZE, _SIZE, Limits(0, INT32_MAX)), strict=False)
+            )
         except ReplyError:
             reason = "Error in hard, soft or soft_seconds setting in buffer limit configuration."
             raise refused(name, reason) from None

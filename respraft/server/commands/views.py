@@ -66,12 +66,12 @@ class Ask:
 
     def __init__(
         self,
-        then: "Callable[[Sequence[Reply]], LocalReply]",
+        then: Callable[[Sequence[Reply]], LocalReply],
         *,
         writes: Sequence[Args] = (),
         reads: Sequence[Args] = (),
         awaited: Deferred | None = None,
-        refused: "Callable[[ReplyError], LocalReply]" = lambda error: error,
+        refused: Callable[[ReplyError], LocalReply] = lambda error: error,
     ) -> None:
         self.then = then
         self.writes = writes
@@ -79,7 +79,7 @@ class Ask:
         self.awaited = awaited
         self.refused = refused
 
-    def answered(self, replies: Sequence[Reply], unrun: Sequence[Args] = ()) -> "LocalReply":
+    def answered(self, replies: Sequence[Reply], unrun: Sequence[Args] = ()) -> LocalReply:
         """Return what `then` returns or raises. If a turn has ended in front of some reads, ask for those."""
         if unrun:
             return Ask(lambda more: self.then([*replies, *more]), reads=unrun, refused=self.refused)

@@ -47,7 +47,7 @@ def unpacked(parts: list[bytes]) -> list[Watched] | None:
         try:
             encoded = zlib.decompressobj().decompress(part, max(1, room))
             watched += [Watched(*each) for each in zip(*_decode(encoded), strict=True)]
-        except (zlib.error, msgspec.DecodeError, ValueError):
+        except zlib.error, msgspec.DecodeError, ValueError:
             return None
         room -= len(encoded)
     return watched if len(watched) <= WATCHED_MAX else None

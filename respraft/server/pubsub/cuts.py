@@ -20,7 +20,7 @@ WAIT_MS: Final = 1000
 class Cut:
     """Implements `NodeClient`."""
 
-    def __init__(self, cuts: "Cuts") -> None:
+    def __init__(self, cuts: Cuts) -> None:
         self.revision = cuts.newest_revision() + 1
         """The first one behind it."""
         self._cuts = cuts

@@ -388,7 +388,7 @@ class Subscriptions(EffectReceiver):
         """The work for the patterns of this node so far."""
         return self._compared.steps + self._deliveries // SUBSCRIBERS_A_STEP
 
-    def _add_matching(self, outgoing: "_Outgoing", channel: bytes, text: bytes, place: Place) -> None:
+    def _add_matching(self, outgoing: _Outgoing, channel: bytes, text: bytes, place: Place) -> None:
         patterns = self._compared.matching(channel)
         end = encode_all([channel, text], RESP2) if patterns else b""  # It may be long, and all share it.
         for pattern in patterns:
@@ -430,7 +430,7 @@ class Subscriptions(EffectReceiver):
         self._late.clear()
         self._late_bytes = 0
 
-    def _send(self, outgoing: "_Outgoing") -> None:
+    def _send(self, outgoing: _Outgoing) -> None:
         for client, pieces in outgoing.items():
             if client in self._held:
                 self._output_limits.send(self._held[client], b"")  # The limits count what is held.

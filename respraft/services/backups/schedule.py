@@ -427,7 +427,7 @@ def _why_unread(file: BackupPath) -> str:
     try:
         with file.open() as stream, opened(stream):
             return f"{file} was written, but is not listed yet"
-    except (BadBackup, FileNotFoundError):
+    except BadBackup, FileNotFoundError:
         return ""
     except OSError as error:
         return f"{file} was written, but cannot be read: {error.strerror or error}"

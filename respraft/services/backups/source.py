@@ -137,7 +137,7 @@ class BackupSource(Service):
             raise ReplyError("ERR", "this connection has no snapshot. Send RAFT.BACKUP BEGIN first")
         return await asyncio.shield(taken)
 
-    def _remove(self, taken: "asyncio.Task[tuple[Offer, StateFiles]]") -> None:
+    def _remove(self, taken: asyncio.Task[tuple[Offer, StateFiles]]) -> None:
         if not taken.cancelled() and taken.exception() is None:
             self._snapshots.remove_snapshot(taken.result()[1])
 

@@ -64,7 +64,7 @@ class Skipping:
         self._preparing.spawn(self._skip(entry, request))
         return request.reply
 
-    async def _skip(self, entry: Entry, request: "_Request") -> None:
+    async def _skip(self, entry: Entry, request: _Request) -> None:
         suspects, data_dir = self._node.replica.suspects, self._node.config.node.data_dir
         try:
             index = entry.index
@@ -85,7 +85,7 @@ class Skipping:
         except ReplyError as error:
             request.reply.resolve(error)
 
-    def _ask(self, request: "_Request", ruling: Ruling) -> bool:
+    def _ask(self, request: _Request, ruling: Ruling) -> bool:
         self._node.driver.wake()
         return self._node.replica.suspects.ask(request, ruling, self._node.driver.now_ms)
 

@@ -29,7 +29,7 @@ class RetryingCustomer(Customer):
         def ask():
             try:
                 return [self._rng.choice(nodes).execute_command(*words)]
-            except (redis.ConnectionError, MovedError, ClusterDownError, TryAgainError):
+            except redis.ConnectionError, MovedError, ClusterDownError, TryAgainError:
                 return None
             except redis.ResponseError as error:
                 if str(error).startswith("TIMEOUT"):

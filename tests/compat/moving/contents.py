@@ -74,7 +74,7 @@ def _values(server: Connection, keys: list[bytes]) -> list[Any]:
         else [_READS[kind][0], key, *_READS[kind][1:]]
         for key, kind in zip(keys, types, strict=True)
     ]
-    values = list(map(_normal, types, ask_all(server, reads)))
+    values = list(map(_normal, types, ask_all(server, reads), strict=False))
     for at, value in enumerate(values):
         if value == {}:  # All its fields have expired, and Redis has not removed it yet.
             types[at], times[at], values[at] = b"none", -2, 0

@@ -41,7 +41,7 @@ class Result:
 class _Command:
     """A command of respraft that is running."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", output: Path) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], output: Path) -> None:
         self.process = process
         self._output = output
         self._began_s = time.monotonic()

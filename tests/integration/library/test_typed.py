@@ -96,7 +96,7 @@ def test_the_nodes_take_their_snapshots_at_different_entries():
         for _ in range(22):  # More than the journal holds.
             cluster[1].call(Bank.add, "a" * 200_000, 1)
             cluster.assert_same()
-            counts.append(sum(map(int.__ne__, snapshots(), first)))
+            counts.append(sum(map(int.__ne__, snapshots(), first, strict=False)))
         assert sorted(set(counts)) == [0, 1, 2, 3]
 
 

@@ -33,7 +33,8 @@ def test_no_client_notices_a_kill_a_hang_a_stop_or_the_death_of_all(make_cluster
         enough = [count + 5 for count in counts]
         eventually(
             lambda: (
-                any(each.done() and each.result() for each in workers) or all(map(int.__gt__, counts, enough))
+                any(each.done() and each.result() for each in workers)
+                or all(map(int.__gt__, counts, enough, strict=False))
             )
         )
 

@@ -40,7 +40,9 @@ def writing(proxy, name):
 
     def go_on():
         enough = [count + 5 for count in counts]
-        eventually(lambda: any(each.done() for each in workers) or all(map(int.__gt__, counts, enough)))
+        eventually(
+            lambda: any(each.done() for each in workers) or all(map(int.__gt__, counts, enough, strict=False))
+        )
 
     with ThreadPoolExecutor() as threads:
         workers = [threads.submit(work, number) for number in range(2)]
@@ -173,7 +175,9 @@ def test_a_held_upgrade_and_its_way_back_lose_and_double_nothing_through_both_pr
         enough = [each["jobs"] + 3 for each in counts]
         for proxy in proxies:
             proxy.wait_usable(3)
-        eventually(lambda: any(each.done() for each in jobs) or all(map(int.__gt__, passed(), enough)))
+        eventually(
+            lambda: any(each.done() for each in jobs) or all(map(int.__gt__, passed(), enough, strict=False))
+        )
 
     def passed():
         return [each["jobs"] for each in counts]

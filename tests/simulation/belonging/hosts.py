@@ -97,7 +97,7 @@ class Host:
     number: int
     disk: Disk
     join: tuple[str, ...] = ()
-    process: "Process | None" = None
+    process: Process | None = None
     is_cut: bool = False
     peer: str = field(init=False)
     client: str = field(init=False)
@@ -314,7 +314,7 @@ class Process:
         for peer in [each for each in self.links if self.links[each] is not links.get(each)]:
             self.guard.succession.link_up(peer)
 
-    def _connect(self, node_id: int, other: "Process") -> None:
+    def _connect(self, node_id: int, other: Process) -> None:
         if other.accept(dialing := self.dialing(node_id)):
             self.links[node_id] = other
             self.refusals.pop(node_id, None)
@@ -327,7 +327,7 @@ class Process:
             self.refusals[node_id] = _link_status(node_id, cause, refusal.text)
             self.when_refused(node_id)
 
-    def followers(self) -> "list[Process]":
+    def followers(self) -> list[Process]:
         return [each for each in self.links.values() if each.listens and each.links.get(self.node_id) is self]
 
     def may_lead(self) -> bool:
@@ -339,7 +339,7 @@ class Process:
             (self.disk.progress, -self.node_id) > (each.disk.progress, -each.node_id) for each in others
         )
 
-    def copy(self, leader: "Process") -> None:
+    def copy(self, leader: Process) -> None:
         disk, source = self.disk, leader.disk
         disk.configuration, disk.changes, disk.writes = source.configuration, source.changes, source.writes
         disk.is_restored, disk.is_lone_founder = source.is_restored, False

@@ -16,7 +16,7 @@ LAG_S: Final = 2.5
 class Probe:
     """The transport of a probe."""
 
-    def __init__(self, proxy: "SimulatedProxy", node: Process, protocol: asyncio.Protocol) -> None:
+    def __init__(self, proxy: SimulatedProxy, node: Process, protocol: asyncio.Protocol) -> None:
         self._proxy, self._node, self._protocol = proxy, node, protocol
 
     def write(self, _question: bytes) -> None:

@@ -64,9 +64,9 @@ def simulated_host(schedule: Schedule, check_s: float) -> Iterator[None]:
 class _Process:
     """What the services of one life need of `ConsensusNode`, of the event loop, and of `Jobs`."""
 
-    starting: "_Process"
+    starting: _Process
 
-    def __init__(self, node: "LibraryNode") -> None:
+    def __init__(self, node: LibraryNode) -> None:
         _Process.starting = self
         self._node = node
         self.node_id, self.replica, self.machine = node.id, node.replica, node.machine
@@ -122,7 +122,7 @@ class _States(SimulatedStates):
 class _Machine(WatchedUserMachine):
     """Shows each write and each state to the checkers."""
 
-    node: "LibraryNode"
+    node: LibraryNode
 
     @property
     def program(self) -> First:
@@ -156,7 +156,7 @@ class _Machine(WatchedUserMachine):
 
 
 class LibraryNode(SimulatedNode):
-    world: "LibrarySimulation"
+    world: LibrarySimulation
     machine: _Machine
     states_type = _States
 

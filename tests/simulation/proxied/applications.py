@@ -23,7 +23,7 @@ REFUSALS: Final = [Error(code) for code in ("BUSY", "CLUSTERDOWN", "LOADING", "N
 class Application:
     """Has one connection at a time."""
 
-    def __init__(self, world: "ProxiedSimulation", kinds: Sequence[str], *, is_direct: bool = False) -> None:
+    def __init__(self, world: ProxiedSimulation, kinds: Sequence[str], *, is_direct: bool = False) -> None:
         """Begin to send these kinds of commands. `is_direct`: to any node, so that entries mix both sorts."""
         self.kinds = kinds
         self.is_direct = is_direct
@@ -35,7 +35,7 @@ class Application:
         self._tracking = rng.choice(TRACKING_MODES) if "cache" in kinds else b""
         self._think()
 
-    def connected(self) -> "Connection":
+    def connected(self) -> Connection:
         """Return the connection, which is new if the last one was closed."""
         if self.connection is None or self.connection.is_closed:
             self.connection = self._open()
@@ -49,7 +49,7 @@ class Application:
             if rng.random() < 0.5:
                 self._world.schedule.after(rng.uniform(0.6, 1) * lasts_us, connection.leave)
 
-    def _open(self) -> "Connection":
+    def _open(self) -> Connection:
         connection = Connection(self._world, self._rng, self._tracking, is_direct=self.is_direct)
         self._world.connect(connection)
         return connection
@@ -79,7 +79,7 @@ class Application:
 
 class Connection(asyncio.Protocol):
     def __init__(
-        self, world: "ProxiedSimulation", rng: random.Random, tracking: bytes, *, is_direct: bool
+        self, world: ProxiedSimulation, rng: random.Random, tracking: bytes, *, is_direct: bool
     ) -> None:
         self.number = len(world.connections)
         self.is_direct = is_direct

@@ -15,7 +15,7 @@ TIMEOUTS_MS: Final = (30, 30, 30, 60, 150, 450, 450, 1000, 3000)
 class Impatient(Application):
     """Has a pool. After a timeout it closes or resets the connection, and may resend on another one."""
 
-    def __init__(self, world: "ProxiedSimulation") -> None:
+    def __init__(self, world: ProxiedSimulation) -> None:
         super().__init__(world, ("append", "append", "appends", "appends", "pipeline", "transaction"))
         rng = self._rng
         self._timeout_us = 1000 * rng.choice(TIMEOUTS_MS)
@@ -55,7 +55,7 @@ class Impatient(Application):
 class Forgetful(Application):
     """Sends writes on a new connection, and closes it or its own side of it, as `nc` does."""
 
-    def __init__(self, world: "ProxiedSimulation") -> None:
+    def __init__(self, world: ProxiedSimulation) -> None:
         super().__init__(world, ("append", "appends"))
         self._left = 6
 

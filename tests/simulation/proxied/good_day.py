@@ -22,7 +22,7 @@ LONG: Final = 60
 
 
 class GoodDay:
-    def __init__(self, world: "ProxiedSimulation") -> None:
+    def __init__(self, world: ProxiedSimulation) -> None:
         self._world = world
         self._bystander = Application(world, ())
         self._commit_s, self._mishaps = 0.0, 0

@@ -31,7 +31,7 @@ FAILURES: Final = (
 
 
 class _LinkWatcher(Watcher):
-    def __init__(self, host: "SimulatedHost", end: End) -> None:
+    def __init__(self, host: SimulatedHost, end: End) -> None:
         self._host, self._end = host, end
 
     def reads(self, data: bytes) -> None:
@@ -48,7 +48,7 @@ class _LinkWatcher(Watcher):
 class SimulatedHost:
     """Implements `proxy.environment.ProxyEnvironment`."""
 
-    def __init__(self, world: "ProxiedSimulation", limits: Limits) -> None:
+    def __init__(self, world: ProxiedSimulation, limits: Limits) -> None:
         self.reading: End | None = None
         """The link or probe whose bytes the proxy handles at this moment."""
         self.sent: set[bytes] = set()

@@ -65,7 +65,7 @@ class Watcher:
 class End(asyncio.Transport):
     """One end of a connection."""
 
-    peer: "End"
+    peer: End
 
     def __init__(self, route: Route, process: Process, port: int) -> None:
         super().__init__()

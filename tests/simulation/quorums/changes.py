@@ -20,7 +20,7 @@ TIMEOUTS_OF_A_CHANGE: Final = 10
 
 
 class CutChanges:
-    def __init__(self, world: "QuorumSimulation") -> None:
+    def __init__(self, world: QuorumSimulation) -> None:
         self._world = world
         self._side: list[SimulatedNode] = []  # The leader, and the nodes that are cut off with it.
         self._entries_left = 0  # Configurations until the cut.

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class JoiningOperator(Operator):
-    _world: "QuorumSimulation"
+    _world: QuorumSimulation
 
     def joiner(self, asked: SimulatedNode, *, voter: bool = True) -> Member:
         """Return the member for a node that has asked `asked` for the next free id.

@@ -24,7 +24,7 @@ Nodes = tuple[SimulatedNode, ...]
 
 
 class Returns:
-    def __init__(self, world: "QuorumSimulation") -> None:
+    def __init__(self, world: QuorumSimulation) -> None:
         self._world = world
 
     def run(self) -> None:

@@ -41,7 +41,7 @@ class Outcome(NamedTuple):
 class Audit:
     """It is also the `Reporter` of the tools."""
 
-    def __init__(self, run: "RestoreSimulation", store: Store) -> None:
+    def __init__(self, run: RestoreSimulation, store: Store) -> None:
         self._run, self._rng, self._store = run, run.rng, store
         self._clusters = {each.history: each for each in run.clusters if each.history}
         self._files = [file for path, file in run.files.items() if path in store.files]

@@ -99,7 +99,7 @@ class _Loop(asyncio.AbstractEventLoop):
 class SimulatedHost(BackupEnvironment):
     """It is also the `OutsidePath` of the schedule, and the `states` of its node."""
 
-    def __init__(self, cluster: "Cluster", node: SimulatedNode) -> None:
+    def __init__(self, cluster: Cluster, node: SimulatedNode) -> None:
         self.cluster, self._node = cluster, node
         self.machine = cluster.machines[node.id]
         self._heard: dict[SimulatedHost, BackupStatus] = {}
@@ -147,7 +147,7 @@ class SimulatedHost(BackupEnvironment):
 
         self._start(finish())
 
-    def _linked(self) -> list["SimulatedHost"]:
+    def _linked(self) -> list[SimulatedHost]:
         cluster = self.cluster
         return [
             host for to, host in cluster.hosts.items() if host is not self and cluster.reach(self._node, to)

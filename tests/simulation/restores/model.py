@@ -33,7 +33,7 @@ class Log:
         self.values = values or {}
         self._seen_ms = 0
 
-    def copy(self) -> "Log":
+    def copy(self) -> Log:
         other = Log(self.values)
         other.entries, other.states = dict(self.entries), dict(self.states)
         return other

@@ -32,10 +32,10 @@ class Store:
         """How often the operator has copied the files to another address."""
 
     @property
-    def root(self) -> "MemoryPath":
+    def root(self) -> MemoryPath:
         return MemoryPath(self, ROOT)
 
-    def copy(self) -> "Store":
+    def copy(self) -> Store:
         """Return the same files in a store whose requests do not fail."""
         other = Store()
         other.files, other.cold, other.damaged = dict(self.files), set(self.cold), dict(self.damaged)
@@ -78,7 +78,7 @@ class MemoryPath:
     def __str__(self) -> str:
         return self.path
 
-    def __truediv__(self, name: str) -> "MemoryPath":
+    def __truediv__(self, name: str) -> MemoryPath:
         return MemoryPath(self.store, f"{self.path}/{name}")
 
     @property
@@ -86,7 +86,7 @@ class MemoryPath:
         return self.path.rpartition("/")[2]
 
     @property
-    def parent(self) -> "MemoryPath":
+    def parent(self) -> MemoryPath:
         return MemoryPath(self.store, self.path.rpartition("/")[0])
 
     def is_file(self) -> bool:

@@ -24,7 +24,7 @@ VERSIONS: Final = {REFERENCE: "7.4.", FROZEN: "7.0."}
 
 
 @contextmanager
-def reference(program: str = FROZEN) -> "Iterator[RedisServer]":
+def reference(program: str = FROZEN) -> Iterator[RedisServer]:
     """Start one of these programs. Skip the test if it has another version."""
     # Not tmp_path: a socket's path may have 107 bytes.
     with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory), program) as server:

@@ -738,7 +738,7 @@ class SlowStore(MemoryStateStore):
         super().__init__()
         self.on_way: list[tuple[Callable[[], Step], Future[None]]] = []
 
-    def begin_write_down(self, build: Callable[[], Step]) -> "Future[None]":
+    def begin_write_down(self, build: Callable[[], Step]) -> Future[None]:
         future: Future[None] = Future()
         self.on_way.append((build, future))
         return future

@@ -2,7 +2,6 @@
 
 from copy import copy
 from types import ModuleType
-from typing import Generic, TypeVar
 
 import pytest
 from hypothesis.stateful import RuleBasedStateMachine, rule
@@ -12,17 +11,14 @@ from respraft.keyspace.rows.ordered_map import undo
 from respraft.keyspace.types.collection import Value
 from respraft.storage.state_memory import MemoryStateStore
 
-_Value = TypeVar("_Value", bound=Value)
-_Model = TypeVar("_Model")
 
-
-class CollectionMachine(RuleBasedStateMachine, Generic[_Value, _Model]):
+class CollectionMachine[V: Value, M](RuleBasedStateMachine):
     """Commands on one collection that are kept or undone, and writes to the store.
 
     A subclass adds rules that change `ours` and `model` alike, and compares them.
     """
 
-    def __init__(self, kind: type[_Value], model: _Model, limits: list[tuple[ModuleType, str, int]]) -> None:
+    def __init__(self, kind: type[V], model: M, limits: list[tuple[ModuleType, str, int]]) -> None:
         """Begin with an empty collection.
 
         Args:

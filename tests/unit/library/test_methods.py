@@ -199,7 +199,7 @@ def test_the_order_of_a_set_that_is_returned_as_a_collection_is_no_difference():
 
     join, results = Methods(Teams).by_name["join"], [[Team({"a", "b"})], [Team({"a", "b"})], [Team({"a"})]]
     replies = [b"+" + msgspec.msgpack.encode([Team(list(each))]) for each in ("ab", "ba", "a")]
-    first, second, third = map(join.digest, results, replies)
+    first, second, third = map(join.digest, results, replies, strict=False)
     assert first == second != third
 
 

@@ -41,7 +41,7 @@ class Node:
         return (host, site, authorization) == ("127.0.0.1", "node", "Basic eDp5")
 
 
-def run(scenario: Callable[["Client"], Awaitable[None]], **options: float) -> None:
+def run(scenario: Callable[[Client], Awaitable[None]], **options: float) -> None:
     """Run a scenario with a new server."""
 
     async def main() -> None:
@@ -54,7 +54,7 @@ def run(scenario: Callable[["Client"], Awaitable[None]], **options: float) -> No
 
 
 @asynccontextmanager
-async def served(node: Node, request_seconds_max: float = REQUEST_SECONDS_MAX) -> AsyncIterator["Client"]:
+async def served(node: Node, request_seconds_max: float = REQUEST_SECONDS_MAX) -> AsyncIterator[Client]:
     server = HttpServer(
         live=lambda: node.live,
         ready=lambda: node.ready,

@@ -37,7 +37,7 @@ class RawConnection:
         self.writer = writer
 
     @classmethod
-    async def open(cls, port: int) -> "RawConnection":
+    async def open(cls, port: int) -> RawConnection:
         return cls(*await asyncio.open_connection("127.0.0.1", port))
 
     async def until_closed(self) -> bytes:

@@ -58,7 +58,7 @@ class Source:
 class Target(SnapshotTarget):
     """Stores a received snapshot in memory."""
 
-    def __init__(self, owner: "Receiver", offer: Offer) -> None:
+    def __init__(self, owner: Receiver, offer: Offer) -> None:
         self.files = {name: bytearray() for name, _ in offer.files}
         self.files |= {name: bytearray(data) for name, data in owner.kept.items()}
         self.kept = {name: len(data) for name, data in owner.kept.items()}

@@ -141,7 +141,7 @@ class Envelope:
 class Host:
     """One node with its disk. It is a minimal driver that keeps the contract of `ready.py`."""
 
-    def __init__(self, cluster: "Cluster", node_id: NodeId, disk: Disk, *, wall_skew_ms: int = 0) -> None:
+    def __init__(self, cluster: Cluster, node_id: NodeId, disk: Disk, *, wall_skew_ms: int = 0) -> None:
         self.cluster = cluster
         self.id = node_id
         self.disk = disk

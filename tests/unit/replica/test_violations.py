@@ -81,7 +81,7 @@ def test_no_message_of_a_member_stops_a_node(
         try:
             message: ReplicaMessage = msgspec.msgpack.decode(body, type=kind)
             cluster.nodes[to].replica.receive(sender, cluster.nodes[sender].incarnation, message)
-        except (msgspec.ValidationError, Violation):
+        except msgspec.ValidationError, Violation:
             continue  # The link ends.
         for node in cluster.nodes.values():
             cluster.turn(node)

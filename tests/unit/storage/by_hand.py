@@ -6,7 +6,7 @@ from typing import Any
 
 
 class _Task(Future[Any]):
-    def __init__(self, thread: "ByHand", function: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
+    def __init__(self, thread: ByHand, function: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
         super().__init__()
         self._thread = thread
         self._function = function

@@ -99,6 +99,6 @@ def test_after_a_failed_write_the_log_stops(tmp_path: Path) -> None:
     log.close()
 
 
-def run(program: str, path: Path) -> "subprocess.Popen[bytes]":
+def run(program: str, path: Path) -> subprocess.Popen[bytes]:
     """Run a program with a data directory."""
     return subprocess.Popen([sys.executable, "-c", program, str(path)], cwd=PROJECT, stdout=subprocess.PIPE)

@@ -25,7 +25,7 @@ _PART: Final = 1000
 """Elements of a command, or commands of a pipeline, that plants a backlog or reads it."""
 
 
-def parts(items: Iterable[T]) -> Iterator[list[T]]:
+def parts[T](items: Iterable[T]) -> Iterator[list[T]]:
     """Split items into lists that are far below the limits of one command."""
     rest = iter(items)
     while part := list(itertools.islice(rest, _PART)):

@@ -69,7 +69,7 @@ class Node(FakeTimers):
 
     slots = None
 
-    def __init__(self, cluster: "Cluster", number: int) -> None:
+    def __init__(self, cluster: Cluster, number: int) -> None:
         super().__init__()
         self.cluster, self.number = cluster, number
         self.soon: list[Callable[[], None]] = []

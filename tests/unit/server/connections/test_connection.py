@@ -90,7 +90,7 @@ class FakeTransport:
         self.closed = self.closed or "aborted"
 
 
-def run_local(owner: "FakeOwner", client: ClientConnection, args: Command) -> LocalReply:
+def run_local(owner: FakeOwner, client: ClientConnection, args: Command) -> LocalReply:
     if args[:2] == [b"CLIENT", b"REPLY"]:
         client.reply_mode = args[2].decode().lower()
         return OK if client.reply_mode == "on" else NO_REPLY

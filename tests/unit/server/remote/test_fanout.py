@@ -15,7 +15,7 @@ from tests.unit.server.commands.fakes import FakeClient, FakeServer, FakeTimers
 class Node(FakeServer):
     """A node with three clients."""
 
-    def __init__(self, nodes: dict[int, "Node"], number: int, timers: FakeTimers) -> None:
+    def __init__(self, nodes: dict[int, Node], number: int, timers: FakeTimers) -> None:
         super().__init__(
             clients=[
                 FakeClient(id=client_id(each, number), address=f"10.0.0.{number}:{each}")
