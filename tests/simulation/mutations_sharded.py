@@ -75,7 +75,9 @@ def _edited(function: Callable[..., Any], old: str, new: str) -> Replacement:
     source = inspect.getsource(function)
     assert source.count(old) == 1, f"{function.__name__} has changed: correct the mutation of {old!r}"
     module = compile(textwrap.dedent(source.replace(old, new)), "mutation", "exec")
-    return function, "__code__", next(each for each in module.co_consts if isinstance(each, CodeType))
+    name = function.__code__.co_name  # The annotations have code of their own.
+    [code] = [each for each in module.co_consts if isinstance(each, CodeType) and each.co_name == name]
+    return function, "__code__", code
 
 
 def _edit(function: Callable[..., Any], old: str, new: str) -> Callable[[], Sequence[Replacement]]:
