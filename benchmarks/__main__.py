@@ -185,7 +185,7 @@ def _runnable(result: _Result, workloads: Sequence[Workload]) -> Sequence[Worklo
     if len(others) == len(workloads):
         return workloads
     if reason := not_installed("node", "npm"):
-        print(f"{BULLMQ} is left out: {reason}. Install Node.js 20 or newer", file=sys.stderr)
+        print(f"{BULLMQ} is left out: {reason}. Install Node.js 26 or newer", file=sys.stderr)
         return others
     try:
         node_packages.install()

@@ -1,6 +1,6 @@
 """Real job queues beside Redis, with and without distance and the proxy: `python -m benchmarks.queues`.
 
-results.md has the method. It needs Node.js 20, npm and Celery.
+results.md has the method. It needs Node.js 26, npm and Celery.
 """
 
 import argparse

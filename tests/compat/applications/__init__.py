@@ -5,7 +5,7 @@ applications` runs these tests, and `make test-all` those in `conftest.ALWAYS`. 
 results.
 
 make installs only the Python packages, and the tests fetch those of Node.js, Java, Go and Rust. To skip no
-test, you need root, `make tools`, Node.js 20, Go 1.26, Rust 1.88, and these packages of Debian 12:
+test, you need root, `make tools`, Node.js 26, Go 1.27, Rust 1.100, and these packages of Debian 12:
 
     apt-get install haproxy libhiredis-dev ruby-redis ruby-sidekiq php-cli php-redis php-predis
     apt-get install php-illuminate-bus php-illuminate-queue php-illuminate-redis
@@ -17,7 +17,7 @@ Select a part with `make applications ARGS="..."`:
     -k celery                    one application
     -k drivers                   the examples in Python, PHP, Ruby and C
     -k nodejs                    those for Node.js; installs their packages
-    -n 0 -k languages            Java, Go and Rust; needs JDK 17, Maven, Go 1.26 and Rust 1.88
+    -n 0 -k languages            Java, Go and Rust; needs JDK 25, Maven 3.10, Go 1.27 and Rust 1.100
     -k maintenance               rolling restarts and a lost quorum, without the proxy
     -k backlogs                  bulk operations of job queues
     -k test_sharded              failovers in a sharded cluster

@@ -42,7 +42,7 @@ def trial(tmp_path: Path) -> Iterator[Trial]:
 def node_path() -> str:
     """Install the packages of `node/package.json`, and return where they are."""
     if shutil.which("npm") is None:
-        pytest.skip("npm is missing: install Node.js 20 or newer")
+        pytest.skip("npm is missing: install Node.js 26 or newer")
     return node_packages.install()
 
 

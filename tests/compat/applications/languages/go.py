@@ -8,7 +8,7 @@ from tests.compat.applications.languages.scenarios import Program
 from tests.compat.applications.languages.toolchains import require_version
 from tests.integration.cluster import REPOSITORY
 
-VERSION: Final = "1.26"
+VERSION: Final = "1.27"
 
 _SOURCES: Final = Path(__file__).parent / "go"
 

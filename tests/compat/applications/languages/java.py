@@ -52,7 +52,7 @@ def _jvm(directory: Path) -> list[str]:
 @cache
 def _target(name: str, project: Path, *goals: str) -> Path:
     """Try again after a failure, because downloads fail now and then."""
-    require_version(["javac", "-version"], "17")
+    require_version(["javac", "-version"], "25")
     sources = [project / "pom.xml", project / "src"]
     # Without --update-snapshots, Maven remembers a failed download for a day.
     command = ["mvn", "--batch-mode", "--quiet", "--update-snapshots", *goals]
