@@ -105,7 +105,7 @@ test-all: $(INSTALLED_TEST) ## Run the quick and the slow tests. ARGS="-m slow" 
 test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests on the compiled modules. ARGS="-m compiled" selects those of CI
 	$(RUN_COMPILED) $(BIN)/python -m pytest -o pythonpath= $(PARALLEL) $(ARGS)
 
-test-lowest: $(LOWEST)/.installed ## Test with the lowest allowed versions of packages, on Python 3.11. ARGS="--quick" runs more
+test-lowest: $(LOWEST)/.installed ## Test with the lowest allowed versions of packages. ARGS="--quick" runs more
 	PYTHONPATH=$(LOWEST) $(BIN)/python -m pytest $(PARALLEL) $(or $(ARGS),$(LOWEST_TESTS))
 
 test-wheels: $(INSTALLED_RELEASE) ## Ask the package index whether each dependency has a wheel for each supported Python and processor
@@ -181,8 +181,10 @@ $(INSTALLED_TEST): pyproject.toml constraints.txt | $(BIN)/python
 	@$(PIP) install -c constraints.txt --editable '.[test]'
 	@touch $@ $(INSTALLED)
 
+# No release of langchain-redis names Python 3.14, but this one passes the tests on it.
 $(INSTALLED_APPLICATIONS): $(INSTALLED_TEST)
 	@$(PIP) install -c constraints.txt --editable '.[test,applications]'
+	@$(PIP) install --no-deps --ignore-requires-python langchain-redis==0.2.6
 	@touch $@
 
 $(INSTALLED_DOCS): $(INSTALLED)

@@ -21,7 +21,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      # .ci/tools names Debian's packages, and tests need its Python 3.11 and Redis 7.0.
+      # .ci/tools names Debian's packages, and tests need its Redis 7.0, and its Python for earlier releases.
       image: debian:12
       # --init reaps the children of killed nodes. Chaos runs need the capabilities to drop packets.
       options: >-
@@ -55,6 +55,7 @@ jobs:
         with:
           fetch-depth: 0 # The upgrade starts from an earlier release.
           persist-credentials: false
+      - uses: actions/setup-python@v6 # It reads .python-version.
       - run: make containers
         if: github.event_name == 'push' || github.event_name == 'pull_request'
       - run: make containers ARGS=--compiled

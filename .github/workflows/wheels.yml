@@ -17,6 +17,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6 # It reads .python-version.
       - run: make test-wheels
       - run: RESPRAFT_COMPILE=0 make release
       - uses: actions/upload-artifact@v4

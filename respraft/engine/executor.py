@@ -114,7 +114,7 @@ class Caller(Enum):
     WRAPPER = 3  # RAFT.IF or RAFT.ONCE.
 
 
-# Python 3.11 takes as long to find a member in its enum as to call a function.
+# A constant is found sooner than a member in its enum.
 _CLIENT: Final = Caller.CLIENT
 _MULTI: Final = Caller.TRANSACTION
 _SCRIPT: Final = Caller.SCRIPT

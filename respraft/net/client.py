@@ -135,7 +135,7 @@ def server_at(url: Url, *, user: str = "", password: str = "") -> Server:
 def client_context(file: Path | None = None, directory: Path | None = None) -> ssl.SSLContext:
     """Return a TLS context that trusts these authorities, or else those of the system. Raises OSError.
 
-    `ssl.create_default_context` would refuse, from Python 3.13 on, certificates that redis-cli accepts.
+    `ssl.create_default_context` would refuse certificates that redis-cli accepts.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

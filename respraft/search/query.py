@@ -76,7 +76,6 @@ FUZZY_BYTES_MAX: Final = 100
 _TUNING: Final = (b"EF_RUNTIME", b"EPSILON", b"HYBRID_POLICY", b"BATCH_SIZE")
 """An exact search has no use for them."""
 
-# Groups have no possessive quantifiers, because releases of Python 3.11 match them in different ways.
 _SPACE: Final = re.compile(rb"\s*")
 _NOISE: Final = re.compile(rb"(?:[\s.,!#^&+/?`<>;]|=(?!>)|(?<=\w)'(?=\w))*")
 """What separates words, and has no meaning."""

@@ -176,7 +176,7 @@ class Cluster:
                 )
                 return
             node.process = subprocess.Popen(
-                [*node.wrapper, *forked.PROGRAM, *words],
+                [*node.wrapper, *forked.program_for(node.code), *words],
                 cwd=node.code,
                 env=forked.environment_for(node.code, node.environment),
                 stdin=subprocess.DEVNULL,

@@ -54,7 +54,7 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
     ):
         return Fork(_template(template % TEMPLATES), words, environment, (stdout, stderr))
     return subprocess.Popen(
-        [*PROGRAM, *words],
+        [*program_for(code), *words],
         cwd=code,
         env=environment,
         stdin=subprocess.DEVNULL,
@@ -62,6 +62,12 @@ def start(words, environment, stdout, stderr, *, template=0, code=REPOSITORY):
         stderr=stderr,
         start_new_session=True,
     )
+
+
+def program_for(code):
+    """Return the command that runs a source tree. Earlier releases get EARLIER_PYTHON, if that is set."""
+    python = os.environ.get("EARLIER_PYTHON")
+    return (python, *PROGRAM[1:]) if python and code != REPOSITORY else PROGRAM
 
 
 def environment_for(code, variables):

@@ -172,11 +172,10 @@ def make_base() -> None:
     partial = BASE.with_name("partial.tar")
     # pip trusts the host's authorities, which a mirror of the package index may need.
     finish = """
-        ln -s /usr/bin/python3 "$1/usr/local/bin/python"
         cp /etc/ssl/certs/ca-certificates.crt "$1/etc/authorities.crt"
         printf '[global]\\ncert = /etc/authorities.crt\\n' > "$1/etc/pip.conf"
     """
-    install_debian(partial, "apt passwd python3-venv python3-dev", f"--customize-hook=set -e; {finish}")
+    install_debian(partial, "apt passwd ca-certificates", f"--customize-hook=set -e; {finish}")
     partial.rename(BASE)
 
 

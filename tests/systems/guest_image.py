@@ -9,14 +9,16 @@ import secrets
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
+from respraft.version import PYTHONS
 from tests.integration.cluster import REPOSITORY
 from tests.integration.releases import COMMITS
 
 CACHE = REPOSITORY / "build" / "guest"
 ROOT = CACHE / "root"
-PACKAGES = "python3-venv systemd-sysv udev dbus procps passwd mount zstd linux-image-cloud-amd64"
+PACKAGES = "systemd-sysv udev dbus procps passwd mount zstd linux-image-cloud-amd64"
 
 RELEASED = "/opt/released"
 """The sources and units of 0.4.0, the last release that does not report its start."""
@@ -49,19 +51,26 @@ def run(*words: str | Path) -> str:
 
 
 def install_debian(target: Path, packages: str, *options: str) -> None:
-    """Install the host's release of Debian in a new directory or tar file."""
+    """Install the host's release of Debian in a new directory or tar file, with Python in /usr/local."""
     line = "deb $(REPO_URI) $(RELEASE) $(COMPONENT)"
     wanted = ("Created-By: Packages", "Origin: Debian", "Component: main")
     sources = sorted(set(run("apt-get", "indextargets", "--format", line, *wanted).splitlines()))
     if not sources:
         sys.exit("apt knows no packages of Debian. Run `apt-get update` on a host with Debian.")
     proxies = run("apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::https").splitlines()
-    run(
-        *("unshare", "--mount"),  # No mount stays behind if it is interrupted.
-        *("mmdebstrap", "--variant=essential", f"--include={packages}", "--dpkgopt=force-unsafe-io"),
-        *(f"--aptopt={option}" for option in proxies),
-        *(*options, "", target, *sources),
-    )
+    with tempfile.TemporaryDirectory() as scratch:
+        python = f"{scratch}/local"  # Debian's is too old.
+        run(
+            *("micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"),
+            *("--prefix", python, "--relocate-prefix", "/usr/local", f"python={PYTHONS[-1]}"),
+        )
+        run(
+            *("unshare", "--mount"),  # No mount stays behind if it is interrupted.
+            *("mmdebstrap", "--variant=essential", f"--include={packages}", "--dpkgopt=force-unsafe-io"),
+            *(f"--aptopt={option}" for option in proxies),
+            f'--customize-hook=rm -f "$1/usr/local/man" && cp -a {python} "$1/usr"',
+            *(*options, "", target, *sources),
+        )
 
 
 def bootstrap() -> None:
@@ -88,9 +97,8 @@ def make_disk(directory: Path) -> Path:
         (root / name).write_text(text)
     archive = root / "src/released.tar"
     run("git", "-C", REPOSITORY, "archive", "-o", archive, COMMITS["0.4.0"], "respraft", "conf")
-    python = (root / "usr/bin/python3").readlink().name.removeprefix("python")
     run(
-        *(sys.executable, "-m", "pip", "download", "--only-binary=:all:", f"--python-version={python}"),
+        *(sys.executable, "-m", "pip", "download", "--only-binary=:all:"),
         *("--dest", root / "wheels", "-r", REPOSITORY / "constraints.txt", "setuptools"),
     )
     head = (REPOSITORY / "conf/respraft.service").read_text().partition("[Unit]")[0]

@@ -76,7 +76,7 @@ TEXT_BYTES_MAX: Final = 1000
 WORKER_LOG_LINES_MAX: Final = 1000
 """Lines that the scripts of a long command may write to the log. Further ones are dropped."""
 
-_WRITE: Final = Kind.WRITE  # Python 3.11 is slow to find a member in its enum.
+_WRITE: Final = Kind.WRITE  # A constant is found sooner than a member in its enum.
 _INFO: Final = INFO  # Compiled code looks up a name of an interpreted module each time.
 _TIME: Final = TIME
 _crc32: Final = crc32
