@@ -2,15 +2,16 @@
 have.
 
 It may have many millions of rows, and no operation may visit them all. A dictionary that grows moves all its
-entries at once, so a large cache is split into *shards*. The dictionaries hold only bytes, so Python's
-garbage collector does not track them.
+entries at once, so a large cache is split into *shards*. The dictionaries hold only bytes, so they
+are hidden from Python's garbage collector, which would visit each row.
 
 The data bounds the cached rows, because a deletion removes its row. Nothing bounds the *absent* keys for
 which clients ask. So they have a limit of their own, and only they age.
 """
 
+import ctypes
 import sys
-from collections.abc import Iterator, Sized
+from collections.abc import Iterable, Iterator, Sized
 from itertools import islice
 from typing import Final
 
@@ -31,6 +32,15 @@ ABSENT_KEYS_MAX: Final = 100_000
 AGED_SHARE: Final = 16
 """`age` evicts this part of the absent keys."""
 
+_untrack: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
+
+
+def _hidden[V](rows: Iterable[tuple[bytes, V]] = ()) -> dict[bytes, V]:
+    """Return a dictionary that the garbage collector ignores. Its values must refer to nothing."""
+    made = dict(rows)
+    _untrack(made)
+    return made
+
 
 class RowCache:
     """One map owns it, until `Tally.dropped` gets it. The oldest rows are evicted first."""
@@ -42,11 +52,11 @@ class RowCache:
         self.size = 0
         """The memory of all rows and absent keys."""
         self._overhead = overhead
-        self._shards: list[dict[bytes, bytes]] = [{}]
+        self._shards: list[dict[bytes, bytes]] = [_hidden()]
         self._mask = 0
         self._count = 0  # Of the rows in all shards.
         self._turn = 0  # The shard that has lost rows last.
-        self._absent: dict[bytes, None] = {}
+        self._absent: dict[bytes, None] = _hidden()
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row. None: the store has no such row. UNKNOWN: the key is not cached."""
@@ -127,7 +137,7 @@ class RowCache:
         """Evict some of the absent keys."""
         self._evict_absent((len(self._absent) + AGED_SHARE - 1) // AGED_SHARE)
         if self._is_sparse(self._absent):
-            self._absent = dict(self._absent.items())
+            self._absent = _hidden(self._absent.items())
 
     def shrink(self) -> Iterator[bool]:
         """Free the places of removed rows, which a dictionary keeps. The cache may change between steps."""
@@ -141,14 +151,14 @@ class RowCache:
     def _shrink_shard(self, number: int) -> bool:
         is_sparse = self._is_sparse(self._shards[number])
         if is_sparse:
-            self._shards[number] = dict(self._shards[number].items())
+            self._shards[number] = _hidden(self._shards[number].items())
         return is_sparse
 
     def _keep_limits(self) -> None:
         if len(self._absent) > ABSENT_KEYS_MAX:
             self._evict_absent(len(self._absent) - ABSENT_KEYS_MAX + EVICTED_AT_ONCE)
         if self._count > UNSPLIT_ROWS_MAX and len(self._shards) < SHARDS:
-            shards: list[dict[bytes, bytes]] = [{} for _ in range(SHARDS)]
+            shards: list[dict[bytes, bytes]] = [_hidden() for _ in range(SHARDS)]
             mask = SHARDS - 1
             for key, value in self._shards[0].items():
                 shards[hash(key) & mask][key] = value

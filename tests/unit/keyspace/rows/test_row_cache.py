@@ -1,7 +1,6 @@
 """The row cache keeps what is useful, counts its memory, and does all large work in short steps."""
 
 import gc
-import sys
 import tracemalloc
 from unittest.mock import patch
 
@@ -95,11 +94,21 @@ def test_a_large_cache_has_only_small_dictionaries_and_evicts_old_rows():
     assert cache.get_many([b"0", b"%d" % UNSPLIT_ROWS_MAX]) == [UNKNOWN, b"v"]
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="Python tracks each dictionary")
 def test_the_garbage_collector_does_not_track_the_rows():
     cache = with_written_keys().keyspace.databases[0].records._read
     cache.add(b"absent", None)
     assert not any(map(gc.is_tracked, [cache._absent, *cache._shards]))
+
+
+def test_the_garbage_collector_does_not_track_them_after_a_split_or_shrinking():
+    cache = filled(UNSPLIT_ROWS_MAX + 1)
+    cache.add_many([b"absent %d" % number for number in range(1000)], [None] * 1000)
+    first = [cache._absent, *cache._shards]
+    cache.evict(UNSPLIT_ROWS_MAX + 900)
+    cache.age()
+    last = [cache._absent, *cache._shards]
+    assert first[0] is not last[0] and first[1] is not last[1]
+    assert not any(map(gc.is_tracked, first + last))
 
 
 def test_the_size_covers_the_allocated_memory_also_after_deletions():
