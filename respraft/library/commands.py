@@ -10,6 +10,7 @@ DOCS and the check of the number of arguments work as forevery other command.
 """
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
@@ -159,6 +160,11 @@ def to_reply(value: object) -> Reply:
     )
 
 
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Return a signature whose annotations may name what is not defined yet, or only for type checkers."""
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
+
+
 def _key_range(keys: int | tuple[int, int, int] | None) -> KeyRange:
     if keys is None:
         return NO_KEYS
@@ -169,7 +175,7 @@ def _parameters(
     name: str, arity: int, function: Callable[..., Any]
 ) -> tuple[list[inspect.Parameter], inspect.Parameter | None]:
     """Return the method's parameters for arguments, and its parameter for all further arguments."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     least = abs(arity) - 1
     for count in (least,) if arity > 0 else (least, least + 1):
         try:

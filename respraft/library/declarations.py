@@ -14,7 +14,7 @@ import inspect
 from collections.abc import Callable
 from typing import Any, Final, overload
 
-from respraft.library.commands import READ, WRITE, Function, command
+from respraft.library.commands import READ, WRITE, Function, command, signature_of
 
 KIND: Final = "respraft_kind"
 UPGRADE: Final = "respraft_upgrade"
@@ -136,7 +136,7 @@ def _declared(function: Any, kind: str, redis: str | None) -> Any:
 def _arguments(function: Callable[..., Any]) -> list[inspect.Parameter]:
     """Return the parameters after the context."""
     check_plain_function(function)
-    name, parameters = function.__name__, list(inspect.signature(function).parameters.values())
+    name, parameters = function.__name__, list(signature_of(function).parameters.values())
     if name in _OF_MACHINE:
         raise TypeError(f"{name} is a member of Machine: give the method another name")
     second = parameters[1] if len(parameters) > 1 else None

@@ -27,7 +27,7 @@ from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.catalog.documentation import argument
 from respraft.library.arrival import Arrival
 from respraft.library.canonical import digest_of
-from respraft.library.commands import DECLARED, WRITE
+from respraft.library.commands import DECLARED, WRITE, signature_of
 from respraft.library.declarations import KIND, marked
 from respraft.library.errors import CommandError, ReplyLost
 from respraft.library.plain import SCALARS, plain_parts
@@ -84,7 +84,8 @@ class Method:
         """False: it is only a Redis command."""
         self._machine = machine
         self._words = [CALL if is_write else QUERY, name.encode()]
-        parameters = list(inspect.signature(self.function).parameters.values())[2:]
+        signature = signature_of(self.function)
+        parameters = list(signature.parameters.values())[2:]
         for each in parameters:
             if (
                 each.kind not in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY)
@@ -96,7 +97,8 @@ class Method:
         self._types = {each.name: self._resolved(each.name, each.annotation) for each in parameters}
         self._positional = [each.name for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
         self._required = {each.name for each in parameters if each.default is each.empty}
-        result = self._resolved("the result", self.function.__annotations__.get("return", Any))
+        returned = signature.return_annotation
+        result = self._resolved("the result", Any if returned is signature.empty else returned)
         self._decode_result = msgspec.msgpack.Decoder(result).decode
         has_collection = _has_collection(result, set())
         self.result_hash: Final = _hash_of(result) + "c" * has_collection
