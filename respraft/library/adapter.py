@@ -141,6 +141,11 @@ class Fresh(NamedTuple):
             store.flush()
 
 
+def is_of_earlier_release(store: StateStore) -> bool:
+    """Tell whether a state is empty, or was last stored by a release before 0.8.0."""
+    return SnapshotStore(store).meta(META_INITIAL) is None
+
+
 class UserMachine(ServedMachine):
     """Applies log entries to a user's state machine, and stores its state."""
 

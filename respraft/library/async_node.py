@@ -27,12 +27,12 @@ from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
 from respraft.engine.catalog.table import CommandTable
 from respraft.library import waiting
-from respraft.library.adapter import Fresh, UserMachine
+from respraft.library.adapter import Fresh, UserMachine, is_of_earlier_release
 from respraft.library.agreement import Agreement
 from respraft.library.attributes import share_what_is_no_state
 from respraft.library.call import Call, error_of, node_failed, typed_error
 from respraft.library.configuration import Configuration, Member
-from respraft.library.directory import refuse_server, refuse_snapshot_of_server
+from respraft.library.directory import has_commands_to_repeat, refuse_server, refuse_snapshot_of_server
 from respraft.library.dispatch import NO_NAME, NOT_YET
 from respraft.library.divergence import MANUAL, StateCheck
 from respraft.library.errors import (
@@ -491,6 +491,12 @@ class AsyncNode(Generic[M]):
         if is_new and 0 < configuration.version_max < machine.__code_version__ and configuration.members:
             _log.warning(
                 "version_max holds back only an upgrade. A new cluster begins with the version of its code"
+            )
+        if is_of_earlier_release(store) and has_commands_to_repeat(store.get, log):
+            _log.warning(
+                "an earlier release has logged writes that this node now applies again. If it ran on another "
+                "Python, a write may get another result: sum() of floats has changed in 3.12. Check the "
+                'state: see "Upgrade respraft" in docs/library-more.md'
             )
         self._fresh.store_as_first(store, machine.__code_version__ if is_new else None)
 

@@ -16,7 +16,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.library.dispatch import NO_NAME
 from respraft.library.snapshot_store import NUMBER
 from respraft.raft.message import KIND_NORMAL
-from respraft.replica.applier import META_APPLIED
+from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.payload import UnknownPayload, has_commands, parse_commands, parse_spans
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import LogStore, WrongDirectory
@@ -79,14 +79,19 @@ def refuse_server(data_dir: Path, get: Get, log: LogStore, own: Collection[bytes
         )
 
 
+def has_commands_to_repeat(get: Get, log: LogStore) -> bool:
+    """Tell whether the log has commands that the stored state lacks, as after a crash."""
+    return any(True for _ in _names_in(log, decode_applied(get(META_PREFIX + META_APPLIED))[0]))
+
+
 def _is_write(name: bytes) -> bool:
     definition = lookup(name)
     return name in _WRAPPERS or (definition is not None and definition.kind is not Kind.ANYWHERE)
 
 
-def _names_in(log: LogStore) -> Iterator[bytes]:
+def _names_in(log: LogStore, after: int = 0) -> Iterator[bytes]:
     """Yield the name of each command in the log once."""
-    position, seen = log.first_index(), set[bytes]()
+    position, seen = max(log.first_index(), after + 1), set[bytes]()
     while position <= log.last_index():
         entries = log.entries(position, log.last_index() + 1, _READ_BYTES)
         for entry in entries:

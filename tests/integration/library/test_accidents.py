@@ -280,6 +280,16 @@ def test_a_learner_among_the_first_members_is_refused_only_at_the_founding(tmp_p
     assert "member 1 has voter=False" in caplog.text
 
 
+def test_writes_that_another_python_may_have_applied_are_not_repeated_in_silence(code, tmp_path, caplog):
+    ports = free_ports(1)
+    run(CRASHING, tmp_path, ports, code)
+    for is_warned in (code != REPOSITORY, False):
+        caplog.clear()
+        with alone(Counter(), tmp_path / "1", members=[respraft.Member(1, f"{LOOPBACK}:{ports[0]}")]) as node:
+            assert node.read(b"value") == 20
+        assert ("another Python" in caplog.text) == is_warned
+
+
 def test_a_write_in_the_log_is_not_called_unexecuted_when_a_signal_cuts_the_stop_short(tmp_path):
     program = """
 import threading, time
