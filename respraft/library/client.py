@@ -111,6 +111,11 @@ class _Shared:
         self.pool = _Pool(len(servers))
         self.inherited: list[_Pool] = []
 
+    def __reduce__(self) -> tuple[type, tuple[list[Server]]]:
+        if any(each.tls_context for each in self.servers):
+            raise TypeError("a client with TLS cannot be passed to another process: create it there")
+        return _Shared, (self.servers,)
+
 
 class _Attempts:
     """The course of one call. No I/O."""

@@ -213,6 +213,9 @@ class Methods:
         for name, kind in marked(machine, KIND).items():
             self.by_name[name] = Method(machine, name, is_write=kind == WRITE, is_typed=True)
 
+    def __reduce__(self) -> tuple[type, tuple[type]]:
+        return Methods, (self._machine,)  # For a client that is passed to another process.
+
     def find(self, function: Callable[..., Any]) -> Method:
         """Return the method with the name of a function. Raises TypeError."""
         name = getattr(function, "__name__", "")

@@ -28,6 +28,11 @@ def _cached[T](function: Callable[[type], T]) -> Callable[[type], T]:
     return lru_cache(CLASSES_KEPT)(function)
 
 
+def usual_name(module: str) -> str:
+    """Return the name of a module. In a process of multiprocessing, `__main__` has another one."""
+    return "__main__" if module == "__mp_main__" else module
+
+
 def is_own(kind: type, machine: type) -> bool:
     """Tell whether a class belongs to the user's program, and not to Python or an installed package."""
     return _is_own_module(kind.__module__, machine)

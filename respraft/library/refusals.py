@@ -10,13 +10,13 @@ from typing import Any, cast
 import msgspec
 
 from respraft.library.errors import CommandError
-from respraft.library.records import attributes_of
+from respraft.library.records import attributes_of, usual_name
 from respraft.library.values import Form, Scope
 
 
 def flattened(error: CommandError, machine: type) -> bytes:
     """Return an error as MessagePack, without the attributes that a snapshot could not store."""
-    names = [(each.__module__, each.__qualname__) for each in type(error).__mro__]
+    names = [(usual_name(each.__module__), each.__qualname__) for each in type(error).__mro__]
     attributes: dict[str, bytes] = {}
     for name, value in {**attributes_of(error), "args": error.args}.items():
         with suppress(TypeError, RecursionError):
@@ -59,5 +59,6 @@ def _subclasses(kind: type[CommandError]) -> Iterator[type[CommandError]]:
 def _named(loaded: list[type[CommandError]], module: str, name: str) -> type[CommandError] | None:
     """The node's program may be `__main__`, and the client's may import it."""
     alike = [each for each in loaded if each.__qualname__ == name]
-    same = [each for each in alike if each.__module__ == module]
-    return next(iter(same or [each for each in alike if "__main__" in (module, each.__module__)]), None)
+    same = [each for each in alike if usual_name(each.__module__) == module]
+    of_program = [each for each in alike if "__main__" in (module, usual_name(each.__module__))]
+    return next(iter(same or of_program), None)

@@ -63,6 +63,7 @@ from respraft.library.records import (
     is_own,
     is_record,
     slots_of,
+    usual_name,
 )
 from respraft.storage.interface import StartRefused
 
@@ -281,7 +282,8 @@ class Form:
         if id(value) in references:
             return references[id(value)]  # type: ignore[no-any-return]
         if isinstance(value, type) and _find(value.__module__, value.__qualname__, imports=False) is value:
-            return references.setdefault(id(value), [_CLASS, value.__module__, value.__qualname__])  # type: ignore[no-any-return]
+            module = usual_name(value.__module__)
+            return references.setdefault(id(value), [_CLASS, module, value.__qualname__])  # type: ignore[no-any-return]
         if isinstance(value, Enum) and value.name in type(value).__members__:
             return [_MEMBER, self._reference(type(value)), value.name]
         if id(value) in self._positions:
@@ -312,7 +314,7 @@ class Form:
         if tag == _MEMBER:
             return self._member(self._value(first), rest[0])
         if tag == _CLASS:
-            return self._named(first, rest[0])
+            return self._named(usual_name(first), rest[0])
         if tag == _SCALAR:
             return scalars.put_together(first, *rest)
         if tag == _FLAGS:
@@ -330,7 +332,7 @@ class Form:
     def _named(self, module: str, name: str) -> type:
         """A program may run as `__main__` at one start, and be imported at the next."""
         found = self._scope.references.get((module, name))
-        own = self._machine.__module__
+        own = usual_name(self._machine.__module__)
         if found is None and "__main__" in (module, own):
             is_own_file = getattr(sys.modules[own], "__file__", "").endswith(
                 f"/{module.rpartition('.')[2]}.py"
