@@ -28,7 +28,7 @@ import msgspec
 
 from respraft.library.declarations import is_declared
 from respraft.library.plain import KEEP_ALIVE, SCALARS, Parts, plain_parts
-from respraft.library.records import attributes_of, slots_of
+from respraft.library.records import ALIAS, attributes_of, slots_of
 from respraft.library.values import Form, Scope, place_of
 
 NEWER_FORMS: Final = ContextVar("newer_forms", default=True)
@@ -99,6 +99,7 @@ def encode_state(machine: object) -> bytes:
     """Return the state of a state machine. Raises TypeError if an attribute cannot be stored."""
     kind = type(machine)
     state, forms = dict(vars(machine)), _defaults(kind)
+    state.pop(ALIAS, None)
     for name in slots_of(kind):
         form = forms[name] = Form(kind, name)
         value = getattr(machine, name, _UNSET)

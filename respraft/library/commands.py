@@ -10,10 +10,11 @@ DOCS and the check of the number of arguments work as forevery other command.
 """
 
 import inspect
-from annotationlib import Format
+from annotationlib import Format, ForwardRef
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
+from types import UnionType
 from typing import Any, Final, TypeVar
 
 from respraft.engine.catalog.definition import NO_KEYS, READONLY, Definition, KeyRange, Kind
@@ -192,8 +193,10 @@ def _parameters(
 
 def _parser(name: str, parameter: inspect.Parameter) -> Parser:
     annotation = parameter.annotation
-    # With `from __future__ import annotations` it is a string.
-    text = annotation if isinstance(annotation, str) else getattr(annotation, "__name__", "")
+    if isinstance(annotation, ForwardRef):
+        annotation = annotation.__forward_arg__
+    is_text = isinstance(annotation, str | UnionType)  # A str with `from __future__ import annotations`.
+    text = str(annotation) if is_text else getattr(annotation, "__name__", "")
     if annotation is parameter.empty:
         return bytes
     try:

@@ -265,7 +265,9 @@ def _has_hook(part: Any, seen: set[int]) -> bool:
 def _has_collection(kind: Any, seen: set[type]) -> bool:
     """Tell whether a type has a `Collection`, which takes a set, but is decoded as a list."""
     origin, parts = typing.get_origin(kind) or kind, list(typing.get_args(kind))
-    if isinstance(origin, type) and origin not in seen:
+    if isinstance(origin, typing.TypeAliasType):  # msgspec refuses a recursive one.
+        parts.append(origin.__value__)
+    elif isinstance(origin, type) and origin not in seen:
         seen.add(origin)
         with suppress(Exception):  # An annotation is any expression.
             parts += typing.get_type_hints(origin).values()

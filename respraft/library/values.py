@@ -44,7 +44,7 @@ from enum import Enum, Flag
 from itertools import chain, count, islice, repeat
 from operator import attrgetter
 from types import FrameType, SimpleNamespace
-from typing import Any, Final, Generic
+from typing import Any, Final, Generic, Protocol
 
 import msgspec
 
@@ -532,7 +532,8 @@ def _split(items: Iterable[Any], lengths: list[int]) -> Iterator[Iterator[Any]]:
 
 def _is_abstract(kind: type) -> bool:
     """Tell whether a base class adds no content to its objects."""
-    return kind in (ABC, Generic) or (kind.__module__ == "collections.abc" and "__init__" not in vars(kind))
+    is_interface = kind.__module__ == "collections.abc" and "__init__" not in vars(kind)
+    return is_interface or kind in (ABC, Generic, Protocol)
 
 
 def _hashes_by_identity(kind: Any) -> bool:
