@@ -27,6 +27,9 @@ LINK_S: Final = 2.0
 
 POLL_S: Final = 0.1
 
+CATCH_UP_S: Final = 10.0
+"""How long a promotion waits for a learner. After one stall, it counts as behind until its next round."""
+
 ABSENT_S: Final = 60.0
 """How long `add` waits for a new member without a link. With one, it waits as long as the copy takes."""
 
@@ -96,7 +99,7 @@ def run(arguments: argparse.Namespace) -> int:
             case "add":
                 _add(connection, status, new, arguments.id, learner=arguments.learner)
             case "promote":
-                _change(connection, f"promote node {arguments.id}", "RAFT.NODE", "PROMOTE", arguments.id)
+                promote(connection, arguments.id)
                 say(f"Node {arguments.id} is a voter.")
             case "demote":
                 _change(connection, f"demote node {arguments.id}", "RAFT.NODE", "DEMOTE", arguments.id)
@@ -112,6 +115,18 @@ def run(arguments: argparse.Namespace) -> int:
             case _:
                 _transfer(connection, status, arguments.id)
     return EXIT_OK
+
+
+def promote(connection: Connection, node_id: int, sleep: Callable[[float], object] = time.sleep) -> None:
+    """Give a learner a vote, as soon as it keeps up. Raises Failed."""
+    for left in reversed(range(round(CATCH_UP_S / POLL_S))):
+        try:
+            _change(connection, f"promote node {node_id}", "RAFT.NODE", "PROMOTE", node_id)
+            return
+        except Failed as failure:
+            if not left or "has not caught up" not in str(failure):
+                raise
+        sleep(POLL_S)
 
 
 def quorum_after_removal(members: Sequence[Member], node_id: int) -> tuple[int, str]:
