@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -37,9 +38,12 @@ class Prometheus:
     def query(self, expression: str) -> list[dict[str, Any]]:
         """Return the series that an expression has now. Raises OSError while the server starts."""
         words = urllib.parse.urlencode({"query": expression})
-        with urllib.request.urlopen(
-            f"http://{LOOPBACK}:{self._port}/api/v1/query?{words}", timeout=30
-        ) as page:
+        try:
+            page = urllib.request.urlopen(f"http://{LOOPBACK}:{self._port}/api/v1/query?{words}", timeout=30)
+        except urllib.error.HTTPError as error:
+            with error:  # It holds the connection.
+                raise
+        with page:
             series: list[dict[str, Any]] = json.load(page)["data"]["result"]
         return series
 
