@@ -145,6 +145,11 @@ class Podman(Docker):
             CMD ["prometheus", "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=."]
         """)
         self.build(context, "--tag", "prometheus")
+        (context / "Dockerfile").write_text("""
+            FROM python:3.14-slim
+            RUN rm -r /usr/local/bin/* /usr/local/lib/* && ln -s /usr/bin/python3 /usr/local/bin/python
+        """)
+        self.build(context, "--tag", "python:3.11-slim")  # For the Dockerfile of 0.7.0.
 
     def _check_health(self) -> None:
         """Podman leaves health checks to the timers of systemd."""
@@ -175,7 +180,9 @@ def make_base() -> None:
         cp /etc/ssl/certs/ca-certificates.crt "$1/etc/authorities.crt"
         printf '[global]\\ncert = /etc/authorities.crt\\n' > "$1/etc/pip.conf"
     """
-    install_debian(partial, "apt passwd ca-certificates", f"--customize-hook=set -e; {finish}")
+    install_debian(
+        partial, "apt passwd ca-certificates python3-venv python3-dev", f"--customize-hook=set -e; {finish}"
+    )
     partial.rename(BASE)
 
 
