@@ -223,7 +223,10 @@ def test_langchain_finds_documents_and_messages(trial):
 
 OWN_PACKAGES = {
     "mem0": ["mem0ai>=2.2", "langchain>=1.0", "redisvl<0.28"],
-    "llama": ["llama-index-vector-stores-redis>=0.9"],
+    "llama": [
+        "--ignore-requires-python",
+        "llama-index-vector-stores-redis>=0.9",
+    ],  # It names only older ones.
 }
 """Each needs another RedisVL than the others."""
 

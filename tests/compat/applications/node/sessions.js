@@ -3,7 +3,8 @@
 const { once } = require("node:events");
 const express = require("express");
 const session = require("express-session");
-const { RedisStore } = require("connect-redis");
+// It exports only for `import`, which ignores NODE_PATH.
+const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis`);
 const { createClient } = require("redis");
 const { note, steps, urls } = require("./notes");
 
