@@ -178,13 +178,13 @@ def _report(leash: socket.socket, ending: bytes) -> None:
 def _limit_memory(workers: list[_Worker], settings: Settings) -> None:
     """Kill workers until the rest fits: reads before the write, and large ones first.
 
-    Pages that the processes share count for each of them, as in `ps`. An export is the exception: it runs for
-    long, also on the smallest node, and counts only with what it adds to this process.
+    A worker begins with the pages of this process, so only what it adds counts. It copies a few of them. That
+    is less than what this process shares with the node, which counts for both, as in `ps`.
     """
     if not workers:
         return
     own = resident_bytes()
-    sizes = {each.pid: max(0, resident_bytes(each.pid) - own * (each.kind == EXPORT)) for each in workers}
+    sizes = {each.pid: max(0, resident_bytes(each.pid) - own) for each in workers}
     used = RESERVE_BYTES + resident_bytes(settings.node_pid) + own + sum(sizes.values())
     for worker in sorted(workers, key=lambda worker: (worker.kind == WRITE, -sizes[worker.pid])):
         if used > settings.memory_bytes:
