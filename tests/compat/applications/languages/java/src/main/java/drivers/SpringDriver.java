@@ -9,7 +9,10 @@ import org.springframework.cache.annotation.CacheEvict;
 import org.springframework.cache.annotation.Cacheable;
 import org.springframework.cache.annotation.EnableCaching;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
+import org.springframework.data.redis.cache.RedisCacheManager;
+import org.springframework.data.redis.cache.RedisCacheWriter;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.core.StringRedisTemplate;
 import org.springframework.data.redis.listener.ChannelTopic;
@@ -18,7 +21,7 @@ import org.springframework.integration.redis.util.RedisLockRegistry;
 import org.springframework.session.data.redis.RedisIndexedSessionRepository;
 import org.springframework.session.events.SessionExpiredEvent;
 
-/** Spring Boot on Lettuce, configured by properties alone: indexed sessions, a cache and RedisLockRegistry. */
+/** Spring Boot on Lettuce: indexed sessions, a cache and RedisLockRegistry. */
 final class SpringDriver implements Driver, Driver.Locking, Driver.Caching, Driver.Sessions {
     private final ConfigurableApplicationContext context;
     private final RedisConnectionFactory connections;
@@ -27,7 +30,13 @@ final class SpringDriver implements Driver, Driver.Locking, Driver.Caching, Driv
     @EnableAutoConfiguration
     @EnableCaching
     @Import(Values.class)
-    static class Application {}
+    static class Application {
+        /** As docs/clients.md asks. Otherwise a put that nobody awaits can land behind the next eviction. */
+        @Bean
+        RedisCacheManager cacheManager(RedisConnectionFactory redis) {
+            return RedisCacheManager.builder(RedisCacheWriter.create(redis, each -> each.immediateWrites())).build();
+        }
+    }
 
     static class Values {
         private final StringRedisTemplate redis;
@@ -51,7 +60,6 @@ final class SpringDriver implements Driver, Driver.Locking, Driver.Caching, Driv
         context = new SpringApplicationBuilder(Application.class)
                 .properties(route(target))
                 .properties("spring.session.data.redis.repository-type=indexed")
-                .properties("spring.cache.type=redis") // Otherwise Spring finds Redisson's JCache.
                 .properties("server.port=-1", "spring.main.banner-mode=off")
                 .run();
         connections = context.getBean(RedisConnectionFactory.class);
