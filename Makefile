@@ -132,8 +132,8 @@ differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MI
 redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis 7.4 or 8.0. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
 	$(BIN)/python -m tests.compat.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)
 
-applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
-	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) -o faulthandler_timeout=3600 tests/compat/applications $(ARGS)
+applications: $(COMPILED)/.installed $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
+	ALL_APPLICATIONS=1 $(RUN_COMPILED) $(BIN)/python -m pytest -o pythonpath= $(PARALLEL) -o faulthandler_timeout=3600 tests/compat/applications $(ARGS)
 
 moving: $(COMPILED)/.installed $(INSTALLED_TEST) ## Import from busy servers, export again, and compare. ARGS="--keys 1000000 redis-server-8.8"
 	$(RUN_COMPILED) $(BIN)/python -m tests.compat.moving $(ARGS)
