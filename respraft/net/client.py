@@ -30,6 +30,9 @@ PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
 ELEMENTS_MAX: Final = 4096
 """Of one array, if the input is limited."""
 
+_ONLY_IF_STRICT: Final = range(80, 95)
+"""OpenSSL's codes for the flaws that only VERIFY_X509_STRICT refuses, such as a missing extension."""
+
 _ARRAY_LENGTH: Final = re.compile(rb"\n[*%~>|](\d{1,5})")
 
 _HINTS: Final = {
@@ -357,6 +360,11 @@ def handshake_failure(server: Server, error: Exception) -> ServerFailed:
         remedy = f"Name the file of its certificate authority with {server.hints['authority']}"
         if "mismatch" in reason:
             remedy = server.hints["name"]
+        elif error.verify_code in _ONLY_IF_STRICT:
+            remedy = (
+                "Python's default context is stricter than most clients. Issue new certificates, or set "
+                "`context.verify_flags &= ~ssl.VERIFY_X509_STRICT`"
+            )
         elif "expired" in reason or "not yet valid" in reason:
             remedy = "Renew the certificate, or correct the clock of this host"
         return WrongServer(f"cannot trust the certificate of {server.address}: {reason}. {remedy}")

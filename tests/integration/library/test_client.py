@@ -5,6 +5,7 @@ import contextlib
 import multiprocessing
 import socket
 import ssl
+import subprocess
 import threading
 
 import pytest
@@ -125,6 +126,24 @@ def test_a_client_uses_the_password_and_tls_and_names_what_is_wrong(connect, tmp
         ):
             with pytest.raises(respraft.Unreachable, match=text):
                 connect(place, timeout=3600, **options)(Bank.add, "ada", 1)
+
+
+@pytest.mark.requires_tool("openssl")
+def test_a_client_says_how_to_accept_an_authority_without_a_key_usage(connect, tmp_path):
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -noenc"
+    signed = (
+        f"-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:{LOOPBACK} -addext basicConstraints=CA:FALSE"
+    )
+    for name, more in (("ca", ""), ("node", signed)):
+        words = f"{new} -subj /CN={name} -keyout {name}.key -out {name}.pem {more}".split()
+        subprocess.run(words, cwd=tmp_path, check=True, capture_output=True)
+    tls = respraft.TlsConfig(certificate_file=str(tmp_path / "node.pem"), key_file=str(tmp_path / "node.key"))
+    context = ssl.create_default_context(cafile=tmp_path / "ca.pem")
+    with Cluster(Bank, size=1, client_tls=tls) as cluster:
+        with pytest.raises(respraft.Unreachable, match=r"key usage.*&= ~ssl.VERIFY_X509_STRICT"):
+            connect(cluster.addresses, tls=context)(Bank.add, "ada", 1)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        assert connect(cluster.addresses, tls=context)(Bank.add, "ada", 1) == 1
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
