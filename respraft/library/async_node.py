@@ -29,7 +29,7 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.library import waiting
 from respraft.library.adapter import Fresh, UserMachine, is_of_earlier_release
 from respraft.library.agreement import Agreement
-from respraft.library.attributes import share_what_is_no_state
+from respraft.library.attributes import defaults_with_equal_unions, share_what_is_no_state
 from respraft.library.call import Call, error_of, node_failed, typed_error
 from respraft.library.configuration import Configuration, Member
 from respraft.library.directory import has_commands_to_repeat, refuse_server, refuse_snapshot_of_server
@@ -492,12 +492,8 @@ class AsyncNode(Generic[M]):
             _log.warning(
                 "version_max holds back only an upgrade. A new cluster begins with the version of its code"
             )
-        if is_of_earlier_release(store) and has_commands_to_repeat(store.get, log):
-            _log.warning(
-                "an earlier release has logged writes that this node now applies again. If it ran on another "
-                "Python, a write may get another result: sum() of floats has changed in 3.12. Check the "
-                'state: see "Upgrade respraft" in docs/library-more.md'
-            )
+        if not is_new and is_of_earlier_release(store):
+            _warn_of_other_python(type(machine), repeats_writes=has_commands_to_repeat(store.get, log))
         self._fresh.store_as_first(store, machine.__code_version__ if is_new else None)
 
     def _user_machine(self, store: StateStore) -> UserMachine:
@@ -755,6 +751,23 @@ class AsyncCalls(Generic[M]):
                 yield (await self._node._next_result(watch, self._timeout, stale=self._stale))[0]
 
         return results()
+
+
+def _warn_of_other_python(kind: type, *, repeats_writes: bool) -> None:
+    """Releases before 0.8.0 have not recorded their Python."""
+    if repeats_writes:
+        _log.warning(
+            "an earlier release has logged writes that this node now applies again. If it ran on another "
+            "Python, a write may get another result: sum() of floats has changed in 3.12. Check the "
+            'state: see "Upgrade respraft" in docs/library-more.md'
+        )
+    for name in defaults_with_equal_unions(kind):
+        _log.warning(
+            "the default of attribute %s repeats a union of types. If it is spelled Union[...], and an older "
+            "Python has stored the state, the attribute may now have wrong types. Give that union one name, "
+            'and start from a copy of the old directory: see "Upgrade respraft" in docs/library-more.md',
+            name,
+        )
 
 
 def _compact(node: ConsensusNode[UserMachine]) -> None:

@@ -304,6 +304,11 @@ def _class_attributes(kind: type) -> dict[str, Any]:
     }
 
 
+def defaults_with_equal_unions(kind: type) -> list[str]:
+    """Return the attributes whose stored values may depend on the version of Python."""
+    return [name for name, form in _defaults(kind).items() if form.repeats_a_union()]
+
+
 def _defaults(kind: type) -> dict[str, Form]:
     shared = _shared.get(kind, ())
     forms = {name: _form(kind, name, value) for name, value in _class_attributes(kind).items()}

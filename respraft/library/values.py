@@ -41,9 +41,9 @@ from collections.abc import Callable, Collection, Container, Hashable, Iterable,
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from enum import Enum, Flag
-from itertools import chain, count, islice, repeat
-from operator import attrgetter
-from types import FrameType, SimpleNamespace
+from itertools import chain, combinations, count, islice, repeat, starmap
+from operator import attrgetter, eq
+from types import FrameType, SimpleNamespace, UnionType
 from typing import Any, Final, Generic, Protocol
 
 import msgspec
@@ -184,6 +184,11 @@ class Form:
         kind, self._scope = type(value), Scope(newer=newer)
         is_scalar = kind in SCALARS or isinstance(value, Enum) or (newer and kind in scalars.POSITIONS)
         return not is_scalar and self._base_of(kind) is None
+
+    def repeats_a_union(self) -> bool:
+        """Before Python 3.14, equal `Union[...]` were one object. Later foreign ones had other positions."""
+        unions = [each for each in self._known if isinstance(each, UnionType)]
+        return any(starmap(eq, combinations(unions, 2)))
 
     def _base_of(self, kind: type) -> Any:
         """Return the one of `_KINDS` that has the content of a class's objects; None if it is foreign."""

@@ -290,6 +290,27 @@ def test_writes_that_another_python_may_have_applied_are_not_repeated_in_silence
         assert ("another Python" in caplog.text) == is_warned
 
 
+@pytest.mark.parametrize("has_one_name", [False, True])
+def test_a_default_whose_unions_an_older_python_has_merged_is_reported(has_one_name, tmp_path, caplog):
+    program = """
+import typing
+Number = typing.Union[int, float]  # One object, as in Python 3.11 without the name.
+class Table(respraft.Machine):
+    columns = {"height": Number, "weight": Number, "nick": typing.Optional[str]}
+    def apply(self, command, context):
+        self.columns["name"] = str
+with respraft.Node(Table(), settings()) as node:
+    node.write(b"")
+"""
+    ports, number = free_ports(1), int | float
+    run(program, tmp_path, ports, code_of(COMMITS["0.7.0"], tmp_path))
+    columns = {"height": number, "weight": number if has_one_name else int | float, "nick": str | None}
+    table = type("Table", (Counter,), {"columns": columns})()
+    with alone(table, tmp_path / "1", members=[respraft.Member(1, f"{LOOPBACK}:{ports[0]}")]):
+        assert ("attribute columns repeats a union" in caplog.text) != has_one_name
+        assert not has_one_name or table.columns == {**columns, "name": str}
+
+
 def test_a_write_in_the_log_is_not_called_unexecuted_when_a_signal_cuts_the_stop_short(tmp_path):
     program = """
 import threading, time
