@@ -47,7 +47,8 @@ OVERRIDES: Final = {
     "client.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",
     "peer.announce": "the cluster has stored another address. RAFT.NODE MOVE changes it",
     "cluster.members": "the cluster has other members or addresses. `respraft member list` shows them",
-    "cluster.feature_level_max": "the feature level is higher, and cannot fall. It holds the next upgrade",
+    "cluster.feature_level_max": "the feature level is higher, and cannot fall. Remove the setting, or it "
+    "holds the next upgrade. The node reads it only when it starts",
 }
 """The settings that the stored state can override (`daemon/overrides.py`), each with its explanation."""
 
