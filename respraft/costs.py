@@ -259,7 +259,7 @@ DISTANCE_CALL_ELEMENTS: Final = 60
 """Numbers of a vector that are read and compared in the time of one element, and the work of each block."""
 
 STEM_ELEMENTS: Final = 6
-"""The work of stemming a word. It lies between that of the stemmer in C and that of the one in Python."""
+"""The work of stemming a word. Log entries depend on it, so it stays although a new word takes longer."""
 
 DIGESTED_BYTES_PER_ELEMENT: Final = 1024
 """Bytes of a field that are hashed in the time of one element, to tell whether it has changed."""
