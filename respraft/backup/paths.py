@@ -10,6 +10,7 @@ from typing import BinaryIO, Protocol
 
 from respraft.config import ConfigError
 from respraft.config.buckets import SCHEME, bucket_and_key, is_in_bucket
+from respraft.presence import exists, is_dir, is_file
 from respraft.storage.directory import PARTIAL, make_directory, new_file
 
 
@@ -73,10 +74,10 @@ class LocalPath:
         return LocalPath(self.path.parent)
 
     def is_file(self) -> bool:
-        return self.path.is_file()
+        return is_file(self.path)
 
     def is_dir(self) -> bool:
-        return self.path.is_dir()
+        return is_dir(self.path)
 
     def files(self) -> Iterator[str]:
         return iter(self._names(os.DirEntry.is_file))
@@ -115,7 +116,7 @@ class LocalPath:
     def _names(self, is_wanted: Callable[[os.DirEntry[str]], bool]) -> list[str]:
         """List without a `stat` of each file, which is a request on a network mount."""
         with suppress(FileNotFoundError), os.scandir(self.path) as found:
-            return [e.name for e in found if (not e.is_symlink() or Path(e).exists()) and is_wanted(e)]
+            return [e.name for e in found if (not e.is_symlink() or exists(Path(e))) and is_wanted(e)]
         return []
 
 

@@ -16,6 +16,7 @@ from respraft.backup.new_cluster import Founder, founder, note_others, refound
 from respraft.config import Config, ConfigError
 from respraft.keyspace import first_release
 from respraft.node.startup import check_format
+from respraft.presence import exists, is_dir
 from respraft.replica.applier import META_LEVEL
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.state_machine import META_PREFIX
@@ -43,7 +44,7 @@ _HARMLESS: Final = (File.LOCK, "lost+found", File.RESTORING)
 
 def check_empty(data_dir: Path) -> None:
     """Raise ConfigError if a data directory has data."""
-    if data_dir.exists() and any(path.name not in _HARMLESS for path in data_dir.iterdir()):
+    if exists(data_dir) and any(path.name not in _HARMLESS for path in data_dir.iterdir()):
         raise ConfigError(
             f"node.data_dir is {data_dir}, which is not empty. Move its content to a safe place, or name "
             "another directory. Nothing was changed"
@@ -82,7 +83,7 @@ def restore_state(path: Path, cluster_id: str, config: Config, check: Check = la
 @contextlib.contextmanager
 def scratch_in(data_dir: Path) -> Iterator[Path]:
     """Yield a place for states on the disk of a data directory. What a killed restore has left is removed."""
-    existed = data_dir.exists()
+    existed = exists(data_dir)
     with contextlib.closing(DataDirectory(data_dir / File.RESTORING)) as locked:
         try:
             shutil.rmtree(locked.path / "states", ignore_errors=True)
@@ -99,7 +100,7 @@ def _restore(
 ) -> Founder:
     node, data_dir = founder(config), config.node.data_dir
     check_empty(data_dir)
-    existed, number = data_dir.exists(), 0
+    existed, number = exists(data_dir), 0
     try:
         number = _fill(data_dir, fill)
         _found(config, cluster_id, number, node, check)
@@ -184,7 +185,7 @@ def clear(data_dir: Path, *, existed: bool) -> None:
         for path in data_dir.iterdir():
             if path.name == "lost+found":
                 continue
-            if path.is_dir():
+            if is_dir(path):
                 shutil.rmtree(path)
             else:
                 path.unlink()

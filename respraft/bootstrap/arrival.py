@@ -18,6 +18,7 @@ from respraft.bootstrap.own import is_listed
 from respraft.config import Config, is_exposed
 from respraft.net.limited_log import Grace
 from respraft.node.node import ConsensusNode
+from respraft.presence import exists
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY
 from respraft.replica.membership.conf_change import AddMember
@@ -160,7 +161,7 @@ def leave_listed_id(config: Config) -> None:
     data_dir, cluster = config.node.data_dir, config.cluster
     if not cluster.learner or config.node.id not in [each.id for each in cluster.members]:
         return
-    if not (data_dir / File.LOG).exists():
+    if not exists(data_dir / File.LOG):
         if not cluster.join:
             raise listed_learner(config)
         open_log(data_dir, 0, cluster.id, replaces=config.node.id).close()

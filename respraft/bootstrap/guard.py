@@ -30,6 +30,7 @@ from respraft.bootstrap.writes import has_writes, note_compaction
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import OF_STRANGERS
 from respraft.peer.interface import Caller
+from respraft.presence import exists
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
@@ -102,7 +103,7 @@ class ClusterGuard(Service):
             node.replica.stop_serving(self._yielded.reason)
             return
         is_new = not node.log_store.last_index()
-        is_due = self._founds_alone() if is_new else (node.config.node.data_dir / File.FOUNDING).exists()
+        is_due = self._founds_alone() if is_new else exists(node.config.node.data_dir / File.FOUNDING)
         self._is_founding = is_due and self._waits
         if is_new:
             self._has_writes = not (is_due and node.config.cluster.join)

@@ -48,6 +48,7 @@ from respraft.bootstrap.inquiry import ASK_S, Inquiry
 from respraft.bootstrap.own import disk_of, is_listed, own_addresses, settings_of
 from respraft.config import Config, ConfigError, is_exposed, is_wildcard, parse_address
 from respraft.node.node import ConsensusNode
+from respraft.presence import exists
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
@@ -375,7 +376,7 @@ class SelfJoining(Joining):
         self._fixed_id = NOBODY
         self._had_term = False  # When the node last asked to be added.
         self._seen = node.config.node.data_dir / File.CLUSTER_SEEN
-        self._has_seen = self._seen.exists()
+        self._has_seen = exists(self._seen)
 
     def _check_may_join(self) -> None:
         """A listed node may join, too."""

@@ -6,6 +6,7 @@ from typing import Any, Final
 from respraft.bootstrap.facts import Disk, Settings, is_lone_founder
 from respraft.config import is_wildcard
 from respraft.node.node import ConsensusNode
+from respraft.presence import exists
 from respraft.resp.errors import ReplyError
 from respraft.storage.files import File
 
@@ -56,7 +57,7 @@ def is_newcomer(node: ConsensusNode[Any]) -> bool:
     """Tell whether a node has no data, and will get it from a cluster that exists already."""
     config, log = node.config, node.log_store
     is_founder = config.node.id in [each.id for each in config.cluster.members] or not config.cluster.join
-    return not log.last_index() and (not is_founder or (config.node.data_dir / File.REJOIN).exists())
+    return not log.last_index() and (not is_founder or exists(config.node.data_dir / File.REJOIN))
 
 
 def is_listed(node: ConsensusNode[Any]) -> bool:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from respraft.config.defaults import HTTP_OFFSET, PEER_OFFSET
 from respraft.config.schema import GROUPS_MAX
 from respraft.config.values import NO_ADDRESS, PORT_MAX, ConfigError, address_of, check_address, parse_address
+from respraft.presence import is_dir
 from respraft.storage.files import File, filled
 
 PORTS_A_GROUP: Final = 10
@@ -50,7 +51,7 @@ def for_group(given: Mapping[str, Any]) -> dict[str, Any]:
         for each in values.get("cluster.members", ())
     )
     home = Path(values["node.data_dir"])
-    if group > 1 or not (home / File.LOG).is_dir():  # A cluster from before the sharding stays where it is.
+    if group > 1 or not is_dir(home / File.LOG):  # A cluster from before the sharding stays where it is.
         values["node.data_dir"] = home / filled(File.GROUP, group)
     if values.get("backup.directory"):
         values["backup.directory"] = f"{values['backup.directory'].rstrip('/')}/group-{group}"

@@ -13,6 +13,7 @@ from respraft.config import ConfigError
 from respraft.config.outside import OutsidePath
 from respraft.config.secrets import read_password
 from respraft.node.node import ConsensusNode
+from respraft.presence import is_file
 from respraft.runtime.jobs import Jobs
 from respraft.runtime.services import Service
 from respraft.server.commands.views import ServerView
@@ -89,4 +90,4 @@ class Credentials(Service):
 
     def _peek(self) -> str | None:
         """Leave a pipe alone: reading would block, or take its content."""
-        return self._read()[0] if Path(self._name).is_file() else None
+        return self._read()[0] if is_file(Path(self._name)) else None

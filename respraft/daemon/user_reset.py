@@ -21,6 +21,7 @@ from respraft.engine.acl.users import DEFAULT
 from respraft.engine.catalog.definition import Args
 from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.node.node import ConsensusNode
+from respraft.presence import exists
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import quote
 from respraft.runtime.jobs import Jobs
@@ -73,7 +74,7 @@ class UserReset(Service):
         self._accounts = accounts
         self._provisional: Reset | None = None
         self._path: Path = node.config.node.data_dir / File.USER_RESET
-        self._awaits_first_try = self._path.exists()
+        self._awaits_first_try = exists(self._path)
         self._logged = ""
 
     def start(self, jobs: Jobs) -> None:
@@ -88,7 +89,7 @@ class UserReset(Service):
         await self._loaded.wait()
         if self._node.replica.has_session:
             try:
-                if self._path.exists() and (reset := RESET_NOTE.read(self._path.parent)) is not None:
+                if exists(self._path) and (reset := RESET_NOTE.read(self._path.parent)) is not None:
                     await self._carry_out(reset)
                 elif self._provisional is not None:
                     self._end_provisional()

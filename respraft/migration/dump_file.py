@@ -19,6 +19,7 @@ from respraft.migration.exported import Exported
 from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import RedisDirectory, hand_over, keep, locked, redis_in
 from respraft.migration.redis_files import INSTANCE_NOTE, Instance, RedisFiles, foreign_files
+from respraft.presence import exists
 from respraft.rdb.versions import REDIS_8_8
 from respraft.storage.directory import new_file, replacing, sync_directory
 from respraft.storage.files import File
@@ -130,7 +131,7 @@ class DumpFile:
                 has_dump=files.rdb is not None,
                 has_aof=files.aof is not None,
                 has_single_aof=files.has_single_aof,
-                dump_bytes=self.path.stat().st_size if self.path.exists() else 0,
+                dump_bytes=self.path.stat().st_size if exists(self.path) else 0,
             )
 
     def plan(self, *, is_asked: bool, with_dump: bool = True) -> Plan:
@@ -183,7 +184,7 @@ class DumpFile:
     def _replace_dump(self, new: Path) -> list[Path]:
         kept = []
         with ExitStack() as undo:  # Otherwise each retry would leave another copy.
-            if self.path.exists():
+            if exists(self.path):
                 with new.open("rb") as file:
                     hand_over(file.fileno(), old := self.path.stat(), old.st_mode & 0o666)
                     os.fsync(file.fileno())

@@ -24,6 +24,7 @@ from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import LOADED_NOTE
 from respraft.migration.redis_files import RedisFiles, decide, refuse_running_redis
 from respraft.migration.replay import build_state
+from respraft.presence import exists
 from respraft.rdb.file_reader import MEMBER_TTL
 from respraft.rdb.primitives import BadValue
 from respraft.storage.directory import (
@@ -50,7 +51,7 @@ def load_if_due(config: Config) -> None:
         StorageFailed, OSError: The disk is full or fails.
     """
     data_dir = config.node.data_dir
-    if not (decide(config).source or (data_dir / File.LOADING).exists() or (data_dir / File.LOADED).exists()):
+    if not (decide(config).source or exists(data_dir / File.LOADING) or exists(data_dir / File.LOADED)):
         return
     with closing(DataDirectory(data_dir)):
         end_interrupted(data_dir)
@@ -63,7 +64,7 @@ def load_if_due(config: Config) -> None:
 
 def end_interrupted(data_dir: Path) -> None:
     """Discard or complete a load. The caller has locked the directory. Raises OSError."""
-    if (data_dir / File.LOADING).exists():
+    if exists(data_dir / File.LOADING):
         shutil.rmtree(data_dir / File.LOADING)
     _move_in(data_dir)
 
@@ -160,18 +161,18 @@ def _damaged(path: Path, error: Exception) -> StartRefused:
 
 def _move_in(data_dir: Path) -> Path | None:
     loaded, former, aside = data_dir / File.LOADED, data_dir / File.SETTING_ASIDE, None
-    if not loaded.exists():
+    if not exists(loaded):
         return None
-    if (loaded / File.LOADED_FILES).exists():  # It moves first, so nothing here is from this load yet.
-        if any((data_dir / name).exists() for name in NODE_DATA):
+    if exists(loaded / File.LOADED_FILES):  # It moves first, so nothing here is from this load yet.
+        if any(exists(data_dir / name) for name in NODE_DATA):
             make_directory(former)  # So a kill does not spread the data over two directories.
             set_aside(data_dir, files_with(CLUSTER), former)
-        if former.exists():
+        if exists(former):
             aside = former.rename(data_dir / filled(File.SET_ASIDE, time_in_name()))
         shutil.rmtree(data_dir / File.SAVING, ignore_errors=True)
         (data_dir / File.EXPORTED).unlink(missing_ok=True)
     for name in (File.LOADED_FILES, File.SAVING, *NODE_DATA):
-        if (loaded / name).exists():
+        if exists(loaded / name):
             (loaded / name).rename(data_dir / name)
     sync_directory(data_dir)
     shutil.rmtree(loaded)

@@ -11,6 +11,7 @@ from respraft.migration.commands import keys_named
 from respraft.migration.importer import Importer, selected
 from respraft.migration.router import Router
 from respraft.migration.target import Target
+from respraft.presence import is_dir
 from respraft.rdb.aof import MANIFEST_BYTES_MAX, Truncated, files_of_manifest, read_commands
 from respraft.rdb.file_reader import MAGIC, Entry, RdbReader
 from respraft.rdb.primitives import BadValue
@@ -36,7 +37,7 @@ class Checked(NamedTuple):
 
 def find_files(source: Path) -> list[Path]:
     """Return the files that a path means, in their order. Raises ConfigError and BadValue."""
-    if source.is_dir():
+    if is_dir(source):
         manifests = sorted(path for path in source.glob("*.manifest") if not path.name.startswith("temp-"))
         if len(manifests) != 1:
             raise ConfigError(

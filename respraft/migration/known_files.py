@@ -20,6 +20,7 @@ import msgspec
 
 from respraft.config import Config
 from respraft.migration.redis_directory import hand_over
+from respraft.presence import exists
 from respraft.storage.directory import make_directory, new_file
 from respraft.storage.files import File
 from respraft.storage.notes import ANY_FAILURE, Note
@@ -141,7 +142,7 @@ class KnownFiles:
 
     def note_export(self, path: Path, newest: int) -> None:
         """Tell a node in this directory that a file has its current data."""
-        if (self._data_dir / File.LOG_MARK).exists():
+        if exists(self._data_dir / File.LOG_MARK):
             for stamp in self._stamps([path]):
                 with new_file(self._data_dir / File.EXPORTED) as file:
                     hand_over(file.fileno(), (self._data_dir / File.LOG_MARK).stat(), 0o600)

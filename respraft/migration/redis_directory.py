@@ -19,6 +19,7 @@ from typing import BinaryIO, Final, TypeAlias
 
 from respraft.config import ConfigError
 from respraft.config.schema import StorageConfig
+from respraft.presence import exists, is_dir, is_file
 from respraft.storage.directory import PARTIAL, make_directory, new_file, sync_directory, time_in_name
 from respraft.storage.files import File
 from respraft.storage.notes import DAMAGE, Note
@@ -54,7 +55,7 @@ class RedisDirectory:
         self.has_other_owner = False
         """Whether Redis may be unable to read what was written."""
         self._with_aof = names.appendonly != "no"
-        self._model = next(filter(Path.exists, (self.manifest, self.single_aof, self.dump)), path).stat()
+        self._model = next(filter(exists, (self.manifest, self.single_aof, self.dump)), path).stat()
 
     @contextmanager
     def replacing(self) -> Iterator[BinaryIO]:
@@ -62,15 +63,13 @@ class RedisDirectory:
         with locked(self.dump.parent), self._new(self.dump) as file:
             yield file
             file.flush()
-            if (
-                self.dump.with_name(File.LOG_MARK).exists()
-                and not self.dump.with_name(File.LOADED_FILES).exists()
-            ):
+            beside = self.dump.with_name
+            if exists(beside(File.LOG_MARK)) and not exists(beside(File.LOADED_FILES)):
                 with self._new(self.dump.with_name(File.LOADED_FILES)) as note:
                     note.write(LOADED_NOTE.encode({}))
             if self._with_aof:
                 self.replace_aof(partial(self._copy, self.dump.with_name(self.dump.name + PARTIAL)))
-            if self.dump.exists():
+            if exists(self.dump):
                 self.set_aside.append(keep(self.dump))
 
     def move(self, source: Path, target: Path) -> None:
@@ -104,7 +103,7 @@ class RedisDirectory:
             put_base(directory / base)
             with self._new(directory / changes):
                 pass
-            if keeps_old and (replaced := list(filter(Path.exists, (*old, self.manifest)))):
+            if keeps_old and (replaced := list(filter(exists, (*old, self.manifest)))):
                 self._make(aside := _aside(directory))
                 undo.callback(shutil.rmtree, aside, ignore_errors=True)
                 for each in replaced:
@@ -118,7 +117,7 @@ class RedisDirectory:
         sync_directory(directory)
         for each in old:
             each.unlink()
-        if self.single_aof.is_file():
+        if is_file(self.single_aof):
             self.set_aside.append(self.single_aof.rename(_aside(self.single_aof)))
 
     @contextmanager
@@ -129,7 +128,7 @@ class RedisDirectory:
             yield file
 
     def _make(self, directory: Path) -> None:
-        if not directory.is_dir():
+        if not is_dir(directory):
             make_directory(directory)
             with _opened(directory) as descriptor:
                 self._hand_over(descriptor, self._mode | (self._mode & 0o444) >> 2)
@@ -168,7 +167,7 @@ def aofs_in(directory: Path) -> list[Path]:
     with suppress(OSError):
         manifests = filter(_has_parts, directory.glob(f"*/*{MANIFEST}"))
         found = [each for each in manifests if f"{_ASIDE}-" not in each.parent.name]
-        return sorted([*found, *filter(Path.is_file, directory.glob("*.aof"))])
+        return sorted([*found, *filter(is_file, directory.glob("*.aof"))])
     return []
 
 

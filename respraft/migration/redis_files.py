@@ -21,6 +21,7 @@ from respraft.config.defaults import DATA_DIR, SAVE_POINTS
 from respraft.config.file import content_of
 from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_directory import LOADED_NOTE, MANIFEST, Stamps, redis_in
+from respraft.presence import exists, is_dir, is_file
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
 from respraft.storage.files import NODE_DATA, File
@@ -61,7 +62,7 @@ class RedisFiles(NamedTuple):
         data_dir, storage = config.node.data_dir, config.storage
         rdb, directory = data_dir / storage.rdb_name, data_dir / storage.appenddirname
         manifest, single = directory / (storage.appendfilename + MANIFEST), data_dir / storage.appendfilename
-        parts = list(directory.iterdir()) if directory.exists() else []
+        parts = list(directory.iterdir()) if exists(directory) else []
         # Redis 7 takes over a single file in two steps: it writes the manifest, and then moves the file.
         if _is_there(single) and (manifest not in parts or parts == [manifest]):
             aof: Path | None = single
@@ -77,14 +78,14 @@ class RedisFiles(NamedTuple):
         if self.aof.suffix == MANIFEST:  # Other instances may share the directory.
             part = re.compile(re.escape(self.aof.stem) + r"(\.[0-9]+(\.(base|incr)\.(rdb|aof))?)?")
             paths = sorted(each for each in self.aof.parent.iterdir() if part.fullmatch(each.name))
-        return [each for each in paths if each.is_file() and each.stat().st_size]
+        return [each for each in paths if is_file(each) and each.stat().st_size]
 
     @property
     def has_single_aof(self) -> bool:
-        return self.aof is not None and self.aof.suffix != MANIFEST and self.aof.is_file()
+        return self.aof is not None and self.aof.suffix != MANIFEST and is_file(self.aof)
 
     def with_data(self) -> list[Path]:
-        return [*self.aof_parts(), *([self.rdb] if self.rdb and self.rdb.is_file() else [])]
+        return [*self.aof_parts(), *([self.rdb] if self.rdb and is_file(self.rdb) else [])]
 
     def stamps(self) -> Stamps:
         """Return what changes when Redis writes a file, but not when it is copied, by the file's name."""
@@ -101,7 +102,7 @@ def is_first_start(config: Config) -> bool:
     data_dir = config.node.data_dir
     was_member = bool(config.cluster.join) and any(data_dir.glob(File.SET_ASIDE))
     return not was_member and not any(
-        (data_dir / name).exists() for name in (*NODE_DATA, File.LOADED, File.REJOIN)
+        exists(data_dir / name) for name in (*NODE_DATA, File.LOADED, File.REJOIN)
     )
 
 
@@ -133,7 +134,7 @@ def decide(config: Config) -> Decision:
 
 def save_points_of(config: Config, known: KnownFiles) -> str:
     """Return the `storage.save` that counts. Flags alone that replace a Redis get its default."""
-    replaces_redis = config.storage.dbfilename or (config.node.data_dir / File.LOADED_FILES).exists()
+    replaces_redis = config.storage.dbfilename or exists(config.node.data_dir / File.LOADED_FILES)
     has_default = replaces_redis and config.file is None and "storage.save" not in config.origins
     return "" if not known.may_renew(config) else SAVE_POINTS if has_default else config.storage.save
 
@@ -197,7 +198,7 @@ def _chosen(config: Config, files: RedisFiles) -> Path | None:
         )
     if source is None or source == rdb:
         return source
-    if source.is_dir():
+    if is_dir(source):
         raise ConfigError(
             f"{source} has no {config.storage.appendfilename}.manifest. Give the node the appendfilename of "
             "Redis, or move the directory away. Nothing was changed"
@@ -293,8 +294,8 @@ def _refuse_if_overtaken(config: Config, files: RedisFiles) -> None:
     )
     if (
         (noted is None and not takes_turns)
-        or not (data_dir / File.LOG_MARK).exists()
-        or (data_dir / File.LOADED).exists()
+        or not exists(data_dir / File.LOG_MARK)
+        or exists(data_dir / File.LOADED)
     ):
         return
     last_write_s = int((data_dir / File.LOG_MARK).stat().st_mtime)
@@ -359,9 +360,9 @@ def _saved_s(path: Path) -> int:
 
 
 def _is_there(path: Path) -> bool:
-    return path.exists() or path.is_symlink()
+    return exists(path) or path.is_symlink()
 
 
 def _is_broken(path: Path) -> bool:
     """A link may lead to a disk that is not mounted."""
-    return path.is_symlink() and not path.exists()
+    return path.is_symlink() and not exists(path)

@@ -13,6 +13,7 @@ from respraft.config.values import address_of
 from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.unix_socket import PATH_BYTES_MAX, is_stale
+from respraft.presence import exists, is_dir
 from respraft.storage.files import OVERWRITTEN, SHOWS_NODE, files_with
 
 UNIX_SOCKET: Final = "client.unixsocket"
@@ -32,10 +33,10 @@ class AddressMissing(ConfigError):
 def check_data_dir(config: Config) -> None:
     """Raise ConfigError if `node.data_dir` is no directory in which this process can write."""
     path: Path = config.node.data_dir
-    # Path.exists raises PermissionError for a path behind a directory that this user cannot enter.
+    # `exists` raises PermissionError for a path behind a directory that this user cannot enter.
     places = (path.absolute(), *path.absolute().parents)
     existing = next(each for each in places if os.path.exists(each))  # noqa: PTH110
-    if not existing.is_dir():
+    if not is_dir(existing):
         raise ConfigError(
             f"node.data_dir is {path}, but {existing} is a file. Set it to a directory; respraft creates it "
             f"if it does not exist. Nothing was changed"
@@ -89,7 +90,7 @@ def _with_client_port(config: Config, hosts: list[str]) -> list[str]:
 def _check_socket_path(path: str, data_dir: Path) -> None:
     is_stale(path)
     directory = Path(path).parent
-    if not directory.exists() and data_dir.resolve().is_relative_to(directory.resolve()):
+    if not exists(directory) and data_dir.resolve().is_relative_to(directory.resolve()):
         return  # The node creates it.
     directory.stat()
     if not os.access(directory, os.W_OK | os.X_OK):

@@ -8,6 +8,7 @@ from typing import Final
 from respraft.compat import at_level
 from respraft.config import Config
 from respraft.node.housekeeping import as_buffered
+from respraft.presence import exists
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
 from respraft.raft.log import RaftLog
@@ -61,7 +62,7 @@ def check_state(data_dir: Path, number: int, first_index: int, last_index: int) 
     states = StateDirectories(data_dir)
     path = states.path(number)
     applied = read_stopped(data_dir, number, META_PREFIX + META_APPLIED)
-    if not (path / "CURRENT").exists() and (others := states.with_rows()):
+    if not exists(path / "CURRENT") and (others := states.with_rows()):
         raise _mismatch(data_dir, f"the log needs {path}, which is missing, and does not know {others[0]}")
     _check_applied(data_dir, decode_applied(applied)[0], first_index, last_index)
 

@@ -13,6 +13,7 @@ from respraft.config import Config
 from respraft.net.limited_log import Grace
 from respraft.node.preflight import SECRET_OPTIONAL
 from respraft.peer.interface import Introduction
+from respraft.presence import exists
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId, Term
 from respraft.raft.ready import Role
@@ -143,7 +144,7 @@ class StatusLog:
             missing = [str(each) for each in listed if each != node_id and each not in connected]
             if self._config.cluster.join and node_id not in listed:
                 return "this node serves no clients until it has joined the cluster at cluster.join"
-            if (self._config.node.data_dir / File.REJOIN).exists():
+            if exists(self._config.node.data_dir / File.REJOIN):
                 return "this node serves no clients until it has joined its cluster again"
             if not listed:
                 return (

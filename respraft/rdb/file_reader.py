@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from respraft.byte_strings import BYTE, total_length
+from respraft.presence import is_file
 from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import NARROW_FIELD, SHARD_FIELD, Code
 from respraft.rdb.foreign import decode_json, skip_array, skip_key_metadata, skip_module_data
@@ -406,7 +407,7 @@ class RdbReader:
 def fields_of(path: Path) -> dict[bytes, bytes]:
     """Return the fields with which an RDB file begins, such as `ctime`; none for what is no readable one."""
     fields: dict[bytes, bytes] = {}
-    if path.is_file():
+    if is_file(path):
         with suppress(BadValue, OSError), path.open("rb") as file:
             reader = FileReader(file, READ_BYTES)
             is_rdb = reader.take(9).startswith(MAGIC)

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+from respraft.presence import is_dir
 from respraft.storage.files import File, filled
 from respraft.storage.interface import DirectoryInUse, StorageFailed
 
@@ -135,7 +136,7 @@ def unlink_durably(path: Path) -> None:
 
 def make_directory(path: Path) -> None:
     """Make a durable directory that only its owner can enter. An existing directory stays as it is."""
-    missing = [step for step in (path, *path.parents) if not step.is_dir()]
+    missing = [step for step in (path, *path.parents) if not is_dir(step)]
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for step in reversed(missing):
         sync_directory(step.parent)

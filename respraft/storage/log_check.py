@@ -12,6 +12,7 @@ from typing import Final
 
 from rocksdict import AccessType, Rdict
 
+from respraft.presence import exists, is_file, matching
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory
 from respraft.storage.files import File
@@ -62,14 +63,14 @@ def is_new(directory: DataDirectory) -> bool:
     except MarkUnreadable as error:
         raise _log_damaged(directory, f"the mark file is damaged: {error}", directory.mark) from error
     if marked is None:
-        if not directory.raft.exists() or not any(directory.raft.iterdir()):
+        if not exists(directory.raft) or not any(directory.raft.iterdir()):
             return True
         raise _log_damaged(
             directory,
             "the mark file is missing, so it is unknown whether the log is complete",
             directory.mark,
         )
-    if current.exists():
+    if exists(current):
         return False
     if marked == 0:
         return True  # The very first start crashed before it had created the log.
@@ -99,8 +100,8 @@ def check_log(directory: DataDirectory, bytes_max: int = sys.maxsize) -> tuple[F
         WrongDirectory: A newer respraft wrote the log.
         StorageFailed, OSError: The log could not be read.
     """
-    size = sum(file.stat().st_size for file in directory.raft.glob("*") if file.is_file())
-    share = 1.0 if size <= bytes_max or (directory.path / File.LOG_READ_FAILED).exists() else bytes_max / size
+    size = sum(file.stat().st_size for file in matching(directory.raft, "*") if is_file(file))
+    share = 1.0 if size <= bytes_max or exists(directory.path / File.LOG_READ_FAILED) else bytes_max / size
     tail = find_tail(directory.raft)
     if tail is None:
         return *_check_database(directory, directory.raft, share), None
@@ -212,7 +213,7 @@ def _file_of(directory: DataDirectory, database: Rdict, key: bytes) -> Path:
 
 def _newest_log_file(raft: Path) -> Path:
     """Return the write-ahead log with the latest writes, or the directory if there is none."""
-    return max(raft.glob("*.log"), key=lambda path: path.name.zfill(32), default=raft)
+    return max(matching(raft, "*.log"), key=lambda path: path.name.zfill(32), default=raft)
 
 
 def _log_damaged(directory: DataDirectory, problem: str, file: Path) -> LogDamaged:

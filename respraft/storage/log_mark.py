@@ -19,6 +19,7 @@ import zlib
 from pathlib import Path
 from typing import Final
 
+from respraft.presence import exists
 from respraft.storage.files import File
 
 _MAGIC: Final = b"rspM"
@@ -62,7 +63,7 @@ class Mark:
         A new file gets its name when its content is durable, so a crash leaves no empty file. The caller
         syncs the directory.
         """
-        if path.exists():
+        if exists(path):
             self._descriptor = os.open(path, os.O_RDWR)
             return
         unnamed = path.with_name(File.NEW_LOG_MARK)

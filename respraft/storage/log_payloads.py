@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from respraft.checksum import crc32
+from respraft.presence import matching
 from respraft.raft.message import Entry, Index
 from respraft.storage.directory import sync_directory
 from respraft.storage.log_record import PayloadLocation
@@ -189,7 +190,7 @@ class PayloadFiles:
 
 
 def _sizes_in(directory: Path) -> dict[int, int]:
-    paths = directory.glob(f"*{_SUFFIX}")
+    paths = matching(directory, f"*{_SUFFIX}")
     return {int(path.stem): path.stat().st_size for path in paths if path.stem.isdigit()}
 
 

@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from respraft.presence import matching
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, dated_directory, new_file
 from respraft.storage.files import File
@@ -55,7 +56,7 @@ class Tail(NamedTuple):
 
 def find_tail(raft: Path) -> Tail | None:
     """Return the tail of the write-ahead log that was written last, unless it is zeros. Raises OSError."""
-    for file in sorted(raft.glob("*.log"), key=lambda path: path.name.zfill(32), reverse=True):
+    for file in sorted(matching(raft, "*.log"), key=lambda path: path.name.zfill(32), reverse=True):
         content = file.read_bytes()
         offset = end_of_intact_writes(content)
         if content.count(0, offset) < len(content) - offset:
@@ -72,7 +73,7 @@ def logs_without(tail: Tail, directory: DataDirectory) -> Iterator[Path]:
     shutil.rmtree(copies, ignore_errors=True)  # A crash may have left it.
     copies.mkdir(mode=0o700)
     try:
-        for file in directory.raft.glob("*.log"):
+        for file in matching(directory.raft, "*.log"):
             shutil.copyfile(file, copies / file.name)
         os.truncate(copies / tail.file.name, tail.offset)
         yield copies

@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from respraft.presence import exists
 from respraft.storage.directory import (
     DataDirectory,
     dated_directory,
@@ -110,7 +111,7 @@ def give_up_copy(data_dir: Path, text: str) -> None:
 
 def is_given_up(data_dir: Path) -> bool:
     """Return whether peers have refused this directory as an older copy."""
-    return (data_dir / File.OLDER_COPY).exists()
+    return exists(data_dir / File.OLDER_COPY)
 
 
 def check_copy(data_dir: Path) -> None:
@@ -129,7 +130,7 @@ def set_aside(data_dir: Path, also: Sequence[str] = (), into: Path | None = None
     Raises:
         OSError: Something cannot be moved. Another call continues.
     """
-    found = [path for name in (*also, *files_with(DATA)) if (path := data_dir / name).exists()]
+    found = [path for name in (*also, *files_with(DATA)) if exists(path := data_dir / name)]
     if not found:
         return None
     target = into or dated_directory(data_dir, File.SET_ASIDE)
@@ -152,7 +153,7 @@ def set_aside_removed(data_dir: Path) -> Path | None:
         StartRefused: Another process uses the directory.
         StorageFailed, OSError: The disk failed.
     """
-    if not (data_dir / File.REMOVED).exists():
+    if not exists(data_dir / File.REMOVED):
         return None
     with closing(DataDirectory(data_dir)):
         target = set_aside(data_dir)

@@ -19,6 +19,7 @@ from rocksdict import (
     ReadOptions,
 )
 
+from respraft.presence import matching
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_blobs import blob_bytes
 
@@ -246,7 +247,7 @@ def find_recycled_record(directory: Path, logs: Path | None = None) -> tuple[Pat
 
     `logs` has the write-ahead logs, if they are not those in `directory`. Raises OSError.
     """
-    for path in sorted([*(logs or directory).glob("*.log"), *directory.glob("MANIFEST-*")]):
+    for path in sorted([*matching(logs or directory, "*.log"), *matching(directory, "MANIFEST-*")]):
         offset = _scan(path)
         if offset is not None:
             return directory / path.name, offset

@@ -50,6 +50,7 @@ from rocksdict import (
 
 from respraft.config.memory import files_to_compact, is_small
 from respraft.config.open_files import shares
+from respraft.presence import exists, is_dir, matching
 from respraft.storage.dead_rows import Sample, Survey
 from respraft.storage.directory import make_directory, sync_directory, sync_file
 from respraft.storage.interface import StartRefused, StorageFailed
@@ -165,7 +166,7 @@ class RocksStateStore(StateStore):
             if not read_only:
                 make_directory(path)
                 # This also loads the inodes. RocksDB looks at each, while rocksdict holds the GIL.
-                self.blocks.fit([int(file.stem) for file in path.glob("*.sst") if file.stem.isdecimal()])
+                self.blocks.fit([int(file.stem) for file in matching(path, "*.sst") if file.stem.isdecimal()])
             options = _options(
                 write_buffer_bytes, self.blocks.table_options(), memory_bytes, read_only=read_only
             )
@@ -444,9 +445,9 @@ class RocksStateStore(StateStore):
 def refuse_damage(path: Path) -> None:
     """Raise StartRefused if RocksDB would hang at damage in its files, or take them for a new database."""
     try:
-        if not (path / "CURRENT").exists() and any(path.glob("*.sst")):
+        if not exists(path / "CURRENT") and any(matching(path, "*.sst")):
             raise _damaged(f"{path / 'CURRENT'} is missing")
-        found = find_recycled_record(path) if path.is_dir() else None
+        found = find_recycled_record(path) if is_dir(path) else None
     except OSError as error:
         raise StorageFailed(f"cannot read the state database {path}: {error}") from error
     if found is not None:

@@ -9,6 +9,7 @@ the files of an interrupted transfer, which releases before 0.8.0 remove too.
 import shutil
 from pathlib import Path
 
+from respraft.presence import exists, is_dir, matching
 from respraft.storage.directory import (
     make_directory,
     sync_directory,
@@ -39,7 +40,8 @@ class StateDirectories:
         """Return the states and the copies of states that have rows on disk."""
         parents = (self._states, self._checkpoints, self._workers)
         numbered = [path for parent in parents for path in _numbered(parent)]
-        return list(dict.fromkeys([table.parent for path in numbered for table in path.rglob("*.sst")]))
+        places = [place for path in numbered for place in (path, path / File.STATES)]
+        return [place for place in places if matching(place, "*.sst")]
 
     def checkpoints(self) -> list[Path]:
         """Return the copies of the state for other nodes, backups and workers."""
@@ -54,7 +56,7 @@ class StateDirectories:
         """Remove and return all directories except those of these states."""
         left_over = [path for path in _numbered(self._states) if path not in map(self.path, spared)]
         left_over += _numbered(self._checkpoints) + _numbered(self._workers)
-        left_over += self._checkpoints.glob("[0-9]*.tmp")  # RocksDB builds a checkpoint under this name.
+        left_over += matching(self._checkpoints, "[0-9]*.tmp")  # RocksDB builds a checkpoint under this name.
         for path in left_over:
             remove_state(path)
         return left_over
@@ -93,7 +95,7 @@ def mark_wrong(data_dir: Path) -> None:
 
 def is_marked_wrong(data_dir: Path) -> bool:
     """Return whether the current state is wrong."""
-    return (data_dir / File.WRONG_STATE).exists()
+    return exists(data_dir / File.WRONG_STATE)
 
 
 def unmark_wrong(data_dir: Path) -> None:
@@ -108,9 +110,9 @@ def remove_state(path: Path) -> None:
 
 def _numbered(parent: Path) -> list[Path]:
     """Return the subdirectories whose names are numbers."""
-    if not parent.is_dir():
+    if not is_dir(parent):
         return []
-    return sorted(path for path in parent.iterdir() if path.name.isdigit() and path.is_dir())
+    return sorted(path for path in parent.iterdir() if path.name.isdigit() and is_dir(path))
 
 
 def _next(parent: Path) -> int:

@@ -12,6 +12,7 @@ from typing import BinaryIO, Final
 
 from rocksdict import AccessType
 
+from respraft.presence import exists, is_dir, is_file
 from respraft.storage.interface import StorageFailed
 from respraft.storage.rocksdb import open_database
 from respraft.storage.state import refuse_damage, state_options
@@ -32,7 +33,7 @@ class StateFiles:
 
     def sizes(self) -> list[tuple[str, int]]:
         """Return the name and size of each file, sorted by name."""
-        return [(file.name, file.stat().st_size) for file in sorted(self.path.iterdir()) if file.is_file()]
+        return [(file.name, file.stat().st_size) for file in sorted(self.path.iterdir()) if is_file(file)]
 
     def read(self, name: str, offset: int, size: int) -> bytes:
         """Return up to `size` bytes of a file. There are fewer at its end."""
@@ -147,7 +148,7 @@ def _remove_all_but(directory: Path, kept: Mapping[str, int]) -> None:
             remove_state(directory)
         return
     for path in sorted(directory.iterdir(), reverse=True):  # CURRENT goes before the files with rows.
-        if path.is_dir():
+        if is_dir(path):
             remove_state(path)
         elif path.name not in kept:
             path.unlink()
@@ -168,7 +169,7 @@ def read_row(path: Path, key: bytes) -> bytes | None:
     """
     refuse_damage(path)
     try:
-        if not (path / "CURRENT").exists():
+        if not exists(path / "CURRENT"):
             return None
         options = state_options(_READ_BYTES, _READ_BYTES)
         options.set_skip_stats_update_on_db_open(True)

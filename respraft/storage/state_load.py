@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from respraft.presence import exists
 from respraft.storage.interface import StorageFailed
 from respraft.storage.pacing import pause
 from respraft.storage.state import MEMTABLES, RocksStateStore
@@ -28,7 +29,7 @@ class LoadStateStore(RocksStateStore):
 
     def __init__(self, path: Path, *, buffer_bytes: int) -> None:
         """Create a database in a new directory. A memtable, blocks and indexes each get this memory."""
-        assert not path.exists(), "the filter would hide its rows"
+        assert not exists(path), "the filter would hide its rows"
         self._filter: Final = bytearray(FILTER_BYTES)
         super().__init__(
             path,

@@ -26,6 +26,7 @@ from tests.fixtures.release import (
     shown_with_scores,
 )
 from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.commands import refused
 from tests.integration.groups import Sharded
 from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
 from tests.integration.swapping.instance import REDIS, Instance
@@ -110,6 +111,16 @@ def test_archived_entries_are_found_and_replayed(name: str, tmp_path: Path) -> N
         options = "--before", flush["before"], "--config", cluster.nodes[1].directory / "respraft.toml"
         run_respraft(REPOSITORY, "restore", archive / "place", *options)
         assert shown_with_scores(cluster.start()) == json.loads((archive / "data.json").read_text())
+
+
+@pytest.mark.parametrize("part", ["archive", "archive/*", "archive/*/*"])
+def test_a_restore_does_not_leave_out_an_archive_that_it_cannot_reach(part: str, tmp_path: Path) -> None:
+    place = unpacked("0.7.0", tmp_path) / "archived" / "place"
+    [folder] = place.glob(part)
+    shutil.rmtree(folder)
+    folder.symlink_to("x" * 300)  # `stat` fails, as behind a closed directory or on a broken mount.
+    assert "File name too long" in refused("restore", place, "--dir", tmp_path / "data")
+    assert not (tmp_path / "data").exists()
 
 
 @pytest.mark.parametrize("name", sorted({*VERSIONS, VERSION} - {"0.4.0", "0.5.0"}))

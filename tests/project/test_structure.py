@@ -20,6 +20,7 @@ LAYERS: Final = (
     "version",
     "native",
     "byte_strings",
+    "presence",
     "manual",
     "compat",
     "costs",
@@ -237,6 +238,27 @@ def test_only_the_runner_starts_lasting_tasks() -> None:
         if re.search(r"create_task|ensure_future", path.read_text(encoding="utf-8"))
     }
     assert starting == {"runtime/jobs.py", *SHORT_TASKS}, "use `Jobs` or `Tasks` of runtime/jobs.py"
+
+
+ASK_FOR_PRESENCE: Final = {
+    "manual.py": "files of the installation",
+    "cli/docs.py": "files of the installation",
+    **dict.fromkeys(
+        (
+            *("backup/coverage.py", "backup/group_set.py", "backup/inspection.py", "backup/log_archive.py"),
+            *("backup/object_storage.py", "backup/paths.py", "backup/retention.py"),
+            *("bootstrap/empty_start.py", "cli/data/commands.py", "cli/data/importing.py"),
+            *("cli/data/sources.py", "services/backups/ownership_check.py", "services/backups/schedule.py"),
+        ),
+        "a BackupPath",
+    ),
+}
+
+
+def test_no_error_of_a_file_system_is_taken_for_a_missing_file() -> None:
+    lenient = re.compile(r"\.(exists|is_file|is_dir)\(\)|[ (]Path\.(exists|is_file|is_dir)\b")
+    asking = {str(path.relative_to(SOURCE)) for path in MODULES if lenient.search(path.read_text("utf-8"))}
+    assert asking == set(ASK_FOR_PRESENCE), "use the functions of presence.py"
 
 
 def test_the_logger_names_of_earlier_releases_stay() -> None:

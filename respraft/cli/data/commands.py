@@ -25,6 +25,7 @@ from respraft.cli.parser import STANDARD_STREAM, file_name, place_name
 from respraft.config import MIB, Config, ConfigError
 from respraft.config.buckets import is_in_bucket
 from respraft.exit_codes import EXIT_OK, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.presence import exists, is_dir, is_file
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
 if TYPE_CHECKING:
@@ -292,7 +293,7 @@ def _run(arguments: argparse.Namespace) -> int:
     if "file" in arguments:
         arguments.file = backup_path(arguments.file)
     scratch = getattr(arguments, "scratch", None)
-    if scratch is not None and not scratch.is_dir():
+    if scratch is not None and not is_dir(scratch):
         raise ConfigError(f"--scratch: {scratch} is no directory. Create it, or name another one")
     try:
         with interrupts_at_calls():
@@ -559,7 +560,7 @@ def _backup_file(arguments: argparse.Namespace) -> BackupPath | None:
         return None
     [word] = words
     is_address = ":" in word or word == "localhost" or is_ip_address(word) or Path(word).is_socket()
-    return backup_path(word) if not is_address or Path(word).is_file() or Path(word).is_dir() else None
+    return backup_path(word) if not is_address or is_file(Path(word)) or is_dir(Path(word)) else None
 
 
 def _import(arguments: argparse.Namespace) -> int:
@@ -593,7 +594,7 @@ def _check_new(path: BackupPath) -> None:
         if sys.stdout.isatty():
             raise ConfigError("standard output is a terminal. Name a file, or redirect the output")
         return
-    if path.path.exists() if isinstance(path, LocalPath) else path.is_dir() or path.is_file():
+    if exists(path.path) if isinstance(path, LocalPath) else path.is_dir() or path.is_file():
         raise ConfigError(f"{path} exists already. Choose another name, or delete it. Nothing was changed")
     if isinstance(path, LocalPath) and not path.parent.is_dir():
         raise ConfigError(f"{path} cannot be written: {path.parent} is no directory. Create it first")

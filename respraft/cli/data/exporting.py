@@ -29,6 +29,7 @@ from respraft.migration.redis_directory import MANIFEST, RedisDirectory, aofs_in
 from respraft.migration.redis_files import INSTANCE_NOTE
 from respraft.migration.write_counts import WriteCounts
 from respraft.net.client import Server
+from respraft.presence import is_dir
 from respraft.rdb.versions import REDIS_8_8
 from respraft.storage.state_directory import StateDirectories
 
@@ -109,7 +110,7 @@ def redis_directory(arguments: argparse.Namespace) -> RedisDirectory | None:
     options = ("appendonly", "dbfilename", "appenddirname", "appendfilename")
     names = {each: value for each in options if (value := getattr(arguments, each)) is not None}
     path = _local(arguments.file)
-    if path is None or not path.is_dir():
+    if path is None or not is_dir(path):
         if names:
             raise ConfigError(
                 f"--{min(names)} needs the `dir` of Redis, but {arguments.file} is no directory"
@@ -121,7 +122,7 @@ def redis_directory(arguments: argparse.Namespace) -> RedisDirectory | None:
         raise ConfigError(str(error).replace("storage.", "--", 1)) from error
     if any(path.glob(f"*{MANIFEST}")) and any(path.glob("*.aof")):
         raise ConfigError(f"{path} is the directory of an AOF. Name its parent, the `dir` of Redis")
-    if directory.dump.is_dir() or directory.dump in (directory.manifest.parent, directory.single_aof):
+    if is_dir(directory.dump) or directory.dump in (directory.manifest.parent, directory.single_aof):
         raise ConfigError(f"{directory.dump} cannot be the dump. Correct --dbfilename")
     aofs = [] if arguments.appendonly == "no" else aofs_in(path)
     is_named = arguments.appenddirname and arguments.appendfilename

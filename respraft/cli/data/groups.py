@@ -31,6 +31,7 @@ from respraft.config import Config, ConfigError
 from respraft.config.keys import PORT, Given
 from respraft.net.client import Server
 from respraft.node.preflight import check_data_dir
+from respraft.presence import exists
 
 
 def back_up_groups(servers: Sequence[Server], path: BackupPath, bytes_per_second: int) -> None:
@@ -141,7 +142,7 @@ def _restore_each(
     nodes = {}
     with ExitStack() as undo:
         for number, config in configs.items():
-            existed = config.node.data_dir.exists()
+            existed = exists(config.node.data_dir)
             nodes[number] = found(number, config)
             undo.callback(clear, config.node.data_dir, existed=existed)
         undo.pop_all()

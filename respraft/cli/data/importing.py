@@ -50,6 +50,7 @@ from respraft.migration.shards import ShardImporter
 from respraft.migration.source import ALL_SLOTS, Shard, Source, identity_of, open_source
 from respraft.migration.target import SILENCE_S, Target
 from respraft.net.client import Connection, Server, ServerFailed, ServerRefused
+from respraft.presence import exists
 from respraft.rdb.file_reader import READ_BYTES, RdbReader
 from respraft.rdb.primitives import BadValue
 from respraft.sharding.owners import newest_ranges
@@ -114,7 +115,7 @@ def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], list[Server
     if text == "-" and sys.stdin is None:
         raise ConfigError("standard input is closed. Name a file")
     may_be_address = ("@" in text and ":" in text) or re.fullmatch(r"[^/]+:\d+", text)
-    is_server = "://" in text or (may_be_address and not Path(text).exists()) or Path(text).is_socket()
+    is_server = "://" in text or (may_be_address and not exists(Path(text))) or Path(text).is_socket()
     sources = sources_of(arguments) if is_server and not is_in_bucket(text) else []
     if arguments.copy_settings and not (sources and _imports(arguments)):
         raise ConfigError("--copy-settings needs the import of a running server. Leave it out")

@@ -16,6 +16,7 @@ from respraft.config import Config, ConfigError
 from respraft.migration.first_start import end_interrupted, load
 from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_files import refuse_running_redis, to_adopt
+from respraft.presence import exists, is_dir
 from respraft.storage.directory import DataDirectory
 from respraft.storage.files import File
 
@@ -30,7 +31,7 @@ def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
         StorageFailed, OSError: The disk is full or fails. Another call, or a start, continues.
     """
     data_dir = config.node.data_dir
-    if not data_dir.is_dir():
+    if not is_dir(data_dir):
         raise ConfigError(f"{data_dir} does not exist. Give this command the file and the flags of the node")
     _become_owner(data_dir)
     alone = config
@@ -62,7 +63,7 @@ def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
 
 def _become_owner(data_dir: Path) -> None:
     """The node could not open the files that root has written."""
-    owner = next(filter(Path.exists, (data_dir / File.LOG, data_dir))).stat()
+    owner = next(filter(exists, (data_dir / File.LOG, data_dir))).stat()
     if os.geteuid() == 0 != owner.st_uid:
         os.setgid(owner.st_gid)
         os.setuid(owner.st_uid)

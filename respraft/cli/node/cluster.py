@@ -50,6 +50,7 @@ from respraft.config.schema import GROUPS_MAX
 from respraft.config.values import PORT_MAX
 from respraft.logs import buffer_output
 from respraft.net.client import Server, ServerFailed, ServerRefused
+from respraft.presence import exists
 from respraft.storage.files import File
 
 NODES_MAX: Final = 7
@@ -266,7 +267,7 @@ class _Cluster:
 
     def _launch(self, plan: LaunchPlan, node_id: int, command: Sequence[str]) -> _Node:
         log_path = plan.home(node_id) / "respraft.log"
-        if log_path.exists() and log_path.stat().st_size > LOG_BYTES_MAX:
+        if exists(log_path) and log_path.stat().st_size > LOG_BYTES_MAX:
             log_path.replace(log_path.with_name("respraft.log.1"))
         with log_path.open("ab") as log:
             offset = log.tell()
@@ -393,7 +394,7 @@ def _runs_with(pid: int, words: Sequence[str]) -> bool:
     try:
         arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
-        return not Path("/proc/self").exists()  # Without /proc, trust the pid file.
+        return not exists(Path("/proc/self"))  # Without /proc, trust the pid file.
     return all(os.fsencode(word) in arguments for word in words)
 
 
@@ -404,7 +405,7 @@ def _refuse_other_groups(plan: LaunchPlan) -> None:
             "a backup for `respraft cluster`, give `respraft restore` the option --nodes"
         )
     found = len(list(plan.directory.glob(f"{File.GROUP}/node-1")))
-    if found != plan.groups and (found or plan.home(1).exists()):
+    if found != plan.groups and (found or exists(plan.home(1))):
         option = f"--groups {found}" if found else "no --groups"
         raise ConfigError(
             f"the cluster in {plan.directory} was started with {option}. Do the same now, or choose another "
@@ -475,7 +476,7 @@ def _write_config(plan: LaunchPlan, node_id: int) -> Path:
     """Write the configuration of a node, unless it exists, and return its path."""
     path = plan.home(node_id) / "respraft.toml"
     text = config_text(plan, node_id)
-    if not path.exists():
+    if not exists(path):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text, encoding="utf-8")
         return path

@@ -29,6 +29,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.config import Config, ConfigError
 from respraft.library.directory import is_of_library
 from respraft.node.rollback_note import ROLLBACK_NOTE
+from respraft.presence import exists
 from respraft.raft.configuration import ANCESTORS_MAX, Configuration, Member, Recovery
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, HardState
 from respraft.replica.applier import META_CONFIGURATION
@@ -113,9 +114,9 @@ def look(config: Config) -> Survivor:
         RecoverRefused: The node is the only member, or it belongs to no cluster.
         StartRefused, StorageFailed: The data directory cannot be used.
     """
-    if not config.node.data_dir.exists():
+    if not exists(config.node.data_dir):
         raise RecoverRefused(f"node.data_dir is {config.node.data_dir}, which does not exist")
-    if not any((config.node.data_dir / name).exists() for name in NODE_DATA):  # Opening would create a log.
+    if not any(exists(config.node.data_dir / name) for name in NODE_DATA):  # Opening would create a log.
         raise RecoverRefused(f"the node in {config.node.data_dir} belongs to no cluster yet")
     with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
         return _look(config, log)

@@ -27,6 +27,7 @@ from respraft.bootstrap.facts import Disk, Heard, Program, Settings
 from respraft.config import Config, ConfigError
 from respraft.library.directory import is_of_library
 from respraft.node.startup import check_state
+from respraft.presence import exists, matching
 from respraft.raft.configuration import Configuration, Member
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
@@ -80,7 +81,7 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         StorageFailed, OSError: The disk failed. Run the repair again; it continues.
     """
     data_dir = config.node.data_dir
-    if not data_dir.exists():  # A refusal creates no directory.
+    if not exists(data_dir):  # A refusal creates no directory.
         _check(Disk(), _note(config, contacts, None, None), insist)
     directory = DataDirectory(data_dir)
     try:
@@ -163,7 +164,7 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
     state = directory.path / File.STATES / str(head.state_number)
     try:
         check_state(directory.path, head.state_number, head.first_index, head.last_index)
-        if not state.exists():
+        if not exists(state):
             return False
         RocksStateStore(state, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES).close()
     except StartRefused, StorageFailed:
@@ -194,7 +195,7 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None, yielde
 
 def stored_members(data_dir: Path) -> tuple[Member, ...]:
     """Return the members of the cluster as of the newest state that can be read."""
-    numbers = [int(path.name) for path in (data_dir / File.STATES).glob("*") if path.name.isdigit()]
+    numbers = [int(path.name) for path in matching(data_dir / File.STATES, "*") if path.name.isdigit()]
     for number in sorted(numbers, reverse=True):
         with contextlib.suppress(StartRefused, StorageFailed, msgspec.DecodeError):
             configuration = read_stopped(data_dir, number, META_PREFIX + META_CONFIGURATION)

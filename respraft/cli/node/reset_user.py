@@ -14,6 +14,7 @@ from respraft.daemon.user_reset import LOOK_S, RESET_NOTE, Reset
 from respraft.engine.acl.rules import has_spaces, hash_of
 from respraft.engine.acl.users import DEFAULT
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
+from respraft.presence import exists, is_dir
 from respraft.storage.directory import DataDirectory, sync_directory
 from respraft.storage.files import File
 from respraft.storage.interface import DirectoryInUse
@@ -26,11 +27,11 @@ def reset_user(config: Config, name: str, password_file: Path | None) -> int:
     user, path = os.fsencode(name), config.node.data_dir / File.USER_RESET
     if not user or has_spaces(user):
         raise ConfigError("the name of a user cannot be empty, or have spaces. Nothing was changed")
-    if not (path.parent / File.LOG).is_dir():
+    if not is_dir(path.parent / File.LOG):
         raise ConfigError(
             f"{path.parent} has no Raft log. Check node.data_dir and --group. Nothing was changed"
         )
-    if path.exists():
+    if exists(path):
         raise ConfigError(f"an earlier reset waits in {path}. Let the node carry it out, or delete that file")
     if password_file is not None:
         password = read_password("--password-file", password_file)[0]
@@ -71,8 +72,8 @@ def _write(path: Path, reset: Reset) -> None:
 
 def _wait(path: Path) -> int:
     end_s = time.monotonic() + WAIT_S
-    while path.exists():
-        if path.with_name(File.PROVISIONAL_USER).exists():
+    while exists(path):
+        if exists(path.with_name(File.PROVISIONAL_USER)):
             say(
                 "The user is reset only on this node, until its group works with group 1 again.\n"
                 "Next: if the groups need `respraft shard repair`, run this command for one node of each "

@@ -17,6 +17,7 @@ from typing import Final
 from respraft.cli.node.entry_time import written_at
 from respraft.cli.node.logged_moves import logged_moves
 from respraft.config import Config, ConfigError
+from respraft.presence import is_dir
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.payload import (
@@ -93,7 +94,7 @@ def skip(config: Config, index: int, term: int) -> str:
 
 
 def _open(config: Config) -> RocksLog:
-    if not (config.node.data_dir / File.LOG).is_dir():
+    if not is_dir(config.node.data_dir / File.LOG):
         raise SkipRefused(
             f"{config.node.data_dir} has no Raft log. Check node.data_dir, and the working directory if the "
             "path is relative. Nothing was changed"

@@ -12,6 +12,7 @@ from typing import Any, Final
 from respraft.backup.logged_commands import as_sent, commands_of
 from respraft.engine.acl.users import original
 from respraft.node.node import ConsensusNode
+from respraft.presence import matching
 from respraft.raft.message import Entry, Index, Term
 from respraft.replica.answer import Answer
 from respraft.replica.bad_entries.ruling import Ruling
@@ -156,7 +157,7 @@ def save_lines(data_dir: Path, index: Index, lines: Sequence[str]) -> Path:
 
 def skipped_indexes(data_dir: Path) -> list[Index]:
     """Return the entries that `save_lines` has saved."""
-    numbers = [path.stem.partition("-")[2] for path in data_dir.glob(File.SKIPPED)]
+    numbers = [path.stem.partition("-")[2] for path in matching(data_dir, File.SKIPPED)]
     return sorted(int(number) for number in numbers if number.isdecimal())
 
 
