@@ -6,6 +6,6 @@ sentinels = ARGV.map { |node| node.split(":") }.map { |host, port| { host: host,
 redis = Redis.new(url: "redis://mymaster", sentinels: sentinels, role: :master, reconnect_attempts: 0)
 loop do
   puts redis.incr("count")
-rescue Redis::BaseConnectionError => error # The next command asks for the leader again.
+rescue Redis::BaseConnectionError, Errno::ECONNRESET => error # The next command asks for the leader again.
   warn error.message
 end
