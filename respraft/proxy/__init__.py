@@ -3,7 +3,7 @@
     application ──> proxy ──link──> node A     A dies, perhaps after a write has committed
                       └────link──> node B      B fences A's copies, and continues
 
-The proxy parses nothing. It keeps a client's bytes until a node says that their commands are answered. With
+The proxy needs no parser. It keeps a client's bytes until a node says that their commands are answered. With
 its replies, a node sends a *checkpoint*: how many commands are answered, and the state of the connection. The
 next node gets the last checkpoint and the kept bytes. These rules make that exact:
 
@@ -19,6 +19,7 @@ next node gets the last checkpoint and the kept bytes. These rules make that exa
 6. What cannot be continued exactly is closed.
 7. The writes of a client that has left run before later ones, or never (`order.py`).
 8. When the proxy leaves a node, the clients that track keys there drop their caches at once, or are closed.
+9. A SUBSCRIBE that changes its node is answered before the bytes of other clients leave (`subscribers.py`).
 
 `wire.py` has the frames, `connection.py` one client, `failover.py` its attempts, `histories.py` the choice of
 the cluster, `nodes.py` that of the node, and `link.py` finds dead links. `server/connections/proxied.py` is

@@ -14,6 +14,7 @@ from respraft.proxy.link import PING_S_MAX
 from respraft.proxy.nodes import Nodes
 from respraft.proxy.order import Order
 from respraft.proxy.probe import OVERDUE_S, Health, Node
+from respraft.proxy.subscribers import Subscribers
 from respraft.proxy.wire import Cause
 
 TICK_S: Final = 0.1
@@ -85,6 +86,7 @@ class Proxy:
         self.limits = limits
         self.nodes = Nodes(addresses, environment, self.id, self._review)
         self.order = Order(environment, self.nodes, limits.timeout_s)
+        self.subscribers = Subscribers()
         self.connections: dict[Connection, None] = {}
         self.unlinked: dict[Connection, None] = {}
         self.awaiting: dict[Connection, None] = {}
@@ -160,6 +162,7 @@ class Proxy:
             )
         self.sockets.look()
         self.order.look()
+        self.subscribers.tick(now_s)
         waits_s = [connection.watch(now_s, now_s - lag_s) for connection in list(self.awaiting)]
         waited_s = min([each for each in waits_s if each >= OVERDUE_S], default=math.inf)
         if is_whole or waited_s < math.inf:
