@@ -103,7 +103,7 @@ BELONGING_MUTATIONS: Final = (
     _mutation(
         "a restart ends the wait of a founder",
         ClusterGuard.before_start,
-        "(node.config.node.data_dir / File.FOUNDING).exists()",
+        "exists(node.config.node.data_dir / File.FOUNDING)",
         "False",
         "before former peers",
     ),
