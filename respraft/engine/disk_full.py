@@ -15,7 +15,8 @@ A transaction or script runs whole, or is refused whole (`Compat.refuses_whole`)
 So scripts can still fill the disk. Therefore a node with less than half of its reserve reports that its
 shortage is *critical*. Then each script that would go on to add data is undone.
 
-If that node is gone, the leader ends its report. Besides, a report expires by the log's time.
+If that node is gone, the leader ends its report. Besides, a report expires by the log's time. That time
+can jump when a majority restarts (`raft/clock.py`), so a node repeats its report if it has expired early.
 """
 
 from collections.abc import Sequence
@@ -38,6 +39,11 @@ def report(now_ms: int, *, is_critical: bool) -> bytes:
     return b"%d%b" % (now_ms + LASTS_MS, _CRITICAL if is_critical else b"")
 
 
+def has_expired(stored: bytes, log_time_ms: int) -> bool:
+    """Tell whether a `report` no longer counts."""
+    return int(stored.removesuffix(_CRITICAL)) <= log_time_ms
+
+
 def full_node(shortages: SystemTable, log_time_ms: int, *, critical: bool = False) -> bytes | None:
     """Return a node whose disk is nearly full, or None. `critical`: only one that has reported that."""
     if not len(shortages):  # Each log entry asks, and an iteration would seek in RocksDB.
@@ -46,7 +52,7 @@ def full_node(shortages: SystemTable, log_time_ms: int, *, critical: bool = Fals
         stored = shortages.get(node)
         if stored is None or (critical and not stored.endswith(_CRITICAL)):
             continue
-        if int(stored.removesuffix(_CRITICAL)) > log_time_ms:
+        if not has_expired(stored, log_time_ms):
             return node
     return None
 

@@ -19,7 +19,7 @@ from respraft.engine.budget import SHORT_ENTRY_WORK_MAX
 from respraft.engine.calls import by_columns, with_first_subcommand
 from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
-from respraft.engine.disk_full import full_node, without_reports
+from respraft.engine.disk_full import full_node, has_expired, without_reports
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import HISTORY_ABANDONED, Effects, no_kinds, no_receivers
 from respraft.engine.executor import Executor
@@ -579,6 +579,11 @@ class KeyspaceMachine(ServedMachine):
     def is_disk_full(self, node_id: int) -> bool:
         """Return whether a node has reported that its disk is nearly full (`disk_full.py`)."""
         return b"%d" % node_id in self._keyspace.shortages
+
+    def has_live_report(self, node_id: int, log_time_ms: int) -> bool:
+        """Return whether `is_disk_full` holds for a node, and its report still counts at this time."""
+        stored = self._keyspace.shortages.get(b"%d" % node_id)
+        return stored is not None and not has_expired(stored, log_time_ms)
 
     def full_disks(self, log_time_ms: int) -> tuple[int, ...]:
         """Return the node for whose disk an entry of this time refuses commands that add data, if any."""

@@ -6,7 +6,7 @@ reports that the shortage is critical. If the disk becomes slow or fast again, t
 transfers give up the space that they pin first (`status/pins.py`).
 
 The leader ends the report of a node that has been gone for `GONE_S`. If that node returns with a full disk,
-it finds its report missing, and repeats it.
+it finds its report missing, and repeats it. So it does if the report has expired early.
 
 A learner reports nothing, and only has a finding. It goes on until a write to its disk fails. So a report
 ends with a demotion, and begins with a promotion.
@@ -64,6 +64,7 @@ class DiskWatch(Service):
         node_id: Callable[[], int],
         compat: Callable[[], Compat],
         reported: Callable[[], Sequence[int]],
+        is_heeded: Callable[[], bool],
         is_gone: Callable[[int], bool],
         is_learner: Callable[[], bool],
         submit: Callable[[Bundle], Refusal | None],
@@ -80,6 +81,7 @@ class DiskWatch(Service):
             node_id: Returns the id of this node.
             compat: Returns the switches of the cluster's feature level.
             reported: Returns the nodes of which the state says that their disks are nearly full.
+            is_heeded: Returns whether the state has a report of this node that has not expired.
             is_gone: Returns whether this node leads, and a node takes no part in the quorum.
             is_learner: Returns whether this node has no vote.
             submit: Brings a command into the log.
@@ -93,6 +95,7 @@ class DiskWatch(Service):
         self._node_id = node_id
         self._compat = compat
         self._reported = reported
+        self._is_heeded = is_heeded
         self._is_gone = is_gone
         self._is_learner = is_learner
         self._gone_s: dict[int, float] = {}  # Reported nodes that are gone, and since when.
@@ -147,7 +150,7 @@ class DiskWatch(Service):
             if own in reported:
                 self._tell(b"END", own)
         elif is_short and (
-            has_changed or self._was_refused or own not in reported or now_s - self._told_s >= RENEW_S
+            has_changed or self._was_refused or not self._is_heeded() or now_s - self._told_s >= RENEW_S
         ):
             if not self._told_s:
                 _log.error(
@@ -227,6 +230,7 @@ def disk_watch_of(node: ConsensusNode[KeyspaceMachine], pins: Callable[[], Seque
         submit=node.submit,
         compat=lambda: node.replica.compat,
         reported=node.machine.reported_disks,
+        is_heeded=lambda: node.machine.has_live_report(node.node_id, node.replica.log_time_ms),
         is_gone=partial(is_gone, node.replica),
         is_learner=lambda: node.node_id in node.replica.lag.learners(),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,

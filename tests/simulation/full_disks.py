@@ -3,6 +3,9 @@
 Each node runs the real `DiskWatch`. Clients add, take and finish jobs with transactions and scripts. A job is
 in a ledger, and either waiting or active, so an operation that runs only in part changes a sum.
 Half of the runs add a learner. In half of those it reports, as in 0.7.0, which must not enter the log.
+
+A report counts until it ends or expires. It expires early if a majority restarts while the clocks are set
+forward. The promise is then that a voter whose disk is still full repeats its report at the next look.
 """
 
 import random
@@ -14,6 +17,7 @@ from typing import Final
 
 from respraft.compat import FEATURE_LEVEL, at_level
 from respraft.config import StorageConfig
+from respraft.engine import disk_full
 from respraft.engine.multi import encode_transaction
 from respraft.replica.membership.conf_change import AddMember
 from respraft.resp.replies import OK
@@ -77,6 +81,11 @@ def _draw(rng: random.Random, job: bytes) -> tuple[Effect, Command]:
 
 class Watch(DiskWatch):
     answered = DiskWatch.answer
+    told = 0
+
+    def _tell(self, subcommand, node_id):
+        self.told += 1
+        super()._tell(subcommand, node_id)
 
 
 class JobClient(Client):
@@ -111,6 +120,8 @@ class FullDiskSimulation(Simulation):
         self._have_voted: set[int] = set()  # All that have had a vote.
         self._watches: dict[tuple[int, int], Watch] = {}  # By node and life.
         self._reports: dict[bytes, bytes] = {}  # The subcommand of each node's report in the log.
+        self._ends_ms: dict[bytes, int] = {}  # When each of them expires.
+        self._time_ms = 0  # Of the entry that is being applied.
 
     def run(self):
         result = super().run()
@@ -165,13 +176,26 @@ class FullDiskSimulation(Simulation):
                 node_id=lambda: node.id,
                 compat=lambda: node.replica.compat,
                 reported=node.machine.reported_disks,
+                is_heeded=lambda: node.machine.has_live_report(node.id, node.replica.log_time_ms),
                 is_gone=partial(is_gone, node.replica),
                 is_learner=partial(self._is_learner, node),
                 submit=node.room.submit,
                 write_ms=lambda: 0.0,
                 free_bytes=lambda _path: self._free.get(node.id, ROOMY),
             )
-        self._watches[node.id, node.lives].check(self.schedule.now_us / 1e6)
+        watch, name = self._watches[node.id, node.lives], b"%d" % node.id
+        must_repeat = (
+            name in self._reports
+            and self._ends_ms[name] <= node.replica.log_time_ms
+            and self._free.get(node.id, ROOMY) < RESERVE
+            and node.id not in node.replica.lag.learners()
+            and not watch._waits
+        )
+        told = watch.told
+        watch.check(self.schedule.now_us / 1e6)
+        if must_repeat:
+            assert watch.told > told, f"n{node.id} has a full disk, but leaves its report expired"
+            self.counts["expired reports repeated"] += 1
 
     def _is_learner(self, node):
         if node.id not in node.replica.lag.learners():
@@ -179,18 +203,28 @@ class FullDiskSimulation(Simulation):
         self.counts["full learners"] += self._free.get(node.id, ROOMY) < RESERVE
         return not (self._learners_report and self._fills)
 
+    def applied(self, node, index, time_ms, batch):
+        self._time_ms = time_ms
+        super().applied(node, index, time_ms, batch)
+
+    def applied_long(self, node, write, verdict):
+        self._time_ms = write.time_ms
+        return super().applied_long(node, write, verdict)
+
     def _executed(self, index, batch):
         super()._executed(index, batch)
         self._have_voted.update(self.configuration.voters() if self.configuration else self.nodes)
         if batch is None:
             return
-        reports = set(self._reports.values())  # Those of an entry count from the next one on.
+        # Those of an entry count from the next one on.
+        reports = {kind for name, kind in self._reports.items() if self._ends_ms[name] > self._time_ms}
         for command, reply, text in zip(batch.commands, batch.values, batch.replies, strict=False):
             if command[0] == b"SHORTAGE":
                 assert reply == OK, f"entry {index}: not every release can apply {command}: {reply}"
                 may_report = command[1] == b"END" or int(command[2]) in self._have_voted
                 assert may_report, f"entry {index} has the report of a learner: {command}"
                 self._reports[command[2]] = command[1]
+                self._ends_ms[command[2]] = self._time_ms + disk_full.LASTS_MS
                 if command[1] == b"END":
                     del self._reports[command[2]]
             elif tuple(command) in self.effects:

@@ -45,6 +45,13 @@ def _the_leader_takes_reports_of_learners() -> Sequence[Replacement]:
     return [(KeyspaceMachine, "from_learner", lambda _self, commands: commands)]
 
 
+def _an_expired_report_counts_as_standing() -> Sequence[Replacement]:
+    return [
+        (KeyspaceMachine, "has_live_report", lambda self, node_id, _ms: self.is_disk_full(node_id)),
+        (disk_full, "LASTS_MS", 50),  # The log's time seldom jumps.
+    ]
+
+
 FULL_DISK_MUTATIONS: Final = tuple(
     Mutation(breaks, 30, replacements, _CALM, shows=shows, kind=FullDiskSimulation)
     for breaks, replacements, shows in (
@@ -61,5 +68,6 @@ FULL_DISK_MUTATIONS: Final = tuple(
         ),
         ("a node reports a critical shortage below level 7", _critical_at_every_level, "not every release"),
         ("a learner's full disk refuses writes", _the_leader_takes_reports_of_learners, "of a learner"),
+        ("a report stays expired", _an_expired_report_counts_as_standing, "leaves its report expired"),
     )
 )

@@ -23,6 +23,7 @@ class Node:
         self.said: list[bytes] = []
         self.refusal: Refusal | None = None
         self.reported: set[int] = set()
+        self.has_expired = False
         self.gone: set[int] = set()
         self.is_learner = False
         self.watch = DiskWatch(
@@ -31,6 +32,7 @@ class Node:
             node_id=lambda: 7,
             compat=lambda: at_level(self.level),
             reported=lambda: sorted(self.reported),
+            is_heeded=lambda: 7 in self.reported and not self.has_expired,
             is_gone=self.gone.__contains__,
             is_learner=lambda: self.is_learner,
             submit=self.submit,
@@ -43,6 +45,7 @@ class Node:
         self.said += [b" ".join(command) for command in bundle.writes]
         [(_, subcommand, node_id)] = bundle.writes
         (self.reported.discard if subcommand == b"END" else self.reported.add)(int(node_id))
+        self.has_expired = False
         return self.refusal
 
     def check(self, now_s: float, free: int) -> list[bytes]:
@@ -104,6 +107,16 @@ def test_a_node_repeats_a_report_that_the_leader_has_ended() -> None:
     assert node.check(100, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
     node.reported.clear()
     assert node.check(101, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+
+
+def test_a_node_repeats_a_report_that_has_expired_early() -> None:
+    node = Node()
+    assert node.check(100, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    node.has_expired = True
+    assert node.check(101, LEAST - 1) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(102, LEAST - 1) == []
+    node.has_expired = True
+    assert node.check(103, 2 * LEAST) == [b"SHORTAGE END 7"]
 
 
 def test_it_waits_for_the_answer() -> None:
