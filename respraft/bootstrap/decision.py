@@ -144,11 +144,12 @@ def _resume(disk: Disk, run: Run) -> Decision:
         return Decision(Act.WAIT, is_asking=is_asking)
     own = disk.configuration.member(disk.node_id) if disk.configuration is not None else None
     reason = (
-        f"node {successor.member} was recovered into a new cluster at {successor.address}, and no quorum of "
-        "this one has kept running since. So this node keeps its data, and serves no clients. To rejoin, "
-        f"stop it, and run `respraft repair --rejoin` {_SAME_FLAGS}. To go on with this cluster instead, "
-        f"stop the new one, and run `respraft member remove {own.client if own else ''} {successor.member}`"
-        ", or `respraft recover` if too few voters are left"
+        f"node {successor.member} was recovered into a new cluster, which has a node at {successor.address}. "
+        "No quorum of this one has kept running since. So this node keeps its data, and serves no clients. "
+        f"To rejoin, stop it, and run `respraft repair --rejoin` {_SAME_FLAGS}. To go on with this cluster "
+        "instead, stop the new one, and run "
+        f"`respraft member remove {own.client if own else ''} {successor.member}`, or `respraft recover` if "
+        "too few voters are left"
     )
     return Decision(Act.REFUSE, reason, is_asking=is_asking)
 
