@@ -10,7 +10,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 
 from benchmarks.machine import end_servers_on_sigterm
@@ -43,7 +43,7 @@ def hurt(run, rng, events, over):
     """Kill, stop or pause one node at a time: the leader in half of the cases."""
     while not over.wait(rng.uniform(0, 2 * FAULT_GAP_S)):
         group = rng.choice(run.groups)
-        with run.idioms.lock if group is run.spared else nullcontext():
+        with run.idioms.lock if group is run.spared else run.idioms.fault():
             node_id = rng.choice((group.leader(), rng.choice(group.followers())))
             fault = group.pause if node_id == 1 else rng.choice((group.kill, group.stop, group.pause))
             assert not fault(node_id), f"node {node_id} stops with an error"

@@ -57,9 +57,9 @@ class ShardedRun:
         self.tasks = [partial(each.work, nodes, options.rate / CLIENTS) for each in self.customers]
         self.tasks.append(partial(move, sharded, self.customers, random.Random(options.seed + 1), events))
         self.spared = sharded.groups[first_owner(sharded, slot_of(TAG.encode()))]
-        self.idioms = Idioms([node.client_port for node in self.spared.nodes.values()])
+        self.idioms = Idioms([node.client_port for node in self.spared.nodes.values()], events)
         self.idioms.warm_up()
-        self.tasks.append(partial(self.idioms.work, events))
+        self.tasks.append(self.idioms.work)
 
     def check_restored(self, home):
         """Restore the newest point, and compare it with what the customers have written."""

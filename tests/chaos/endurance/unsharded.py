@@ -85,13 +85,14 @@ class UnshardedRun:
             assert not cluster.stop(node_id), f"node {node_id} stops with an error"
             cluster.configure(node_id, backup=backup)
             cluster.start()
-        ports = self.proxy.port, stack.enter_context(ProxyProcess(addresses_of(cluster))).port
-        self.idioms, self.spared = Idioms(ports, IDIOMS_DB), None
+        proxies = self.proxy, stack.enter_context(ProxyProcess(addresses_of(cluster)))
+        self.idioms = Idioms([each.port for each in proxies], events, db=IDIOMS_DB, proxies=proxies)
+        self.spared = None
         self.idioms.warm_up()
         rate = options.rate / CLIENTS
         self.tasks = [partial(each.work, [stack.enter_context(connect())], rate) for each in self.customers]
         self.tasks.append(partial(pass_jobs, connect, random.Random(options.seed + 1), rate, events))
-        self.tasks.append(partial(self.idioms.work, events))
+        self.tasks.append(self.idioms.work)
 
     def check_restored(self, home):
         """Restore the newest point, and compare every key with what the customers have written."""

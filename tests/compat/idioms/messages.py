@@ -163,13 +163,18 @@ def script_gives_each_job_to_one_listener(crowd):
     assert_same(given, map(str.encode, present))
 
 
-IDIOMS = (
+COUNTING = (
     script_gives_each_job_to_one_listener,
     script_forgets_only_the_workers_that_are_gone,
-    caller_that_subscribes_and_then_looks_gets_its_result,
     request_to_all_gets_as_many_replies_as_numsub_says,
+    each_job_wakes_one_idle_worker,
+)
+"""These rely on the number of subscribers, which is off while a proxy moves them to another node."""
+
+IDIOMS = (
+    *COUNTING,
+    caller_that_subscribes_and_then_looks_gets_its_result,
     subscribers_get_all_messages_in_one_order,
     backlog_and_subscription_have_each_item_once,
     every_session_that_ends_is_announced_once,
-    each_job_wakes_one_idle_worker,
 )
