@@ -22,6 +22,9 @@ TASKS: Final = "tests.compat.applications.celery_tasks"
 APPLICATIONS: Final = ("celery", "rq", "bullmq", "subscriber")
 
 JOB_INTERVAL_S: Final = 0.5
+RQ_BACKLOG: Final = 10
+"""RQ starts a process for each job, so on a busy host it would fall ever further behind the producer."""
+
 RECOVERY_S: Final = 180.0
 """RQ doubles its pause after each failed attempt to connect, up to a minute."""
 
@@ -109,10 +112,11 @@ class Workload:
             try:
                 with suppress(*_LOST_CONNECTION):
                     self._client.publish("news", number)
-                    Queue(connection=self._client).enqueue(
-                        "tests.compat.applications.trial.note", f"rq {number}"
-                    )
-                    self._accepted.add(f"rq {number}")
+                    if sum(job.startswith("rq ") for job in self._missing()) < RQ_BACKLOG:
+                        Queue(connection=self._client).enqueue(
+                            "tests.compat.applications.trial.note", f"rq {number}"
+                        )
+                        self._accepted.add(f"rq {number}")
                     self._celery.send_task(f"{TASKS}.write_down", [f"celery {number}"])
                     self._accepted.add(f"celery {number}")
             except redis.RedisError as error:
