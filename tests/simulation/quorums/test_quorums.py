@@ -11,11 +11,17 @@ from tests.simulation.simulation import run_seed
 
 @pytest.mark.slow
 def test_every_quorum_serves_wherever_a_change_was_cut_off():
-    results = [run_seed(seed, kind=QuorumSimulation) for seed in range(16)]
+    """Few seeds cut at a planned configuration. Which ones do depends even on the version's length."""
+    cuts = {f"cuts at a {stage} configuration" for stage in ("planned", "joint", "settled")}
+    results, counts = [], Counter()
+    for seed in range(64):
+        results.append(run_seed(seed, kind=QuorumSimulation))
+        counts += results[-1].quorums
+        if len(results) >= 16 and cuts <= counts.keys():
+            break
     assert [(each.seed, each.failure) for each in results if not each.passed] == []
-    counts = sum((each.quorums for each in results), Counter())
     assert counts["quorums"] > 50 and counts["reused ids"]
-    assert all(counts[f"cuts at a {stage} configuration"] for stage in ("planned", "joint", "settled"))
+    assert cuts <= counts.keys()
     assert run_seed(0, kind=QuorumSimulation).trace_digest == results[0].trace_digest
 
 
