@@ -15,13 +15,14 @@ cluster. A switch stays as long as an entry of a lower level can be replayed.
     6       0.6.0
     7       0.7.0
     8       0.8.0
+    9       0.9.0
 
 The rows of e3e9476 need a conversion, not a switch: see `keyspace/first_release.py`.
 """
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 8
+FEATURE_LEVEL: Final = 9
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 
@@ -284,6 +285,8 @@ class Compat:
         """MEMORY USAGE samples a stream, and takes the size of a list from its record."""
         self.tries_more_calls: Final = level >= 8
         """A script has twice as many calls in its first try (`engine/budget.py`)."""
+
+        # Level 9.
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Any, Final
 
-VERSION: Final = "0.8.0"
+VERSION: Final = "0.9.0.dev0"
 
 PYTHONS: Final = ("3.14",)
 """The supported versions. rocksdict has no wheels for later ones, and publishes no sources for pip."""

@@ -27,6 +27,7 @@ COMMITS: Final = {
     "0.5.0": "8a5b4b62",
     "0.6.0": "651b4ae9",
     "0.7.0": "8b528f84",
+    "0.8.0": "06fef994",
 }
 """The commits of the other releases."""
 

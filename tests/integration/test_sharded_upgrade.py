@@ -23,7 +23,7 @@ PLAN = Plan(tuple(SlotRange(first, first + 127, 2) for first in range(0, SLOTS, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [*map(upgrade_from, ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])])
+@pytest.mark.parametrize("release", [*map(upgrade_from, ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])])
 def test_groups_are_upgraded_while_clients_write_and_slots_move(tmp_path, release):
     def server(number, node_id):
         return Server(host=LOOPBACK, port=groups.port(number, node_id))

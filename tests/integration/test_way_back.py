@@ -139,7 +139,7 @@ def test_the_cluster_forms_again_when_all_addresses_change(tmp_path):
 
 held_releases = pytest.mark.parametrize(
     ("release", "level"),
-    [upgrade_from(*each) for each in [("0.4.0", "4"), ("0.5.0", "5"), ("0.6.0", "6"), ("0.7.0", "7")]],
+    [upgrade_from(f"0.{level}.0", str(level)) for level in range(4, 9)],
 )
 
 
