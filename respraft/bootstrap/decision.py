@@ -43,6 +43,7 @@ import msgspec
 from respraft.bootstrap.facts import Answer, Disk, Heard, Lack, Program, Run, Settings, Successor
 from respraft.raft.configuration import Member, Recovery
 from respraft.raft.message import NOBODY, NodeId
+from respraft.shell import shell_words
 from respraft.storage.files import File
 from respraft.storage.rejoin import Yielded
 
@@ -148,8 +149,8 @@ def _resume(disk: Disk, run: Run) -> Decision:
         "No quorum of this one has kept running since. So this node keeps its data, and serves no clients. "
         f"To rejoin, stop it, and run `respraft repair --rejoin` {_SAME_FLAGS}. To go on with this cluster "
         "instead, stop the new one, and run "
-        f"`respraft member remove {own.client if own else ''} {successor.member}`, or `respraft recover` if "
-        "too few voters are left"
+        f"`respraft member remove {shell_words(own.client if own else 'ADDRESS', successor.member)}`, or "
+        "`respraft recover` if too few voters are left"
     )
     return Decision(Act.REFUSE, reason, is_asking=is_asking)
 
@@ -335,7 +336,7 @@ def _after_yielding(yielded: Yielded) -> str:
     )
     if yielded.listed_as == NOBODY:
         return text
-    remove = f"`respraft member remove {yielded.contacts[0]} {yielded.listed_as}`"
+    remove = f"`respraft member remove {shell_words(yielded.contacts[0], yielded.listed_as)}`"
     return f"{text}. To go on alone, run {remove}, stop this node, and run `respraft recover` likewise"
 
 

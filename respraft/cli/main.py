@@ -57,6 +57,7 @@ from respraft.node.preflight import (
     http_exposure,
     socket_warning,
 )
+from respraft.shell import shell_words
 
 DEFAULT_NODES: Final = 3
 DEFAULT_PORT: Final = 7001
@@ -550,14 +551,10 @@ def _warnings(config: Config) -> list[str]:
         origin = config.origins.get(key, "")
         if file or (secret and origin != KEYS[key].variable and not origin.startswith("--")):
             files.append(Path(file or origin))
-        elif secret and origin.startswith("--"):
-            found.append(
-                f"every user of this host can see the value of {origin} with `ps`. Use {KEYS[key].flag}-file "
-                f"or {KEYS[key].variable}"
-            )
     for path in filter(others_can_read, dict.fromkeys(files)):
         found.append(
-            f"every user of this host can read the password or secret in {path}. Run `chmod 600 {path}`"
+            f"every user of this host can read the password or secret in {path}. "
+            f"Run `chmod 600 {shell_words(path.absolute())}`"
         )
     with contextlib.suppress(OSError):  # The start says what is wrong with the directory.
         if stray := min(config.node.data_dir.glob("*.backup"), default=None):

@@ -18,6 +18,7 @@ from lupa import lua51
 from respraft import checksum
 from respraft.rdb.dump import crc64
 from respraft.search import stems
+from respraft.shell import shell_words
 from respraft.storage.interface import StartRefused
 from respraft.version import of_package
 
@@ -110,6 +111,6 @@ def check_packages(answers: Iterable[Answer] = ANSWERS) -> None:
         raise StartRefused(
             f"refusing to start: the package {package} {of_package(package)} {problem} for {subject}, so "
             "this node would differ from other nodes. Install the tested version: in the source directory "
-            f"of respraft, run `{sys.executable} -m pip install --force-reinstall -c constraints.txt "
-            f"{package}`. Nothing was changed"
+            f"of respraft, run `{shell_words(sys.executable)} -m pip install --force-reinstall "
+            f"-c constraints.txt {shell_words(package)}`. Nothing was changed"
         )

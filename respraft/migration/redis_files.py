@@ -24,6 +24,7 @@ from respraft.migration.redis_directory import LOADED_NOTE, MANIFEST, Stamps, re
 from respraft.presence import exists, is_dir, is_file
 from respraft.rdb.file_reader import fields_of
 from respraft.rdb.primitives import as_integer
+from respraft.shell import shell_words
 from respraft.storage.files import NODE_DATA, File
 from respraft.storage.interface import StartRefused
 from respraft.storage.notes import ANY_FAILURE, Note
@@ -318,7 +319,8 @@ def _overlooked_node(config: Config) -> list[str]:
     inner = config.node.data_dir / DATA_DIR
     if not os.path.lexists(inner / File.LOG_MARK):
         return []
-    return [f"{inner} has the data of a node, which this start does not use. To use it, give `--dir {inner}`"]
+    remedy = f"To use it, give `--dir {shell_words(inner)}`"
+    return [f"{inner} has the data of a node, which this start does not use. {remedy}"]
 
 
 def _unloaded(config: Config, files: RedisFiles) -> list[str]:

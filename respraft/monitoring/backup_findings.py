@@ -5,6 +5,7 @@ from typing import Final
 
 from respraft.monitoring.link_findings import named
 from respraft.sharding.standing import Standing
+from respraft.shell import shell_words
 from respraft.status.findings import Finding, Kind, age_text
 from respraft.status.node_view import NodeView
 
@@ -45,7 +46,7 @@ def _empty_start(nodes: Sequence[NodeView]) -> Iterator[Finding]:
 
 def _answer(nodes: Sequence[NodeView]) -> str:
     address = next((node.address for node in nodes if node.answers and not node.unreached), "")
-    return f"`respraft member accept-backups {address or 'ADDRESS'}`"
+    return f"`respraft member accept-backups {shell_words(address or 'ADDRESS')}`"
 
 
 def _branches(nodes: Sequence[NodeView]) -> Iterator[Finding]:

@@ -14,6 +14,7 @@ from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.unix_socket import PATH_BYTES_MAX, is_stale
 from respraft.presence import exists, is_dir
+from respraft.shell import shell_words
 from respraft.storage.files import OVERWRITTEN, SHOWS_NODE, files_with
 
 UNIX_SOCKET: Final = "client.unixsocket"
@@ -42,11 +43,11 @@ def check_data_dir(config: Config) -> None:
             f"if it does not exist. Nothing was changed"
         )
     if not os.access(existing, os.R_OK | os.W_OK | os.X_OK):
-        user = os.geteuid()
+        user, place = os.geteuid(), path.absolute()
         raise ConfigError(
             f"node.data_dir is {path}, but user {user} cannot write in {existing}. Give the directory to the "
-            f"user that runs the node: `install -d -m 700 -o {user} {path}`, and `chown -R {user} {path}` if "
-            f"it has data. Nothing was changed"
+            f"user that runs the node: `install -d -m 700 -o {shell_words(user, place)}`, and "
+            f"`chown -R {shell_words(user, place)}` if it has data. Nothing was changed"
         )
     try:
         names = {each.name for each in path.iterdir()}

@@ -18,6 +18,7 @@ from operator import add, mul, sub
 from typing import Any, Final
 
 from respraft.search.processor import numpy_obstacle
+from respraft.shell import shell_words
 from respraft.version import of_package
 
 FORMATS: Final = {
@@ -70,7 +71,8 @@ def chosen() -> Callable[[bytes, bytes, bytes, bytes], list[float]]:
     _log.warning(
         f"the package numpy {of_package('numpy')} {problem}. Vector searches give the same results without "
         "it, but are much slower. Install the tested version: in the source directory of respraft, run "
-        f"`{sys.executable} -m pip install --force-reinstall -c constraints.txt numpy`, and restart the node"
+        f"`{shell_words(sys.executable)} -m pip install --force-reinstall -c constraints.txt numpy`, and "
+        "restart the node"
     )
     return without_numpy
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from respraft.presence import is_dir
+from respraft.shell import shell_words
 from respraft.storage.files import File, filled
 from respraft.storage.interface import DirectoryInUse, StorageFailed
 
@@ -49,9 +50,9 @@ class DataDirectory:
         except OSError as error:
             os.close(self._lock)
             raise DirectoryInUse(
-                f"data directory {self.path} is in use by another process. `fuser {self.path / File.LOCK}` "
-                "shows which one. Each node needs its own directory: stop that process, or correct "
-                "node.data_dir (--dir)"
+                f"data directory {self.path} is in use by another process. "
+                f"`fuser {shell_words(self.path.absolute() / File.LOCK)}` shows which one. Each node needs "
+                "its own directory: stop that process, or correct node.data_dir (--dir)"
             ) from error
 
     def close(self) -> None:

@@ -27,6 +27,7 @@ from respraft.config.buckets import is_in_bucket
 from respraft.exit_codes import EXIT_OK, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.presence import exists, is_dir, is_file
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
+from respraft.shell import shell_words
 
 if TYPE_CHECKING:
     from respraft.backup.paths import BackupPath
@@ -367,7 +368,7 @@ def _backup(arguments: argparse.Namespace) -> None:
     uploading(save, warn)
     if str(arguments.file) != STANDARD_STREAM:
         say(f"Saved the data of {server.address} in {arguments.file}.")
-        say(f"Next: check it with `respraft verify {arguments.file}`.")
+        say(f"Next: check it with `respraft verify {shell_words(arguments.file)}`.")
 
 
 def _servers_before_file(arguments: argparse.Namespace) -> list[Server]:
@@ -427,7 +428,7 @@ def _say_how_to_start(arguments: argparse.Namespace, node_id: int) -> None:
     config: Config = arguments.node_config
     only_file = arguments.config and not arguments.settings
     start = (
-        f"`respraft server --config {arguments.config}`"
+        f"`respraft server --config {shell_words(arguments.config)}`"
         if only_file
         else "`respraft server`, with the same settings"
     )

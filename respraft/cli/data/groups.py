@@ -32,6 +32,7 @@ from respraft.config.keys import PORT, Given
 from respraft.net.client import Server
 from respraft.node.preflight import check_data_dir
 from respraft.presence import exists
+from respraft.shell import shell_words
 
 
 def back_up_groups(servers: Sequence[Server], path: BackupPath, bytes_per_second: int) -> None:
@@ -58,7 +59,7 @@ def back_up_groups(servers: Sequence[Server], path: BackupPath, bytes_per_second
                 uploading(partial(save, each), warn)
             pause.confirm()
     say(f"Saved the data of {plural(len(content.parts), 'group')} in the directory {path}.")
-    say(f"Next: check it with `respraft verify {path}`.")
+    say(f"Next: check it with `respraft verify {shell_words(path)}`.")
 
 
 def verify_groups(arguments: argparse.Namespace) -> None:
@@ -127,7 +128,7 @@ def found_groups(
         say("Start the other nodes of each group with empty data directories. The first node adds them.")
     say("If groups were added after this backup, stop them for good, or add them to the next command.")
     addresses = [nodes[number].client if number in nodes else f"NODE-OF-GROUP-{number}" for number in numbers]
-    say(f"A restored group serves nothing until you run: respraft shard repair {' '.join(addresses)}")
+    say(f"A restored group serves nothing until you run: respraft shard repair {shell_words(*addresses)}")
 
 
 def _restore_each(

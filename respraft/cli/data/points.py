@@ -22,6 +22,7 @@ from respraft.config import Config, ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.node.preflight import check_data_dir
+from respraft.shell import shell_words
 
 
 def restore_point(arguments: argparse.Namespace) -> Founder | None:
@@ -73,11 +74,11 @@ def later_point(file: BackupPath, point: Point | None) -> str:
         reader = lenient_reader_of(file.parent)
         reader.survey(history := reader.catalog.histories[point.history], point.last)
         for span in [each for each in history.spans[-1:] if each.last > point.last]:
-            group = f" --group {history.group}" if history.has_subdirectory else ""
+            group = ("--group", history.group) if history.has_subdirectory else ()
             return (
                 f"this file lacks later log entries, which are saved until {time_text(span.last_unix_ms)}. "
-                f"To get them, empty the data directory again, and run `respraft restore {file.parent} "
-                f"--history {history.name}{group}` with the same settings"
+                "To get them, empty the data directory again, and run `respraft restore "
+                f"{shell_words(file.parent, '--history', history.name, *group)}` with the same settings"
             )
     return ""
 

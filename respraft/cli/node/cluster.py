@@ -29,7 +29,6 @@ import http.client
 import json
 import os
 import secrets
-import shlex
 import signal
 import socket
 import subprocess
@@ -51,6 +50,7 @@ from respraft.config.values import PORT_MAX
 from respraft.logs import buffer_output
 from respraft.net.client import Server, ServerFailed, ServerRefused
 from respraft.presence import exists
+from respraft.shell import shell_words
 from respraft.storage.files import File
 
 NODES_MAX: Final = 7
@@ -138,8 +138,8 @@ class LaunchPlan:
 
     def command(self) -> str:
         """Return the command line that starts this cluster."""
-        options = f"--groups {self.groups} --nodes {self.nodes} --port {self.port}"
-        return f"respraft cluster {options} --dir {shlex.quote(str(self.directory))}"
+        options = "--groups", self.groups, "--nodes", self.nodes, "--port", self.port, "--dir", self.directory
+        return f"respraft cluster {shell_words(*options)}"
 
     def node_ids(self) -> range:
         """Return the ids of all nodes."""
@@ -551,7 +551,7 @@ def _end_report(node: _Node, status: int) -> str:
     lines = [f"respraft: {node.name} {how}. The end of its log ({node.home / 'respraft.log'}):"]
     lines += [f"    {line}" for line in log_end]
     server = [*SERVER_COMMAND, str(node.home / "respraft.toml")]
-    again = shlex.join(node.plan.proxy_command() if node.node_id == PROXY else server)
+    again = shell_words(*(node.plan.proxy_command() if node.node_id == PROXY else server))
     lines.append(f"respraft: start it again with: {again}")
     return "\n".join(lines)
 

@@ -36,6 +36,7 @@ from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.payload import ABANDON_PAYLOAD, level_payload
 from respraft.replica.state_machine import META_PREFIX
 from respraft.services.lag import age_ms, noted_ms
+from respraft.shell import shell_words
 from respraft.status.findings import lag_text
 from respraft.storage.files import NODE_DATA
 from respraft.storage.interface import LogStore
@@ -165,8 +166,8 @@ def recover(config: Config) -> str:
     return (
         f"{done}Next: start it with `respraft server` and the same settings, and look at the data. The old "
         "nodes are refused as they are: run `respraft repair --rejoin --even-if-whole --contact "
-        f"{alone.client}` on each, and start it. Start a new node with an empty data directory, without "
-        f"cluster.members, and with --join {alone.client}."
+        f"{shell_words(alone.client)}` on each, and start it. Start a new node with an empty data directory, "
+        f"without cluster.members, and with --join {shell_words(alone.client)}."
     ) + (_SHARDED if is_sharded else "")
 
 

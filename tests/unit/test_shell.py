@@ -1,0 +1,44 @@
+"""What a shell makes of the words of an advised command."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from respraft.logs import printable
+from respraft.shell import shell_words
+
+NAMES = (
+    *(
+        "plain",
+        "a b",
+        "orders (old)",
+        "a;touch ran",
+        "it's",
+        '"q"',
+        "$HOME",
+        "$(id)",
+        "`id`",
+        "*",
+        "a\\n",
+        "#",
+    ),
+    *("é", "[::1]:7001", "a\nb", "%s\t\\'", "\x1b[2J1", "\u202e", os.fsdecode(b"\xff"), "-x\tb", ""),
+)
+
+
+def arguments_of(line):
+    printed = subprocess.run(["sh", "-c", f"printf '%s\\0' {line}"], capture_output=True, check=True).stdout
+    return os.fsdecode(printed).split("\0")[:-1]
+
+
+def test_the_shell_gets_each_word_as_it_was_also_from_the_log():
+    line = shell_words(*NAMES, 7)
+    assert "`" not in line
+    assert arguments_of(printable(line)) == [*NAMES, "7"]
+
+
+@pytest.mark.parametrize("name", ["-x.backup", "~old"])
+def test_a_relative_path_is_neither_an_option_nor_a_home(name):
+    assert arguments_of(shell_words(Path(name))) == [f"./{name}"]
