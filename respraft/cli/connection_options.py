@@ -111,7 +111,7 @@ def add_tool(commands: Any, name: str, *, summary: str, description: str) -> arg
         "--password",
         action=_Password,
         dest="password",
-        help="password. Other users of this host can see it, so prefer --password-file",
+        help="password. It stays in the history of your shell, so prefer --password-file",
     )
     add(
         "--password-file",

@@ -11,7 +11,6 @@ import os
 import socket
 import sys
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from respraft.cli import processes
@@ -21,7 +20,6 @@ ANSWER_S: Final = 30.0
 """How long the node may take. The timeout of the container engine usually comes first."""
 
 _NAME: Final = "respraft-health"
-_MFD_CLOEXEC: Final = 1
 
 
 class Target(NamedTuple):
@@ -39,11 +37,7 @@ class Target(NamedTuple):
 
 def publish(target: Target) -> None:
     """Tell the check where to ask this process."""
-    import ctypes  # Some builds of Python lack `os.memfd_create`.
-
-    with contextlib.suppress(OSError):  # Some sandboxes refuse it.
-        descriptor = ctypes.CDLL(None).memfd_create(_NAME.encode(), _MFD_CLOEXEC)
-        os.write(descriptor, os.fsencode("\0".join([*target, ""])))
+    processes.publish(_NAME, target)
 
 
 def check(pids: Iterable[int]) -> int:
@@ -67,22 +61,13 @@ def _target(pids: Iterable[int]) -> Target:
         with contextlib.suppress(OSError):  # If it may not enter its directory, it has no file there.
             os.chdir(process / "cwd")
         try:
-            fields = _published(process)
+            fields = processes.published(process, _NAME)
         except OSError:  # It has ended, or belongs to another user.
             continue
         if not fields:
             raise OSError(f"`respraft {words[0]}` is still starting")
         return Target(*fields)
     raise OSError("this user runs no `respraft server` or `respraft proxy` in this container")
-
-
-def _published(process: Path) -> list[str]:
-    with os.scandir(process / "fd") as files:  # It comes before the sockets of thousands of clients.
-        for file in map(Path, files):
-            with contextlib.suppress(FileNotFoundError):
-                if file.readlink().name.startswith(f"memfd:{_NAME}"):
-                    return processes.strings(file)
-    return []
 
 
 def _ping(path: str) -> tuple[bool, str]:

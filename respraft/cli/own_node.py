@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec import structs
 
 from respraft.cli import processes, settings
+from respraft.cli.hidden_arguments import true_arguments
 from respraft.cli.parser import STANDARD_STREAM, Parser
 from respraft.config import REQUIRED, Config, ConfigError, parse_address
 from respraft.config.environment import FILE_VARIABLE
@@ -29,7 +30,7 @@ class OwnNode:
     directory: Path
     """Where its relative paths begin."""
     runs: bool
-    """Whether its process was found. If not, another program may have its port, and gets no password."""
+    """Whether its process could be read. If not, another program may have its port, and gets no password."""
 
     @property
     def url(self) -> Url:
@@ -99,8 +100,10 @@ def own_node() -> OwnNode | None:
             is_of_container = 1 in (int(process.name), os.getsid(int(process.name)))
             if words[0] == "server" and (is_of_container or process.stat().st_uid == os.geteuid()):
                 environment, directory = _surroundings(process)
+                whole = true_arguments(process, words)
                 with contextlib.chdir(directory):
-                    node = OwnNode(_configuration(words[1:], environment), directory, runs=True)
+                    config = _configuration((whole or words)[1:], environment)
+                node = OwnNode(config, directory, runs=whole is not None)
                 has_variable = is_of_container and environment.get(FILE_VARIABLE, "").strip() == name
                 # The groups of a host share one file, whose address is that of the first.
                 is_meant = node.config.node.group <= 1 or process.name == "1"

@@ -33,6 +33,7 @@ from typing import Final, NoReturn
 from respraft import output_buffer
 from respraft.config.memory import resident_bytes
 from respraft.logs import log_to_stderr
+from respraft.process_title import set_title
 from respraft.worker.job import work
 
 READ: Final = b"r"
@@ -215,13 +216,9 @@ def _close_files(*, keep: int) -> None:
 
 
 def _name(name: str, title: str) -> None:
-    """Set what `top` and `ps` show. The title overwrites the command line, and is cut to its length."""
+    """Set what `top` and `ps` show."""
     _prctl(_PR_SET_NAME, ctypes.c_char_p(name.encode()))
-    with contextlib.suppress(OSError, ValueError):
-        fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
-        begin, end = map(int, fields[45:47])  # arg_start and arg_end of proc(5)
-        if 0 < begin < end:
-            ctypes.memmove(begin, title.encode()[: end - begin - 1].ljust(end - begin, b"\0"), end - begin)
+    set_title(title.encode())
 
 
 def _prctl(option: int, argument: object) -> None:

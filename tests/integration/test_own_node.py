@@ -18,6 +18,7 @@ from tests.integration.cluster import REPOSITORY
 from tests.integration.commands import done, refused, respraft
 from tests.integration.ports import LOOPBACK, free_base
 from tests.support.containers import first_process
+from tests.support.processes import title_of
 
 PROGRAM: Final = (sys.executable, "-m", "respraft")
 TLS: Final = (
@@ -35,6 +36,7 @@ def running(file: Path, flags: str = "", **variables: str) -> Iterator[dict[str,
     with subprocess.Popen(words, cwd=file.parent, env=environment, stderr=subprocess.PIPE) as node:
         try:
             assert any(b"serves clients on" in line for line in node.stderr)
+            assert "--requirepass other" not in title_of(node.pid)
             yield of_tool
         finally:
             node.kill()

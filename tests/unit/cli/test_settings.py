@@ -230,7 +230,6 @@ def test_check_prints_the_settings_without_secrets_while_the_port_is_in_use(caps
     printed = capsys.readouterr()
     assert parse(printed.out) == configured(line)
     assert "hunter2" not in printed.out + printed.err
-    assert "can see the value of --requirepass" in printed.err
     assert not list(Path().iterdir())
 
 
