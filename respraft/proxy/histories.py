@@ -1,6 +1,7 @@
 """Which cluster a proxy uses, if its addresses lead to several. Each cluster has its own `Status.history`.
 
-A wrong choice lets a client take a lock that is held in the other cluster. So in doubt there is none.
+A wrong choice lets a client take a lock that is held in the other cluster. So in doubt there is none, and a
+proxy leaves its cluster only for one that descends from it.
 """
 
 from collections.abc import Sequence
@@ -38,11 +39,10 @@ def next_choice(own: int, leaderless_s: float, nodes: Sequence[Node]) -> Choice:
     for address, status in _offers(nodes):
         if status.history == own:
             continue
-        if all(_leads_to(status.history, node) or _is_out_of_reach(node, status) for node in nodes):
-            return Choice(status.history)
         # A node of 0.6.0 does not tell whether it was restored or has lost its disk.
         may_follow = not is_reached if status.ancestors is None else own in status.ancestors
-        if may_follow and leaderless_s >= LEADERLESS_S:
+        is_everywhere = all(_leads_to(status.history, node) for node in nodes)
+        if may_follow and (leaderless_s >= LEADERLESS_S or is_everywhere):
             return Choice(status.history)
         if not may_follow:
             doubt = (
@@ -93,11 +93,6 @@ def _offers(nodes: Sequence[Node]) -> list[tuple[str, Status]]:
 
 def _leads_to(history: int, node: Node) -> bool:
     return node.status is not None and node.status.history == history
-
-
-def _is_out_of_reach(node: Node, status: Status) -> bool:
-    """Tell whether both clusters announce an address at which this proxy has never found a node."""
-    return not node.is_known and node.status is None and node.address in status.members
 
 
 def _is_none(choice: Choice) -> bool:

@@ -196,6 +196,27 @@ def test_a_proxy_stays_with_its_cluster_and_follows_its_recovery(tmp_path):
             assert client.get("lock") == b"first"
 
 
+def test_a_proxy_refuses_its_emptied_cluster_until_the_volume_is_back(make_cluster):
+    cluster = make_cluster(nodes=1).start()
+    data = cluster.nodes[1].data
+    with ProxyProcess(addresses_of(cluster), "--timeout", 1) as proxy, proxy.client() as client:
+        proxy.wait_usable(1)
+        assert client.set("lock", "first", nx=True)
+        cluster.kill(1)
+        volume = data.rename(data.with_name("volume"))
+        cluster.start(1)
+        eventually(lambda: "restart the proxy" in proxy.http("/readyz")[1])
+        with proxy.client() as other, pytest.raises(redis.RedisError, match="restart the proxy"):
+            other.set("lock", "second", nx=True)
+        cluster.kill(1)
+        cluster.wipe(1)
+        volume.rename(data)
+        cluster.start(1)
+        eventually(lambda: proxy.http("/readyz")[0] == 200)
+        with proxy.client() as other:
+            assert other.get("lock") == b"first"
+
+
 def test_a_node_with_another_password_does_not_join_on_the_peer_port(tmp_path):
     with Grown(tmp_path, password=PASSWORD) as cluster:
         cluster.configure(2, cluster={"join": [address(cluster, 1)]}, client={"requirepass": ""})

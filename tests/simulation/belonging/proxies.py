@@ -138,20 +138,13 @@ class SimulatedProxy:
                 f"{self.name} starts with a lone founder, to which only {there} of {len(self.given)} "
                 "addresses lead"
             )
-        elif self.world.descends(new, old):
+        else:
+            assert self.world.descends(new, old), f"{self.name} writes to two unrelated clusters"
             self.world.counts["successors followed"] += 1
             is_led = self.now_s() - self._led_s[old] < 1 and any(
                 self._is_there(each, old) for each in self.known()
             )
             assert not is_led, f"{self.name} leaves cluster {old}, which has a leader, for its successor"
-        else:
-            self.world.counts["unrelated clusters taken"] += 1
-            assert not any(self._is_there(each, old) for each in self.known()), (
-                f"{self.name} writes to two unrelated clusters, although it can reach a member of the first"
-            )
-            assert all(self._was_there(each, new) for each in self.known() if each in self._reached), (
-                f"{self.name} takes an unrelated cluster, to which only some of its addresses lead"
-            )
         self.used, self._members, self._reached = new, [], set(self.given)
         self._wrote_to_others = False
 
@@ -183,7 +176,7 @@ class SimulatedProxy:
             if node.disk.is_lone_founder and origin == self.used and origin in self.world.grown:
                 continue  # An old copy.
             if (
-                origins == {origin}
+                (origins == {origin} and not self.used)
                 or origin == self.used
                 or (self.world.descends(origin, self.used) and not has_leader)
             ):

@@ -157,28 +157,40 @@ def test_it_waits_for_its_cluster_beside_an_emptied_node_and_says_why(given):
     assert "The cluster at 1 was not restored or recovered" in network.proxy.check()[1]
 
 
-def test_it_takes_an_unrelated_cluster_at_all_of_its_addresses():
+@pytest.mark.parametrize("ancestors", [(), (5,), (6,)], ids=["emptied", "of another backup", "a sibling"])
+def test_it_never_takes_an_unrelated_cluster_and_returns_to_its_own(ancestors):
+    network = three()
+    network.fields = own = {each: {"ancestors": (6,)} for each in (1, 2, 3)}
+    network.used_after(1)
+    network.fields = {each: {"history": 8, "ancestors": ancestors} for each in (1, 2, 3)}
+    assert network.used_after(600) is None
+    assert "restart the proxy" in network.proxy.check()[1]
+    network.fields = own
+    assert network.used_after(2) and network.proxy.nodes.history == 7
+
+
+def test_it_takes_a_successor_at_all_of_its_addresses_at_once():
     network = three()
     network.used_after(1)
-    network.fields = {each: {"history": 8} for each in (1, 2, 3)}
-    assert network.used_after(2) and network.proxy.nodes.history == 8
+    network.fields = {each: {"history": 9, "ancestors": (8, 7)} for each in (1, 2, 3)}
+    assert network.used_after(2) and network.proxy.nodes.history == 9
 
 
 def test_answers_from_before_two_hosts_have_traded_addresses_do_not_take_it_from_its_cluster():
     network = Network(0.0001, 0.0001, given=("1", "2"))
     assert network.used_after(1) == 1
-    network.fields[2] = {"history": 8}
+    network.fields[2] = successor = {"history": 8, "ancestors": (7,)}
     network.used_after(3.2)
-    network.fields = {1: {"history": 8}, 2: {}}
+    network.fields = {1: successor, 2: {}}
     histories = {(network.used_after(0.2), network.proxy.nodes.history)[1] for _ in range(30)}
     assert histories == {7}
 
 
-def test_an_announced_address_that_it_has_never_reached_does_not_keep_it_from_a_wiped_cluster():
+def test_an_announced_address_that_it_has_never_reached_does_not_keep_it_from_a_successor():
     network = Network(0.0001, 1000)
     assert network.used_after(2) == 1
-    network.fields[1] = {"history": 8}
-    assert (network.used_after(2), network.proxy.nodes.history) == (1, 8)
+    network.fields[1] = {"history": 8, "ancestors": (7,)}
+    assert (network.used_after(LEADERLESS_S + 2), network.proxy.nodes.history) == (1, 8)
 
 
 def test_it_follows_a_successor_only_without_a_leader_and_never_goes_back():
