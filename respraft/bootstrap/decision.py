@@ -4,6 +4,7 @@
     is empty                            nothing, with `cluster.init`           found
     is empty, or was repaired           a member that knows a leader           join
     is empty, first of cluster.members  only empty nodes, and ever has         found
+    is empty, and awaits its INIT       a cluster that lists its address       yield
     is empty                            anything else                          wait
     has a member                        another process with its id            refuse
     has a lone founder                  a cluster that lists its address       yield
@@ -130,6 +131,9 @@ def _serve(disk: Disk, settings: Settings, heard: Heard) -> Decision:
         return _join(disk, settings, heard)
     # A node that has crashed while it founded a cluster has the id that it has given itself.
     is_new = disk.is_untouched and not disk.is_repaired and disk.node_id in (NOBODY, settings.node_id or 1)
+    for answer in heard.answers if is_new and settings.awaits_init else ():
+        if claimed := _claimed(settings, answer, "this node has an empty data directory"):
+            return claimed
     return Decision(Act.FOUND if is_new and settings.init else Act.WAIT)
 
 
@@ -193,16 +197,12 @@ def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
                     f"grown since, says {answer.address}"
                 )
                 return Decision(Act.WAIT, yields=_yielded(answer, _listed_as(answer), reason, is_copy=True))
-        elif (
-            disk.is_lone_founder
-            and (listed_as := _listed_as(answer))
-            and settings.cluster_id in ("", answer.cluster_id)
-        ):
-            reason = (
-                "this node has founded a cluster with an empty data directory, but cluster "
-                f"{answer.cluster_id!r} at {answer.address} has its node {listed_as} at this address"
+        elif disk.is_lone_founder and (
+            claimed := _claimed(
+                settings, answer, "this node has founded a cluster with an empty data directory"
             )
-            return Decision(Act.WAIT, yields=_yielded(answer, listed_as, reason))
+        ):
+            return claimed
     if doubt := _doubt(disk, settings, heard):
         return doubt
     others = [each for each in _at_join(heard) if disk.is_alone and _is_foreign(disk, each)]
@@ -222,6 +222,18 @@ def _run(disk: Disk, settings: Settings, heard: Heard) -> Decision:
             f"this node serves alone, and cannot tell whether cluster.join has another cluster: {min(closed)}"
         )
     return Decision(Act.RUN, warning, rivals=tuple(sorted({*_rivals(disk, heard)})), unjoined=unjoined)
+
+
+def _claimed(settings: Settings, answer: Answer, state: str) -> Decision | None:
+    """Yield if another cluster has a member at the address of this node."""
+    listed_as = _listed_as(answer)
+    if not listed_as or settings.cluster_id not in ("", answer.cluster_id):
+        return None
+    reason = (
+        f"{state}, but cluster {answer.cluster_id!r} at {answer.address} has its node {listed_as} at this "
+        "address"
+    )
+    return Decision(Act.WAIT, yields=_yielded(answer, listed_as, reason))
 
 
 def _doubt(disk: Disk, settings: Settings, heard: Heard) -> Decision | None:

@@ -66,6 +66,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     node_id: NodeId = NOBODY
     cluster_id: str = ""
     init: bool = False
+    awaits_init: bool = False
+    """See `Config.awaits_init`."""
     contacts: int = 0
     """The number of addresses at which the node would join."""
     joins: int = 0

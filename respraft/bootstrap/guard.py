@@ -27,6 +27,7 @@ from respraft.bootstrap.joining import client_addresses, found
 from respraft.bootstrap.own import disk_of, founded_alone, settings_of
 from respraft.bootstrap.succession import Succession
 from respraft.bootstrap.writes import has_writes, note_compaction
+from respraft.config import founding
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import OF_STRANGERS
 from respraft.peer.interface import Caller
@@ -36,6 +37,7 @@ from respraft.replica.membership.bootstrap import OF_OTHER_CLUSTER
 from respraft.resp.errors import ReplyError
 from respraft.runtime.services import Service
 from respraft.status.findings import Finding, Kind
+from respraft.status.node_status import NodeState
 from respraft.status.node_view import NodeView
 from respraft.storage.directory import touch_durably
 from respraft.storage.files import File
@@ -66,7 +68,7 @@ class ClusterGuard(Service):
         self.seeks: tuple[int, ...] | None = None
         """See `Decision.seeks`."""
         self.succession: Final = Succession(node, self._join_doubts)
-        self._own_doubt = ""
+        self._own_doubt = self._advice = ""
         self._node = node
         self._inquiry = Inquiry.of(node)
         self._answers: list[Answer] = []
@@ -106,6 +108,8 @@ class ClusterGuard(Service):
         is_due = self._founds_alone() if is_new else exists(node.config.node.data_dir / File.FOUNDING)
         self._is_founding = is_due and self._waits
         if is_new:
+            if node.config.awaits_init and not REJOIN_NOTE.read(node.config.node.data_dir):
+                self._advice = founding.advice(node.config)
             self._has_writes = not (is_due and node.config.cluster.join)
             self._own_doubt = YOUNG if self._is_founding else ""
             self._join_doubts()
@@ -130,6 +134,11 @@ class ClusterGuard(Service):
                 found(node, "")
             except ReplyError as error:
                 raise StartRefused(f"cannot found a cluster: {error.text}") from error
+
+    @property
+    def awaits_init(self) -> str:
+        """What the operator must do, while the node waits because of `Config.awaits_init`. Otherwise ""."""
+        return self._advice and (self._advice if self._node.replica.membership.waiting else "")
 
     def awaits_dials(self) -> bool:
         """Tell whether former peers may not have dialled this process yet."""
@@ -185,7 +194,8 @@ class ClusterGuard(Service):
         self._listens_s = min(self._listens_s, asyncio.get_running_loop().time())
         while self._yielded is None:
             self._news.clear()
-            if self._node.replica.membership.newest is not None and not self._node.replica.membership.removed:
+            membership = self._node.replica.membership
+            if self.awaits_init or (membership.newest is not None and not membership.removed):
                 decision = await self._look()
                 if decision.sets_aside and decision.seeks is not None:
                     await self._start_empty(decision, start_again)
@@ -283,11 +293,12 @@ class ClusterGuard(Service):
         return decide(Program.SERVER, disk, settings_of(self._node), heard)
 
     async def _claim_at(self, answer: Answer) -> None:
-        """Tell a node that is alone at the address of a member, unless it trusts the dials of this one."""
+        """Tell a lone or empty node at the address of a member, unless it trusts the dials of this one."""
         node, contact, configuration = self._node, answer.contact, self._node.replica.membership.newest
         own = configuration.member(node.node_id) if configuration is not None else None
         is_alone_there = [each.peer for each in answer.members] == [contact.peer] and answer.state == "up"
-        if own is not None and contact.member and is_alone_there and answer.origin and node.needs_names():
+        may_yield = (is_alone_there and answer.origin) or answer.state == NodeState.UNINITIALIZED
+        if own is not None and contact.member and may_yield and node.needs_names():
             words = "RAFT.CLUSTER", "CLAIM", client_addresses(node.config, own)[0], str(contact.member)
             with contextlib.suppress(NoAnswer, ReplyError):
                 await self._inquiry.ask(contact, *words, timeout_s=LOOK_S)

@@ -38,6 +38,7 @@ def settings_of(node: ConsensusNode[Any], contacts: Sequence[str] = ()) -> Setti
         node_id=config.node.id,
         cluster_id=config.cluster.id,
         init=config.cluster.init,
+        awaits_init=config.awaits_init,
         contacts=len(contacts),
         joins=len(set(config.cluster.join)),
         is_sole_member=[each.id for each in config.cluster.members] == [config.node.id],

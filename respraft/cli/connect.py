@@ -206,17 +206,17 @@ def raft_status(connection: Connection) -> dict[str, Any]:
     """Return RAFT.STATUS of a node that belongs to a cluster. Raises ServerFailed."""
     status = connection.raft_status()
     if not status["members"]:
-        raise no_member(connection.server)
+        raise no_member(connection.server, status)
     if status["node_id"] not in [fields_of(member)["id"] for member in status["members"]]:
         raise ServerFailed(f"the node at {connection.server.address} is no member. Name another node")
     return status
 
 
-def no_member(server: Server) -> ServerFailed:
-    """Return the error for a node that has no list of members."""
-    return ServerFailed(
-        f"the node at {server.address} belongs to no cluster yet. RAFT.EVENTS says what it waits for"
-    )
+def no_member(server: Server, status: dict[str, Any]) -> ServerFailed:
+    """Return the error for a node whose RAFT.STATUS has no members."""
+    advice = text_of(status.get("awaits_init", b""))
+    remedy = f"It says: {advice}" if advice else "RAFT.EVENTS says what it waits for"
+    return ServerFailed(f"the node at {server.address} belongs to no cluster yet. {remedy}")
 
 
 def _urls_of(arguments: argparse.Namespace, *, has_files: bool) -> list[Url]:

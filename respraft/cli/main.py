@@ -472,7 +472,7 @@ def _server(arguments: argparse.Namespace) -> int:
 
 def _refuse_missing_dir(config: Config) -> None:
     cluster = config.cluster
-    is_alone = cluster.init or (len(cluster.members) == 1 and not cluster.join)
+    is_alone = cluster.init or config.awaits_init or (len(cluster.members) == 1 and not cluster.join)
     if is_alone and config.redis.missing_dir == config.node.data_dir:
         raise ConfigError(
             f"dir is {config.node.data_dir}, which does not exist. Mount its volume, or create it to start "

@@ -36,11 +36,7 @@ _COMMON: Final = {
     "node.data_dir": ("DIR", f"directory for the data (default: {defaults.DATA_DIR})"),
     "client.requirepass": ("PASSWORD", "password of clients; without one, only this host is served"),
     "client.unixsocket": ("PATH", "also serve clients on this Unix socket"),
-    "cluster.join": (
-        "HOST:PORT",
-        "join the cluster of the node that serves clients there. Later give it to the first node too, "
-        "or that would serve empty data for a moment after losing its disk",
-    ),
+    "cluster.join": ("HOST:PORT", "join the cluster of the node that serves clients there"),
     "cluster.learner": ("yes|no", "join without a vote, as a standby does"),
     "cluster.members": (
         "1=HOST:PORT,...",

@@ -97,10 +97,8 @@ def survey(server: Server, warn: Callable[[str], None] = lambda _text: None) -> 
             f"Node {first.own.id} at {server.address} was removed from its cluster, and serves no clients. "
             "Stop it. Its list of members may be outdated, so ask a member for the status of the cluster."
         )
-    if not members and first.own.link_failures:
-        return [replace(first.own, address=server.address)]
     if not members:
-        raise no_member(server)
+        return [replace(first.own, address=server.address)]
     if (
         server.path
         and [each.id for each in members] == [first.own.id]
@@ -299,10 +297,14 @@ def _unless_stuck[T](server: Server, talk: Callable[[Connection], T]) -> T:
 
 
 def _ask_first(connection: Connection) -> tuple[list[NodeView], _Answer]:
-    """Return the members that a node knows, and its answer."""
-    rows = map(fields_of, connection.raft_status()["members"])
+    """Return the members that a node knows, and its answer. Raises ServerFailed if it tells of no node."""
+    status = connection.raft_status()
+    rows = map(fields_of, status["members"])
     members = [NodeView(row["id"], text_of(row["client"]), bool(row["voter"])) for row in rows]
-    return members, _ask_on(connection)
+    answer = _ask_on(connection)
+    if not (members or answer.own.link_failures):
+        raise no_member(connection.server, status)
+    return members, answer
 
 
 def _ask_on(connection: Connection) -> _Answer:

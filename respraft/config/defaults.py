@@ -18,6 +18,7 @@ from respraft.config.values import (
     ConfigError,
     address_of,
     check_address,
+    is_exposed,
     is_loopback,
     parse_address,
 )
@@ -143,6 +144,12 @@ def without_ports(given: Mapping[str, Any]) -> dict[str, Any]:
     values |= {**closed, **given, "client.listen": NO_ADDRESS, "client.more_hosts": ()}
     _announce(values)
     return values
+
+
+def awaits_init(values: Mapping[str, Any], *, is_told: bool) -> bool:
+    """Tell whether a node that would found a cluster by default is set up for peers, and may have some."""
+    has_peers = values.get("cluster.secret") or is_exposed(values["peer.listen"])
+    return bool(values["cluster.init"] and has_peers and not is_told)
 
 
 def _may_open_peer_port(values: Mapping[str, Any]) -> bool:

@@ -145,6 +145,8 @@ def _configure(
             values = defaults.without_ports(values)
         else:
             values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
+        if awaits_init := defaults.awaits_init(values, is_told="cluster.init" in given):
+            values["cluster.init"] = False
         values = for_group(values)
         tables: dict[str, dict[str, Any]] = {section: {} for section in SECTIONS}
         for key, value in values.items():
@@ -154,6 +156,7 @@ def _configure(
             file=path,
             origins=origins,
             automatic_timers=origins.keys().isdisjoint(TIMERS),
+            awaits_init=awaits_init,
             raw_password=raw_password,
             warnings=tuple(warnings),
             redis=redis.rest if redis else OfRedis(),

@@ -535,8 +535,9 @@ class ClusterConfig:
 
     init: bool = False
     """A node that has no data, no `members`, no `join` and no `learner` creates a new cluster, as with
-    RAFT.CLUSTER INIT. Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless a file sets
-    `peer.listen`."""
+    RAFT.CLUSTER INIT. Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless the node has a
+    secret, other hosts can reach its peer port, or a file sets `peer.listen`. For such a node, prefer
+    `respraft member init`: while this is true, a node that has lost its disk starts empty."""
 
     init_wait: bool = True
     """A node that creates a cluster alone may be a member that has lost its disk. So at that first start, its
@@ -913,6 +914,9 @@ class Config:
     """The file, flag or variable of each key that somebody has set."""
     automatic_timers: bool = field(default=False, compare=False)
     """It is a server's, and nobody has set one of `TIMERS`. So there is a silence timeout."""
+    awaits_init: bool = field(default=False, compare=False)
+    """`cluster.init` is false only because the node has a secret or an open peer port. The node still founds
+    a cluster on the files of Redis, and rejoins one that has a member at its address."""
     raw_password: str = field(default="", repr=False, compare=False)
     """`client.requirepass` with the BOM or the blanks that its file has. It is a password too."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
@@ -960,7 +964,7 @@ class Config:
                 "slots that the clients of a sharded cluster need. Set client.standalone = false"
             )
         self._check_tls()
-        finds_cluster = self.cluster.init or self.cluster.members or self.cluster.join
+        finds_cluster = self.cluster.init or self.awaits_init or self.cluster.members or self.cluster.join
         if self.redis.users is not None and (self.node.group or self.node.sharded or not finds_cluster):
             raise ConfigError(
                 "a node cannot load `user` lines or an aclfile if it is sharded, or waits for RAFT.CLUSTER. "

@@ -221,7 +221,7 @@ def _refuse_unless_alone(config: Config, source: Path) -> None:
         problem = f"a node of a sharded cluster cannot load it. Instead, {imports}"
     elif cluster.join or len(cluster.members) > 1:
         problem = f"only a node that founds a cluster alone can load it. Either {grows}. Or {imports}"
-    elif not (cluster.init or cluster.members):
+    elif not (cluster.init or config.awaits_init or cluster.members):
         problem = "this node waits for RAFT.CLUSTER INIT or JOIN. Set cluster.init = true, or move it away"
     elif 0 < cluster.feature_level_max < FEATURE_LEVEL:
         problem = f"loading needs feature level {FEATURE_LEVEL}. Remove cluster.feature_level_max"

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from respraft.config import Config
+from respraft.config import Config, founding
 from respraft.net.limited_log import Grace
 from respraft.node.preflight import SECRET_OPTIONAL
 from respraft.peer.interface import Introduction
@@ -146,6 +146,8 @@ class StatusLog:
                 return "this node serves no clients until it has joined the cluster at cluster.join"
             if exists(self._config.node.data_dir / File.REJOIN):
                 return "this node serves no clients until it has joined its cluster again"
+            if self._config.awaits_init:
+                return founding.advice(self._config)
             if not listed:
                 return (
                     "this node belongs to no cluster and serves no clients. Send it RAFT.CLUSTER INIT to "

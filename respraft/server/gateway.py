@@ -155,7 +155,8 @@ class Gateway(Upstream):
         if refusal is Refusal.LOADING and self._replica.snapshots.state_is_wrong:
             return diverged()
         refused = self._replica.status().refused if refusal is Refusal.NO_CLUSTER else None
-        return refusal_error(refusal, no_cluster=refused or self._guard.doubt or NO_CLUSTER)
+        empty = f"{NO_CLUSTER}: {advice}" if (advice := self._guard.awaits_init) else NO_CLUSTER
+        return refusal_error(refusal, no_cluster=refused or self._guard.doubt or empty)
 
     def ready_keys(self) -> ReadyKeys:
         """Return what the keys of this node hold for blocked clients."""

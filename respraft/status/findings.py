@@ -77,7 +77,7 @@ class Kind(Enum):
         Weight.DOWN,
         Onset.PASSING,
         "The node belongs to no cluster.",
-        "Start all members, or let the node join.",
+        "Start all members, or let the node join. For a new cluster, run `respraft member init`.",
     )
     NO_QUORUM = (Weight.DOWN, Onset.PASSING, "Too few voters are up.", "Start the missing nodes.")
     NO_LEADER = (

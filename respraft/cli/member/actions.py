@@ -38,7 +38,7 @@ _REMEDIES: Final = (
     (
         "NOPERM",
         EXIT_WRONG,
-        "Log in as a user with +raft.status +raft.node +raft.transfer_leader +raft.upgrade",
+        "Log in as a user with +raft.status +raft.cluster +raft.node +raft.transfer_leader +raft.upgrade",
     ),
     ("ERR unknown command", EXIT_WRONG, "That node runs an older release"),
     ("ERR unknown subcommand", EXIT_WRONG, "That node runs an older release. Upgrade it first"),
@@ -89,6 +89,9 @@ class Member:
 def run(arguments: argparse.Namespace) -> int:
     """Carry out the action of the arguments, and return the exit code."""
     servers = servers_of(arguments)
+    if arguments.action == "init":
+        _init(servers)
+        return EXIT_OK
     new = _new_address(arguments.new) if arguments.action == "add" else ""
     connection, status = first_answer(servers, _open)
     with connection:
@@ -164,6 +167,17 @@ def wait_for_new(
         absent_s = 0.0 if member.connected else absent_s + LINK_S
         sleep(LINK_S)
     return None
+
+
+def _init(servers: Sequence[Server]) -> None:
+    if len(servers) > 1:
+        raise ConfigError("name one node. It founds the cluster, and the others need --join")
+    with Connection(servers[0]) as connection:
+        if connection.raft_status()["members"]:
+            raise Failed(f"the node at {servers[0].address} has a cluster already. Nothing was changed")
+        connection.allow_silence(CHANGE_S)
+        name = text_of(_change(connection, "found a cluster", "RAFT.CLUSTER", "INIT")).removeprefix("OK ")
+    say(f"Founded cluster {name}. Other nodes can join it with --join.")
 
 
 def _open(server: Server) -> tuple[Connection, dict[str, Any]]:

@@ -26,6 +26,16 @@ def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -
     add_address(listing)
     add_json(listing)
 
+    init = add_tool(
+        actions,
+        "init",
+        summary="let an empty node found a cluster",
+        description="Make a running node without data the first member of a new, empty cluster. A node "
+        "waits for this if it has a cluster secret or an open peer port, and neither --join nor members. "
+        "Never run it for a member that has lost its disk.",
+    )
+    add_address(init)
+
     add = add_tool(
         actions,
         "add",

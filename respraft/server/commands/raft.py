@@ -379,6 +379,7 @@ def _status(server: ServerView) -> Reply:
         b"lone_founder": is_lone_founder,
         b"members_committed": node.members_committed,
         **({} if seeks is None else {b"seeks": [b"%016x" % origin for origin in seeks]}),
+        **({b"awaits_init": advice.encode()} if (advice := server.admin.guard.awaits_init) else {}),
         **({b"recoveries": recoveries} if recoveries else {}),
     }
 

@@ -80,6 +80,8 @@ class Disk:
     """Or loaded: its log begins with a gap."""
     is_lone_founder: bool = False
     """What the checks know. The node must find that out."""
+    is_accident: bool = False
+    """It is empty by accident, so nobody tells its node to found a cluster."""
     has_listened: bool = False
     """One process has listened for `DIAL_S` with it."""
 
@@ -188,6 +190,7 @@ class Process:
     node_id = property(lambda self: self.disk.node_id)
     cluster_id = property(lambda self: self.disk.cluster_id)
     newest = property(lambda self: self.disk.configuration)
+    waiting = property(lambda self: self.newest is None)
     leader = property(lambda self: self.leading.node_id if self.leading else 0)
     linked = property(lambda self: dict.fromkeys(self.links, SimpleNamespace(level=FEATURE_LEVEL)))
     has_session = property(lambda self: self.leading is not None)
@@ -225,6 +228,7 @@ class Process:
 
     def found(self, peer: str, client: str) -> None:
         disk = self.disk
+        assert not self.config.awaits_init, f"h{self.host.number} founds a cluster, but nobody has told it to"
         disk.configuration = Configuration(
             (Member(1, peer, client, disk.incarnation, True),), origin=disk.incarnation
         )
@@ -443,12 +447,14 @@ class Process:
 
 
 def config_of(host: Host, *, secret: str, password: str) -> Config:
+    awaits_init = bool(secret) and host.disk.is_accident and not host.join
     return Config(
         node=NodeConfig(id=0, data_dir=host.disk.path),
         client=ClientConfig(listen=host.client, requirepass=password),
         peer=PeerConfig(listen=host.peer),
         http=HttpConfig(listen=f"127.0.0.{host.number}:6579"),
-        cluster=ClusterConfig(init=not host.join, join=host.join, secret=secret),
+        cluster=ClusterConfig(init=not (host.join or awaits_init), join=host.join, secret=secret),
+        awaits_init=awaits_init,
     )
 
 

@@ -151,7 +151,8 @@ class BelongingSimulation:
         others = [each.disk for each in self.hosts if each is not node.host]
         if any(each.origin == node.disk.origin and each.changes > node.disk.changes for each in others):
             return  # It is an old copy.
-        assert node.disk.is_lone_founder, f"h{node.host.number} yields, although it is no lone founder"
+        may_yield = node.disk.is_lone_founder or node.guard.awaits_init
+        assert may_yield, f"h{node.host.number} yields, although it is no lone founder"
         is_told = node.host.join and not node.disk.writes
         assert is_told or node.host.peer in self._listed, f"h{node.host.number} yields to an impostor"
 
@@ -292,6 +293,8 @@ class BelongingSimulation:
         for node in nodes:
             name, disk = f"h{node.host.number} in life {node.identity.nonce % 1000}", node.disk
             near = [each for each in nodes if each is not node and self.reach(each.host, node.host.peer)]
+            for other in [each for each in near if node.guard.awaits_init and self._claims(each, node)]:
+                yield f"{name} waits, although the cluster of h{other.host.number} lists its address"
             for other in [each for each in near if self._claims(each, node) and node.serves]:
                 if disk.is_lone_founder:
                     yield f"{name} serves, although the cluster of h{other.host.number} lists its address"
@@ -442,7 +445,7 @@ class BelongingSimulation:
         """It is started as before. Or without --join, as a new node that is given another's address."""
         self.stop(host)
         self.note("emptied", f"h{host.number} loses its disk")
-        host.disk = self._new_disk()
+        host.disk = replace(self._new_disk(), is_accident=True)
         host.join = host.join if self.rng.random() < 0.8 else ()
         self.start(host)
         if self.rng.random() < 0.4:
