@@ -274,7 +274,7 @@ class ClusterGuard(Service):
             if each.id in refusing
         ]
         for caller in self._node.callers.present():
-            if caller.is_trusted and (disk.is_alone or caller.origin != disk.origin):
+            if caller.is_trusted and (disk.is_alone or configuration is None or caller.origin != disk.origin):
                 contacts.append(
                     Contact(caller.client or usual_client(caller.peer), caller.peer, caller=caller)
                 )

@@ -397,7 +397,7 @@ class FakeServer(Upstream):
         self.output_limits = make_output_limits()
         self.drivers = Drivers()
         self.admin.guard = SimpleNamespace(
-            is_lone_founder=bool, succession=SimpleNamespace(own_recoveries=tuple)
+            is_lone_founder=bool, awaits_init="", succession=SimpleNamespace(own_recoveries=tuple)
         )
         self.admin.syncs = Syncs()
         self.admin.persistence = Persistence(
