@@ -288,6 +288,9 @@ class Compat:
 
         # Level 9.
 
+        self.once_replies_have_owners: Final = level >= 9
+        """A user with limited permissions gets only its own stored replies of RAFT.ONCE."""
+
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""
         return level <= max(self.level, 1)

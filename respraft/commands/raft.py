@@ -56,7 +56,10 @@ from respraft.resp.replies import Reply
 def once(ctx: CallingContext, args: Args) -> Reply:
     """Run a command once; the same request gets the first reply again."""
     ctx.budget.spend(ONCE_STEPS, as_steps=True)
-    return run_once(ctx.executor, args, ctx.revision, lambda: ctx.executor.call_wrapped(args[3:]))
+    executor = ctx.executor
+    return run_once(
+        executor, executor.resolver.user, args, ctx.revision, lambda: executor.call_wrapped(args[3:])
+    )
 
 
 @own_command(

@@ -4,6 +4,9 @@
 client is told that nothing was changed. Another copy of its request may be on its way through another node.
 So the error is stored as the reply, and that copy gets it, too.
 
+A stored reply may have values of any key. So a user with limited permissions gets only those of its own
+requests.
+
 In a sharded cluster a client id has a record for each slot. A slot sees only some numbers of the client, so
 they only have to rise.
 """
@@ -16,6 +19,7 @@ from typing import Final
 import msgspec
 
 from respraft.engine.access import admit
+from respraft.engine.acl.rules import User
 from respraft.engine.acl.users import AS, DEFAULT, original
 from respraft.engine.catalog.definition import WRAPPER_ARGUMENTS, Args
 from respraft.engine.executor import Executor
@@ -49,7 +53,9 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
-def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Reply]) -> Reply:
+def run_once(
+    executor: Executor, user: User | None, args: Args, revision: int, run: Callable[[], Reply]
+) -> Reply:
     """Return the stored reply of a request. If it is its client's next one, store what `run` returns first.
 
     Raises:
@@ -61,13 +67,15 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
         raise ReplyError("ERR", f"client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes")
     keyspace = executor.context.keyspace
     executed, slot = keyspace.executed, -1
+    has_owners = executor.context.compat.once_replies_have_owners
+    owner = user.name if has_owners and user is not None and not user.may_do_all else None
     if keyspace.slots is not None:
         find = executor.resolver.for_keys
         keys = all_keys(find(args), args, find)
         if not keys:
             raise ReplyError("ERR", _NEEDS_KEY)
         if keyspace.slots.map.has_history and sequence <= executed.last(client):
-            return _first_reply(executed, client, sequence, -1)
+            return _first_reply(executed, client, sequence, -1, owner)
         slot = slot_of(keys[0])
     last = executed.last(client, slot)
     is_passed = slot >= 0 and sequence < last and executor.context.compat.tells_overtaken_once
@@ -78,7 +86,7 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
             "unknown whether it has run before. Await each reply before you send a higher number",
         )
     if sequence <= last:
-        return _first_reply(executed, client, sequence, slot)
+        return _first_reply(executed, client, sequence, slot, owner)
     if sequence > last + 1 and slot < 0:
         raise ReplyError("GAP", f"sequence {last + 1} of this client id comes first. Nothing was executed")
     try:
@@ -89,7 +97,7 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
         if context.compat.refuses_whole and (context.in_transaction or limit.code == "TRYAGAIN"):
             raise
         reply = limit.caught()
-    executed.add(client, sequence, _stored(reply), revision, slot)
+    executed.add(client, sequence, _stored(reply, owner), revision, slot)
     return reply
 
 
@@ -114,7 +122,7 @@ def record_dropped(executor: Executor, revision: int, command: Args, error: Repl
             left -= len(requests)
             if left < 0:
                 break
-            reply = _fail(executor, requests, revision, error)
+            reply = _fail(executor, executor.resolver.sender_of(args), requests, revision, error)
     finally:
         keyspace.allow_writes(allowed=False)
         keyspace.journal.clear()
@@ -156,28 +164,45 @@ def _requests_in(executor: Executor, command: Args) -> list[Args] | ReplyError:
     return requests
 
 
-def _fail(executor: Executor, requests: Sequence[Args], revision: int, error: ReplyError) -> Reply:
+def _fail(
+    executor: Executor, user: User | None, requests: Sequence[Args], revision: int, error: ReplyError
+) -> Reply:
     """Return the reply of nested requests whose command fails with `error`."""
     if not requests:
         return error
     try:
         return run_once(
-            executor, requests[0], revision, partial(_fail, executor, requests[1:], revision, error)
+            executor,
+            user,
+            requests[0],
+            revision,
+            partial(_fail, executor, user, requests[1:], revision, error),
         )
     except ReplyError as refusal:
         return refusal.caught()
 
 
-def _first_reply(executed: OnceReplies, client: bytes, sequence: int, slot: int) -> Encoded:
+def _first_reply(
+    executed: OnceReplies, client: bytes, sequence: int, slot: int, owner: bytes | None
+) -> Encoded:
+    """Return a stored reply. `owner`: the user who asks, unless it may see all replies."""
     stored = executed.reply(client, sequence, slot)
     if stored is None:
         text = "this request was executed once, earlier. Its reply is not kept any more"
         raise ReplyError("EXECUTED", text)
     forms = _decode(stored)
+    if owner is not None and forms[1:-1] != [owner]:
+        text = "this request was executed once, earlier. Its reply is not kept for this user"
+        raise ReplyError("EXECUTED", f"{text}. Give each user its own client ids")
     return Encoded(forms[0], forms[-1])
 
 
-def _stored(reply: Reply) -> bytes | None:
-    """Return a reply as it is sent in RESP2 and RESP3, once if both are equal; None if it is too long."""
+def _stored(reply: Reply, owner: bytes | None) -> bytes | None:
+    """Return a reply as it is sent in RESP2 and RESP3, or None if it is too long.
+
+    An owner stands between the two forms. Without one, equal forms are stored once.
+    """
     forms = [encode_short(reply, protocol, REPLY_BYTES_MAX) for protocol in (RESP2, RESP3)]
-    return None if None in forms else _encode(forms[: len(set(forms))])
+    if None in forms:
+        return None
+    return _encode(forms[: len(set(forms))] if owner is None else [forms[0], owner, forms[1]])

@@ -110,3 +110,23 @@ def test_the_requests_of_a_transaction_are_recorded_in_order_up_to_a_limit(keysp
     error = drop(keyspace, transaction(*[f"RAFT.ONCE me {number} INCR n" for number in range(1, most + 2)]))
     assert send(keyspace, f"RAFT.ONCE me {most} INCR n") == error
     assert send(keyspace, f"RAFT.ONCE me {most + 1} INCR n") == b":1\r\n"
+
+
+@pytest.mark.parametrize("level", [8, 9])
+@pytest.mark.parametrize("first", ["", "AS admin ", "AS payroll "])
+def test_a_limited_user_gets_no_stored_reply_of_another_from_level_9(keyspace, level, first):
+    keyspace.machine.use_level(level)
+    for name, keys in (("admin", "~* &*"), ("payroll", "~pay:*"), ("shop", "~shop:*")):
+        set_user(keyspace, name, f"on {keys} +@all")
+    send(keyspace, "SET pay:ann 90")
+    for sender in (first, first, "AS admin "):
+        assert send(keyspace, f"{sender}RAFT.ONCE id 1 GETDEL pay:ann") == b"$2\r\n90\r\n"
+    reply = send(keyspace, "AS shop RAFT.ONCE id 1 GET shop:a")
+    assert reply.startswith(b"-EXECUTED" if level == 9 else b"$2\r\n90")
+
+
+def test_the_error_of_a_dropped_request_belongs_to_its_user(keyspace):
+    keyspace.machine.use_level(9)
+    set_user(keyspace, "shop", "on ~shop:* +@all")
+    line = "AS shop RAFT.ONCE id 1 INCR shop:n"
+    assert drop(keyspace, words(line)) == send(keyspace, line)
