@@ -1,7 +1,8 @@
 """Client-side caching: tell clients when keys that they have read change (CLIENT TRACKING).
 
 In the default mode the server remembers which keys a client has read. It tells the client once when such a
-key changes, and forgets the key. In broadcast mode a client hears of all changes of keys with its prefixes.
+key changes, and forgets the key. In broadcast mode a client hears of all changes of keys with its prefixes,
+if its user may read them.
 
 Effects arrive after the replies of their turn. So a read enters the table only when the effects in front of
 it have passed. As in Redis, a client then hears nothing of a change that precedes its read.
@@ -21,6 +22,7 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import Any, Final, Protocol, TypeAlias
 
+from respraft.engine.acl.rules import User
 from respraft.engine.acl.users import original
 from respraft.engine.catalog.definition import CALLS, READONLY, Args, Definition, keys_of
 from respraft.engine.catalog.table import CommandTable
@@ -87,6 +89,7 @@ class Tracking:
         "own",
         "prefixes",
         "redirect",
+        "user",
     )
 
     def __init__(self) -> None:
@@ -95,6 +98,8 @@ class Tracking:
         self.broadcast = False
         self.prefixes: dict[bytes, None] = {}
         """Of broadcast mode."""
+        self.user: User | None = None
+        """The user that the client had when the undelivered changes began."""
         self.opt_in = False
         """Only keys of commands behind CLIENT CACHING YES count."""
         self.opt_out = False
@@ -121,6 +126,7 @@ class Client(Protocol):
     protocol: int
     database: int
     tracking: Tracking | None
+    user: User
 
     @property
     def id(self) -> int: ...
@@ -191,7 +197,7 @@ class TrackingTable(EffectReceiver):
         if self._prefixes_total + len(tracking.prefixes) > ALL_PREFIXES_MAX:
             raise ReplyError("ERR", "clients of this node have too many prefixes. Connect to another node")
         self._forget_prefixes(client)
-        client.tracking = tracking
+        client.tracking, tracking.user = tracking, client.user
         self._clients[client] = None
         for prefix in _prefixes_of(tracking):
             if prefix not in self._by_prefix:
@@ -212,6 +218,12 @@ class TrackingTable(EffectReceiver):
             self._forget_keys()
             self._ahead.clear()
             self._effects.listen(self, 0)
+
+    def follow_user(self, client: Client) -> None:
+        """Note that a client may have another user or other rules, behind the changes so far."""
+        tracking, user = client.tracking, client.user
+        if tracking is not None and tracking.broadcast and tracking.user is not user:
+            self._effects.when_delivered().when_resolved(lambda _reply: setattr(tracking, "user", user))
 
     def _forget_prefixes(self, client: Client) -> None:
         for prefix in _prefixes_of(client.tracking):
@@ -428,12 +440,19 @@ class TrackingTable(EffectReceiver):
     def _broadcast(self, changed: dict[bytes, list[int]]) -> None:
         """Tell the clients with prefixes. Each key comes with the revisions of its changes."""
         oldest = min([revisions[0] for revisions in changed.values()])
-        for prefix, keys in self._with_prefixes(changed):
-            encoded: dict[int, bytes] = {}
+        for prefix, all_keys in self._with_prefixes(changed):
+            by_user: dict[User, tuple[list[bytes], dict[int, bytes]]] = {}
             for client in self._by_prefix[prefix]:
-                tracking = client.tracking
-                if tracking is None or not tracking.own or tracking.own[-1].stop <= oldest:
-                    self._tell(client, keys, encoded)
+                tracking, user = client.tracking, client.user
+                assert tracking is not None, "only such clients are in the table"
+                if user not in by_user:
+                    by_user[user] = _readable(user, all_keys), {}
+                keys, encoded = by_user[user]
+                if tracking.user is not user and {*_readable(tracking.user or user, all_keys)} - {*keys}:
+                    self._tell(client, None)  # It may have cached keys whose names it must not learn.
+                elif not tracking.own or tracking.own[-1].stop <= oldest:
+                    if keys:
+                        self._tell(client, keys, encoded)
                 elif news := [key for key in keys if not _are_own(tracking, changed[key])]:
                     self._tell(client, news)
 
@@ -512,6 +531,10 @@ def _is_still_chosen(tracking: Tracking, outcome: object) -> bool:
 def _prefixes_of(tracking: Tracking | None) -> Iterable[bytes]:
     """Return the prefixes of a client in broadcast mode. Without a prefix it hears of all keys."""
     return (tracking.prefixes or (b"",)) if tracking is not None and tracking.broadcast else ()
+
+
+def _readable(user: User, keys: list[bytes]) -> list[bytes]:
+    return keys if user.may_do_all else [key for key in keys if user.may_read(key)]
 
 
 def _are_own(tracking: Tracking, revisions: list[int]) -> bool:

@@ -201,6 +201,7 @@ class ClientConnection(ClientSocket):
         """Decide again which commands the client may send."""
         self._queue.check = self._check()
         self._queue.checks_each = self._server.pause.concerns(self) or self._server.draining.active
+        self._server.tracking.follow_user(self)
         if not self.user.may_do_all:
             self._queue.on_refused = partial(self._server.accounts.note_refused, self)
 
