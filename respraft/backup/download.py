@@ -61,8 +61,7 @@ def opened(server: Server, *, stale: bool = False, bytes_per_second: int = 0) ->
         ServerFailed: The node cannot be reached, or refuses.
     """
     with Connection(server) as connection:
-        status = _status(connection)
-        connection.demand("RAFT.BACKUP", "BEGIN", *(["STALE"] if stale else []))
+        status = _begin(connection, stale=stale)
         taken = datetime.now(UTC).isoformat(timespec="seconds")
         reply = fields_of(connection.demand("RAFT.BACKUP", "FILES"))
         manifest = Manifest(
@@ -76,9 +75,12 @@ def opened(server: Server, *, stale: bool = False, bytes_per_second: int = 0) ->
         yield Snapshot(connection, manifest, bytes_per_second)
 
 
-def _status(connection: Connection) -> dict[str, Any]:
+def _begin(connection: Connection, *, stale: bool) -> dict[str, Any]:
+    """Ask for a snapshot, and return the node's RAFT.STATUS."""
     try:
-        return connection.raft_status()
+        status = connection.raft_status()
+        connection.demand("RAFT.BACKUP", "BEGIN", *(["STALE"] if stale else []))
+        return status
     except ServerRefused as error:
         if "NOPERM" in str(error):
             raise ServerRefused(f"{error}. A backup needs a user with +raft.status +raft.backup") from error

@@ -250,8 +250,9 @@ class Joining:
             if error.code == UNREACHABLE and self._go_elsewhere(member):
                 return False
             if error.code not in PASSING and not self._id_taken:
+                advice = ". Give the user default +raft.node" if error.code == "NOPERM" else ""
                 raise ReplyError(
-                    error.code, f"{error.text} (answer of the node at {member.address})"
+                    error.code, f"{error.text} (answer of the node at {member.address}){advice}"
                 ) from error
             self._say(f"{error.code} {error.text}")
             if error.code == "INPROG" and replaces:

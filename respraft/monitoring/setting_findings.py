@@ -57,7 +57,7 @@ def _raft_users(nodes: Sequence[NodeView]) -> Iterator[Finding]:
     if names := sorted({name for node in nodes for name in node.raft_users}):
         yield Finding(
             Kind.RAFT_COMMANDS_ALLOWED,
-            "Some ACL users are denied SYNC, SHUTDOWN or REPLICAOF, but can export all keys or change the "
+            "Some ACL users are denied SHUTDOWN or REPLICAOF, but can change the "
             f"cluster with RAFT commands: {', '.join(names)}. Add -@admin to their rules, and then allow "
             "by name what they need.",
         )

@@ -455,7 +455,7 @@ class Kind(Enum):
     RAFT_COMMANDS_ALLOWED = (
         Weight.NOTE,
         Onset.LASTING,
-        "A user who is denied SYNC, SHUTDOWN or REPLICAOF can do as much with RAFT commands.",
+        "A user who is denied SHUTDOWN or REPLICAOF can do as much with RAFT commands.",
         "Deny those too: see docs/redis-conf.md.",
     )
     PEERS_WITHOUT_TLS = (

@@ -216,10 +216,13 @@ def test_wrong_files_and_passwords_are_refused_with_one_line(
     place, backup = address(cluster, 1), tmp_path / "backup"
     with cluster.client(1, password=PASSWORD) as client:
         client.acl_setuser("reader", enabled=True, passwords=["+secret"], categories=["+@read"], keys=["*"])
+        client.execute_command("ACL SETUSER shop on >secret ~shop:* +@all")
 
     assert "needs a password: name its file with --password-file" in refused("backup", place, backup)
     assert "refuses the password" in refused("backup", place, backup, REDISCLI_AUTH="wrong")
     line = refused("backup", "--user", "reader", place, backup, REDISCLI_AUTH="secret")
+    assert "needs a user with +raft.status +raft.backup" in line
+    line = refused("export", "--user", "shop", place, backup, REDISCLI_AUTH="secret")
     assert "needs a user with +raft.status +raft.backup" in line
     assert not backup.exists()
     done("backup", place, backup, REDISCLI_AUTH=PASSWORD)

@@ -238,8 +238,8 @@ class _Translation:
             name = printable(user.name.decode(errors="replace"))
             where = ", also in its selectors" if user.selectors[1:] else ""
             self._warnings.append(
-                f"the user {name} is denied SYNC, SHUTDOWN or REPLICAOF, "
-                "but a category gives it RAFT commands that can copy all data or change the cluster. Add "
+                f"the user {name} is denied SHUTDOWN or REPLICAOF, "
+                "but a category gives it RAFT commands that can change the cluster. Add "
                 f"these rules{where}, with + for those that it needs: {missing}"
             )
 
@@ -248,7 +248,7 @@ class _Translation:
         password = as_bytes(self._value("requirepass"))
         plain = (b"on", b">" + password if password else b"nopass", b"~*", b"&*", b"+@all")
         forms = {
-            changed(User(DEFAULT, compat=CURRENT), [*rules, b"sanitize-payload"], known_only=True).text()
+            changed(User(DEFAULT, compat=CURRENT), [*rules, b"sanitize-payload"], known_only=False).text()
             for rules in (plain, self._users.get(DEFAULT, plain))
         }
         return bool(self._value("aclfile") or self._users.keys() - {DEFAULT} or len(forms) > 1)

@@ -23,6 +23,7 @@ from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat
+from respraft.engine.acl.disclosures import DISCLOSURES, SYNC, Disclosure
 from respraft.engine.catalog.definition import INTERNAL, NO_AUTH, WRITE, Args, Definition, defined, keys_of
 from respraft.engine.catalog.documentation import OF_MODULES, categories, group, published, published_at
 from respraft.engine.catalog.key_specs import KeyUse, key_uses, uniform_use
@@ -323,17 +324,37 @@ class Selector:
         allowed = self._allowed.get(definition.name)
         if allowed is None:
             allowed = bool(definition.flags & NO_AUTH) or self._rules_for(definition)[-1][0] == "+"
+            if allowed and definition.name in DISCLOSURES:
+                allowed = self._may_disclose(definition, DISCLOSURES[definition.name])
             self._allowed[definition.name] = allowed
         if allowed:
             return True
         place = 2 if definition.name.startswith(b"RAFT|") else 1
         if len(args) <= place or (not self._compat.acl_normal_form and not args[place].isascii()):
             return False
+        disclosure = DISCLOSURES.get(definition.name)
+        if disclosure is not None and self._rules_for(definition)[-1][0] == "+":
+            names = [f"{name}|{args[place].lower().decode('latin-1')}" for name in _spellings(definition)]
+            return args[place].upper() in disclosure.harmless or self._names(definition, names)
         first = args[place].lower().decode("latin-1")
         rules = [rule for name in _spellings(definition) if (rule := f"+{name}|{first}") in self._commands]
         if not rules:
             return False
         return not self._compat.acl_category_overrides or self._rules_for(definition, *rules)[-1] in rules
+
+    def _may_disclose(self, definition: Definition, disclosure: Disclosure) -> bool:
+        """Tell whether the rules that allow a command are meant to reveal all keys (`disclosures.py`)."""
+        return (
+            self._names(definition, _spellings(definition))
+            or (b"~*" in self._key_rules() and self.allows(SYNC, []))
+            or (bool(disclosure.like) and all(self.allows(each, []) for each in disclosure.like))
+        )
+
+    def _names(self, definition: Definition, names: Sequence[str]) -> bool:
+        """Tell whether a rule allows a command by one of these names, and no later one denies it."""
+        wanted = [f"+{name}" for name in names]
+        deciding = [rule for rule in self._rules_for(definition, *wanted) if rule[0] == "-" or rule in wanted]
+        return bool(deciding) and deciding[-1] in wanted
 
     def _rules_for(self, definition: Definition, *others: str) -> list[str]:
         """Return the rules about a command, and those of `others` that are there. The last one counts."""

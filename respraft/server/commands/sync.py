@@ -24,7 +24,7 @@ _BACKUP: Final = [b"RAFT.BACKUP", b"BEGIN"]
 
 @command("SYNC", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI, differs=True)
 def sync(server: ServerView, client: ClientView, _args: Args) -> LocalReply:
-    """Send a current RDB file, and close the connection. Needs `+raft.backup`. Replicas are refused."""
+    """Send a current RDB file, and close the connection. Needs RAFT.BACKUP, too. Replicas are refused."""
     if isinstance(denial := server.accounts.check_for(client)(_BACKUP), ReplyError):
         server.accounts.note_refused(client, _BACKUP)
         return denial

@@ -247,10 +247,16 @@ def test_a_node_with_only_a_socket_serves_the_tools_and_grows_once_it_has_a_port
     first.logs("only for a single node")
 
 
+def test_a_rule_may_name_raft_commands_if_the_file_has_no_users(nodes):
+    node = nodes[0]
+    node.start("")
+    assert node.ask("ACL SETUSER saver +raft.status +raft.backup", None)
+
+
 def test_intents_of_the_configuration_that_do_not_hold_are_findings(nodes):
     node = nodes[0]
     node.file.with_name("users.acl").write_text("user default off")
-    node.start("user app on >a +@all -sync", "--tls-replication", "yes", "--client-acl-file", "users.acl")
+    node.start("user app on >a +@all -shutdown", "--tls-replication", "yes", "--client-acl-file", "users.acl")
 
     def found():
         return set(re.findall(r"\[(\w+)\]", in_process("status", node.address).stdout))

@@ -308,12 +308,14 @@ def test_any_file_loads_or_is_refused(lines):
         of_content(b"\n".join(b" ".join([name, *words]) for name, words in lines))
 
 
-@pytest.mark.parametrize("rules", ["+@all -sync", "+@admin -shutdown", "+@all -replicaof +raft|node"])
+@pytest.mark.parametrize("rules", ["+@admin -shutdown", "+@all -replicaof +raft|node"])
 def test_a_user_with_raft_commands_from_a_category_gets_the_rules_against_them(rules):
-    Path("users").write_text(f"user a on +@all\nuser b on +@all -@admin\nuser x on {rules}")
+    Path("users").write_text(
+        f"user a on +@all\nuser b on +@all -@admin\nuser c on +@all -sync\nuser x on {rules}"
+    )
     [warning] = configured("save ''\naclfile users").warnings
     missing = warning.rpartition(": ")[2]
-    assert "-raft.backup" in missing and ("-raft.node" in missing) != ("node" in rules)
+    assert "-raft.skip" in missing and ("-raft.node" in missing) != ("node" in rules)
     assert not configured(f"save ''\nuser x on {rules} {missing}").warnings
 
 

@@ -95,7 +95,7 @@ def test_the_last_rule_about_any_spelling_of_a_raft_command_counts(seed: int) ->
         for name in rng.choices(list(concerned), k=rng.randint(1, 6)):
             sign = "+" if name == "raft.node|add" else rng.choice("+-")
             rules.append(sign + name)
-            text = stored_form(changed(user, [rules[-1].encode()], known_only=True))
+            text = stored_form(changed(user, [rules[-1].encode(), b"~*", b"+sync"], known_only=True))
             user = load_user(b"x", text, compat=compat.at_level(3))
             allowed = allowed | {*concerned[name]} if sign == "+" else allowed - {*concerned[name]}
         assert is_allowed(user, f"RAFT.{once}") == (once in allowed), rules
