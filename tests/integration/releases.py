@@ -43,8 +43,8 @@ _READS: Final = {
 
 
 def upgrade_from(release: str, *values: object) -> Any:
-    """Return the parameters of a live upgrade. One from before 0.6.0 runs in the stage `release`."""
-    is_old = tuple(map(int, release.split("."))) < (0, 6, 0)
+    """Return the parameters of a live upgrade. One from before 0.8.0 runs in the stage `release`."""
+    is_old = tuple(map(int, release.split("."))) < (0, 8, 0)
     return pytest.param(release, *values, marks=[pytest.mark.release] if is_old else [])
 
 

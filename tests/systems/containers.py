@@ -275,7 +275,7 @@ def _watching_the_quorum(it: Project) -> Iterator[None]:
 
 
 def upgrade(it: Project) -> None:
-    """The steps of docs/upgrade.md, from the image and the Compose files of 0.7.0."""
+    """The steps of docs/upgrade.md, from the image and the Compose files of 0.8.0."""
     _provide_other_images(it)
     it.prepare_build()
     guide = manual.sections(manual.text_of("docs/upgrade.md"))["with-compose"]
@@ -299,12 +299,12 @@ def upgrade(it: Project) -> None:
         pages = "".join(fetch(port, "/metrics") for port in it.http_ports.values())
         return set(re.findall(r'respraft_feature_level\{\w+="used"\} (\d+)', pages))
 
-    step("start 0.7.0")
-    _start_release(it, COMMITS["0.7.0"])
+    step("start 0.8.0")
+    _start_release(it, COMMITS["0.8.0"])
     step("build, and make a backup")
     with _replacing(it):
         copy_sources(it.directory)
-        it.tag("0.7.0")
+        it.tag("0.8.0")
         it.shell(build)
         it.shell(check)
     assert it.directory.with_name("before-upgrade.backup").stat().st_size
@@ -312,15 +312,15 @@ def upgrade(it: Project) -> None:
     with _watching_the_quorum(it):
         step("upgrade a node, and go back")
         roll("node-2")
-        assert versions() == ["0.7.0", VERSION, "0.7.0"]
+        assert versions() == ["0.8.0", VERSION, "0.8.0"]
         it.engine("tag", it.image, new := it.tag())
-        follow("docker tag respraft:0.7.0 respraft")
+        follow("docker tag respraft:0.8.0 respraft")
         roll("node-2")
-        assert versions() == ["0.7.0"] * 3
+        assert versions() == ["0.8.0"] * 3
         it.engine("tag", new, it.image)
         step("upgrade all nodes")
         roll("node-2", "node-3", "node-1")
-    assert versions() == [VERSION] * 3 and levels() == {"7"}
+    assert versions() == [VERSION] * 3 and levels() == {"8"}
     assert _settled(partial(follow, "ask status")).count(VERSION) >= 3
     step(f"the count is exact at {_assert_exact(it)}, and its longest pause was {it.longest_pause_s():.2f} s")
 
