@@ -5,7 +5,7 @@ import shlex
 from pathlib import PurePath
 
 
-def shell_words(*words: str | int | PurePath) -> str:
+def shell_words(*words: object) -> str:
     """Return arguments with the quotes that they need. The result is printable, and has no backtick.
 
     So it passes the log unchanged, and its message can put backticks around the command.
@@ -13,7 +13,7 @@ def shell_words(*words: str | int | PurePath) -> str:
     return " ".join(map(_word, words))
 
 
-def _word(word: str | int | PurePath) -> str:
+def _word(word: object) -> str:
     text = str(word)
     if isinstance(word, PurePath) and text.startswith(("-", "~")):  # Neither an option nor a home directory.
         text = f"./{text}"
