@@ -5,6 +5,7 @@ import re
 import shlex
 import socket
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -23,7 +24,8 @@ PARSER = main.make_parser()
 @pytest.fixture(autouse=True)
 def empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(os, "environ", {"HOME": str(tmp_path / "me")})
+    with patch.dict(os.environ, {"HOME": str(tmp_path / "me")}, clear=True):
+        yield
 
 
 def configured(line: str = "", **variables: str) -> Config:
