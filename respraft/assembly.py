@@ -13,6 +13,7 @@ from respraft.bootstrap.arrival import AutoJoin
 from respraft.bootstrap.guard import ClusterGuard
 from respraft.bootstrap.members import Cluster
 from respraft.config import Config
+from respraft.daemon.changed_logins import ChangedLogins
 from respraft.daemon.configured_state import ConfiguredState
 from respraft.daemon.credentials import Credentials
 from respraft.daemon.founding import Founding
@@ -76,7 +77,8 @@ def of_server(
     server.stats.views, server.stats.events = reports.views, events
     keyspace = KeyspaceService(server, node.machine)
     saving = _saving(server, lifecycle, workers)
-    configured = ConfiguredState(server, lifecycle)
+    logins = ChangedLogins(server)
+    configured = ConfiguredState(server, lifecycle, logins)
     page, findings = page_of(services, server, reports), findings_of(services, reports.views)
     collector = Collector(server, findings)
     digests = ConsistencyCheck(node, send=send(ConsistencyCheck), scan=node.machine.begin_scan)
@@ -103,12 +105,13 @@ def of_server(
         *_arrival(server, lifecycle, settings, note),
         Announcer(node, settings, server.admin.cluster, send(Announcer)),
         UserReset(node, server.groups, server.accounts, configured.opened),
+        logins,
         configured,
         *for_clients,
         # Nothing depends on the rest.
         *saving,
         Overrides(server, configured),
-        Credentials(node, server),
+        Credentials(node, server, logins.look_at_password),
         OneJob(
             "release of memory",
             partial(keep_releasing, lambda: node.machine.cached_bytes + client_bytes(server)),

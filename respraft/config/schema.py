@@ -881,6 +881,10 @@ class OfRedis:
     """Settings of the whole cluster."""
     users: Mapping[bytes, tuple[bytes, ...]] | None = field(default=None, repr=False)
     """The ACL rules of all users. None: they say nothing about users."""
+    user_lines: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
+    """The same, even if the only line just repeats `requirepass`."""
+    has_aclfile: bool = False
+    """The users are those of `client.acl_file`."""
     has_password: bool = False
     """They have `requirepass`."""
     has_more_databases: bool = False

@@ -1,7 +1,8 @@
 """Stores the users, the password, the replicated settings and the disabled commands of a redis.conf.
 
 The only member of a cluster does that at each start, as Redis does, before clients can connect. A member of
-several must not undo what the others have stored, and warns of differences.
+several must not undo what the others have stored: it stores only the `user` lines that have changed, and
+warns of other differences.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from typing import Final
 from respraft import version
 from respraft.config import ConfigError
 from respraft.daemon import systemd
+from respraft.daemon.changed_logins import ChangedLogins
 from respraft.daemon.configured_users import ConfiguredUsers
 from respraft.daemon.lifecycle import Lifecycle
 from respraft.engine.catalog.definition import Args
@@ -30,7 +32,7 @@ _log: Final = logging.getLogger("respraft.server")
 class ConfiguredState(Service):
     name = "redis.conf"
 
-    def __init__(self, server: Server, lifecycle: Lifecycle) -> None:
+    def __init__(self, server: Server, lifecycle: Lifecycle, logins: ChangedLogins) -> None:
         """Call this before the node starts."""
         self._server = server
         self._lifecycle = lifecycle
@@ -38,10 +40,10 @@ class ConfiguredState(Service):
         """All is stored that this start stores."""
         self.opened = asyncio.Event()
         """Clients may connect. Unless it is set from the start, `store` must come first."""
-        self.users = ConfiguredUsers(server)
+        self.users = ConfiguredUsers(server, logins)
         # The log is not replayed yet.
         may_differ = (self.is_alone() and self.users.may_change) or self._awaits_disabled()
-        if not (may_differ or self._changes()):
+        if not (may_differ or self.users.has_edits or self._changes()):
             self.opened.set()
         lifecycle.ports.opens_later = not self.opened.is_set()
 

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import signal
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -30,8 +31,9 @@ _log: Final = logging.getLogger("respraft.server")
 class Credentials(Service):
     name = "credentials"
 
-    def __init__(self, node: ConsensusNode[Any], server: ServerView) -> None:
+    def __init__(self, node: ConsensusNode[Any], server: ServerView, on_password: Callable[[], None]) -> None:
         self._node = node
+        self._on_password = on_password
         self._server = server
         self._name = node.config.client.requirepass_file
         self._outside = OutsidePath(f"{_KEY} ({self._name})")
@@ -83,6 +85,7 @@ class Credentials(Service):
             client = replace(node.config.client, requirepass=password)
             node.config = replace(node.config, client=client, raw_password=raw)
             self._server.accounts.use_password(password, raw)
+            self._on_password()
             self._differs = False
 
     def _read(self) -> tuple[str, str]:

@@ -25,6 +25,8 @@ class Admin:
         self.syncs = Syncs()
         self.backups = BackupSource(node.states)
         self.acl_file = OutsidePath(f"client.acl_file ({node.config.client.acl_file})")
+        self.on_acl_file_used: Callable[[bytes], None] = lambda _content: None
+        """Is called with the content of that file after ACL SAVE and ACL LOAD."""
         self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
         self.backup_schedule: BackupSchedule | None = None
         self.stop: Callable[[], None] | None = None

@@ -327,6 +327,14 @@ class Groups(Service, EffectReceiver):
         """Return the groups that have just asked for the one that this replaces. Its map may lack them."""
         return sorted(group for group, at_s in self._refused_s.items() if self.now_s() - at_s < CALLER_S)
 
+    async def change_users(self, commands: Sequence[Args]) -> None:
+        """Run commands that change users: in this group, or for all groups if there are several."""
+        if self.directory is not None:
+            await self.change_shared(commands)
+            return
+        for command in commands:
+            await self.run(command)
+
     async def change_shared(self, commands: Sequence[Args]) -> Reply:
         """Change users or settings in group 1. Return the last reply when the groups that answer have it."""
         present = self.shard_map()

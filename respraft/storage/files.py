@@ -67,6 +67,7 @@ class File:
 
     # Users.
     USERS = _row("users.json")  # The users of the redis.conf at the last start.
+    LOGINS = _row("logins.json")  # The password and each `user` line at the last start.
     USER_RESET = _row("reset-user.json")  # A request of `respraft reset-user`.
     PROVISIONAL_USER = _row("reset-user.provisional")  # So far, only this node has reset the user.
 

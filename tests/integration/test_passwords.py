@@ -1,8 +1,10 @@
 """Passwords, as real Redis clients use them, and as nodes use them among themselves."""
 
+import os
+import signal
 import socket
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -12,6 +14,7 @@ import redis
 from tests.integration import wire
 from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK
 
 PASSWORD = "correct horse"
@@ -62,6 +65,60 @@ def test_clients_need_the_password_and_nodes_join_with_it(
         newcomer.execute_command("RAFT.CLUSTER", "JOIN", member)
     for node_id in cluster.nodes:
         assert PASSWORD not in cluster.log_text(node_id)
+
+
+def logins(cluster: Cluster, node_id: int, *passwords: str) -> list[str]:
+    """Return the passwords that a node accepts."""
+    accepted = []
+    for password in passwords:
+        with suppress(redis.AuthenticationError), cluster.client(node_id, password=password) as client:
+            client.ping()
+            accepted.append(password)
+    return accepted
+
+
+def test_only_a_password_that_has_changed_in_the_file_replaces_the_stored_one(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    path, tried = tmp_path / "password", ("first", "leaked", "new", "newer", "newest")
+    path.write_text("first")
+    cluster = make_cluster(settings={"client": {"requirepass_file": str(path)}}).start()
+    with cluster.client(1, password="first", single_connection_client=True) as client:
+        client.execute_command("ACL SETUSER default -flushall")
+        client.config_set("requirepass", "leaked")
+    cluster.stop(2)
+    assert logins(cluster.start(2), 2, *tried) == ["leaked"]
+
+    path.write_text("new")
+    cluster.kill(1, 2, 3)
+    cluster.launch(2)
+    cluster.wait_listening(2)
+    assert logins(cluster, 2, *tried) == ["new"]  # It has no quorum to store that.
+    path.write_text("first")
+    cluster.start(1, 3)
+    eventually(lambda: [logins(cluster, each, *tried) for each in (1, 2, 3)] == [["new"]] * 3)
+
+    path.write_text("newer")
+    os.kill(cluster.pid(1), signal.SIGHUP)
+    eventually(lambda: logins(cluster, 3, *tried) == ["newer"])
+    with cluster.client(1, password="newer", single_connection_client=True) as client:
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            client.flushall()
+        client.config_set("requirepass", "newest")
+    cluster.stop(1)
+    assert logins(cluster.start(1), 1, *tried) == ["newest"]
+
+
+@pytest.mark.slow
+def test_a_changed_password_reaches_the_other_groups(tmp_path: Path) -> None:
+    with Sharded(tmp_path, nodes=1) as groups:
+        groups.start().create()
+        with groups[1].client(1, single_connection_client=True) as client:
+            client.config_set("requirepass", "leaked")
+        groups[2].stop(1)
+        groups[2].configure(1, client={"requirepass": "new"})
+        groups[2].start()
+        assert [logins(groups[each], 1, "leaked", "new") for each in (1, 2)] == [["new"]] * 2
 
 
 def test_new_rules_hold_on_every_node_at_once(shared_cluster: Cluster) -> None:

@@ -92,6 +92,8 @@ class _Translation:
             idle=tuple(sorted(self._idle)),
             replicated=self._replicated,
             users=self._users if self._has_own_users() else None,
+            user_lines=self._users,
+            has_aclfile=bool(self._value("aclfile")),
             has_password=bool(self._value("requirepass")),
             has_more_databases=int(self._value("databases", "0")) > DATABASES,
             wants_peer_tls=TABLE["tls-replication"].text in self._ignored,

@@ -167,6 +167,8 @@ class Accounts(EffectReceiver):
         self.outdated: Final[set[Caller]] = set()
         """Those of them whose next node would refuse that login."""
         self._of_peers: set[frozenset[str]] = set()
+        self.has_new_password = False
+        """The configured password counts in place of the stored ones, which it is about to replace."""
         self.use_password(requirepass, raw_password)
         self._provisional: dict[bytes, User | None] = {}
         self._numbers = itertools.count()
@@ -245,10 +247,12 @@ class Accounts(EffectReceiver):
             return self._provisional[name] or self._of_configuration
         users = self._users()
         user = users[name]
-        if name != DEFAULT or (user is not None and not users.has_configured_password()):
+        if name != DEFAULT:
             return user
         if user is None:
             return self._of_configuration
+        if not (users.has_configured_password() or self.has_new_password):
+            return user
         if self._merged is None or self._merged[0] is not user:
             self._merged = user, with_passwords_of(self._of_configuration, user)
         return self._merged[1]
@@ -258,6 +262,13 @@ class Accounts(EffectReceiver):
         """Whether the user `default` needs a password, and takes no other than the configured one."""
         passwords = self.default.passwords
         return bool(passwords) and {*passwords} <= {*self._of_configuration.passwords}
+
+    @property
+    def stores_other_password(self) -> bool:
+        """Whether the cluster has stored a login for the user `default` that is not the configured one."""
+        users = self._users()
+        user = None if users.has_configured_password() else users[DEFAULT]
+        return user is not None and not (user.passwords and {*user.passwords} <= {*self.configured_hashes})
 
     def agrees_with(self, digests: list[str]) -> bool:
         """Tell whether a node whose configured password has these digests would accept the same logins."""

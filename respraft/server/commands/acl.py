@@ -253,6 +253,7 @@ async def _write(server: ServerView, path: Path, text: bytes) -> Reply:
             "ERR",
             "There was an error trying to save the ACLs. Please check the server logs for more information",
         ) from None
+    server.admin.on_acl_file_used(text)
     return OK
 
 
@@ -275,7 +276,8 @@ def _load(server: ServerView, path: Path, content: Reply) -> LocalReply:
     if not isinstance(content, bytes):
         return content  # An error.
     found = users_in(server, path, content)
-    return change_shared(server, [[b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)]])
+    command = [b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)]
+    return change_shared(server, [command], lambda: server.admin.on_acl_file_used(content))
 
 
 def users_in(server: ServerView, path: Path, content: bytes) -> dict[bytes, bytes]:

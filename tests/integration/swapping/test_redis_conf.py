@@ -114,6 +114,40 @@ def test_founders_store_their_users_and_later_starts_undo_no_change(nodes):
     assert first.start(text).ask("ACL USERS") == [b"default"]
 
 
+def test_a_member_stores_only_the_lines_that_have_changed_since_its_last_start(nodes):
+    first, second, _ = nodes
+    members = ("--cluster-members", f"{first.address},{second.address}", "--node-id")
+    text = USERS + "user bob on >his\nuser carol on >hers\n"
+    first.start(text, *members, "1")
+    assert second.start(text, *members, "2").ask("ACL DELUSER bob") and first.ask("ACL SETUSER erin")
+    text = text.replace("user carol", "user dave").replace(">hers ~a:*", ">new ~b:*")
+    assert second.start(text, *members, "2").ask("ACL USERS") == b"alice dave default erin".split()
+    assert first.ask("SET b:1 x", "new", "alice")
+    with pytest.raises(redis.AuthenticationError):
+        first.ask("GET a:1", "hers", "alice")
+
+    assert first.ask("ACL DELUSER dave")
+    assert second.start(text, *members, "2").ask("ACL USERS") == b"alice default erin".split()
+    second.file.with_name("logins.json").unlink()  # As after an upgrade.
+    assert second.start(text + "user fred", *members, "2").ask("ACL USERS") == b"alice default erin".split()
+
+    assert second.start("", *members, "2").ask("ACL USERS") == b"default erin".split()
+    with pytest.raises(redis.AuthenticationError):
+        second.ask("GET a", None)
+
+
+def test_what_a_member_has_saved_in_its_aclfile_undoes_no_later_change(nodes):
+    first, second, _ = nodes
+    members = ("--cluster-members", f"{first.address},{second.address}", "--node-id")
+    for number, node in enumerate((first, second), 1):
+        node.file.with_name("users.acl").write_text(USERS)
+        node.start("aclfile users.acl", *members, str(number))
+    assert first.ask("ACL SETUSER bob") and first.ask("ACL SAVE") and first.ask("ACL DELUSER bob")
+    file = first.file.with_name("users.acl")
+    file.write_text(re.sub(r"user alice .*", "user carol", file.read_text()))
+    assert first.start("aclfile users.acl", *members, "1").ask("ACL USERS") == [b"carol", b"default"]
+
+
 def test_requirepass_replaces_the_stored_password_of_a_single_node(nodes):
     node = nodes[0].start("")
     assert node.ask("ACL SETUSER default nopass -flushall", None)
@@ -278,6 +312,7 @@ def test_a_member_reports_a_user_without_a_line_after_each_restart(nodes):
     assert first.start("user alice").ask("PING", None)
     assert second.start("", "--join", first.address).ask("PING", None)
     eventually(lambda: "2 of 2" in in_process("status", first.address).stdout)
+    first.file.with_name("logins.json").unlink()  # As after an upgrade, the next start only records.
     for _ in range(2):
         first.start("").logs("`user` of this node does not count")
         eventually(lambda: '"digest":""' in first.file.with_name("users.json").read_text())

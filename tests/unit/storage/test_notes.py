@@ -34,6 +34,7 @@ SAMPLES: Final = {
     "learner.json": b'{"origin":7}',
     "lag.json": b'{"4":1700000000000}',
     "loaded.json": b'{"dump.rdb":[1,2]}',
+    "logins.json": b'{"incarnation":1,"password":"ab","lines":{"YQ==":"cd"}}',
     "new-cluster.json": b'[{"id":2,"peer":"a:1","client":"a:2"}]',
     "rejoin.json": b'{\n  "replaces": 3,\n  "peer": "a:1",\n  "client": "a:2",\n  "contacts": [],\n'
     b'  "set_aside": ""\n}\n',
