@@ -158,7 +158,9 @@ class Run:
         cluster, node_id = self._cluster, self._follower()
         self._end(node_id, cluster.stop)
         node = cluster.nodes[node_id]
-        _respraft("repair", "--rejoin", "--even-if-whole", "--config", node.directory / "respraft.toml")
+        _respraft(
+            "repair", "--rejoin", "--even-if-whole", "--yes", "--config", node.directory / "respraft.toml"
+        )
 
         def has_three_voters() -> bool:
             status = cluster.status(node_id)

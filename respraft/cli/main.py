@@ -24,16 +24,18 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from respraft import signals
 from respraft import version as build
 from respraft.cli import docs, settings
+from respraft.cli.consent import add_yes, confirm
 from respraft.cli.data import commands as data
 from respraft.cli.inspection import commands as inspection
 from respraft.cli.member import options as member_options
-from respraft.cli.output import printing, warn
+from respraft.cli.output import Failed, printing, warn
 from respraft.cli.parser import Parser, file_name
 from respraft.cli.proxy import options as proxy_options
 from respraft.cli.redis_conf.table import rule_of
@@ -281,6 +283,7 @@ def _add_rescue_parsers(commands: argparse._SubParsersAction[argparse.ArgumentPa
         action="store_true",
         help="load the files even if nobody but the node has changed them",
     )
+    add_yes(adopt, "the node's own data is set aside")
     repair = commands.add_parser(
         "repair",
         help="let a node that lost data join its cluster again",
@@ -303,6 +306,7 @@ def _add_rescue_parsers(commands: argparse._SubParsersAction[argparse.ArgumentPa
     repair.add_argument(
         "--even-if-whole", action="store_true", dest="insist", help="do it even if the data is not damaged"
     )
+    add_yes(repair, "intact data is set aside")
     recover = commands.add_parser(
         "recover",
         help="rebuild a cluster from one node when the quorum is lost",
@@ -311,7 +315,7 @@ def _add_rescue_parsers(commands: argparse._SubParsersAction[argparse.ArgumentPa
     )
     settings.add_to_tool(recover)
     settings.add_even_if_running(recover)
-    recover.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(recover, "writes may be lost")
     skip = commands.add_parser(
         "skip",
         help="drop a log entry that crashes or hangs every node",
@@ -323,7 +327,7 @@ def _add_rescue_parsers(commands: argparse._SubParsersAction[argparse.ArgumentPa
     settings.add_to_tool(skip)
     skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")
     skip.add_argument("--term", type=int, required=True, metavar="N", help="the term of the entry")
-    skip.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    add_yes(skip, "the commands are dropped")
     reset = commands.add_parser(
         "reset-user",
         help="reset a user's password and permissions after a lockout",
@@ -361,6 +365,9 @@ def _rescue(
     try:
         with naming_origins(config.origins, None):
             return command(config, arguments)
+    except Failed as error:
+        warn(str(error))
+        return error.code
     except StartRefused as error:
         print(f"respraft: {error}", file=sys.stderr)
         return EXIT_WRONG
@@ -375,7 +382,8 @@ def _adopt(config: Config, arguments: argparse.Namespace) -> int:
     check_data_dir(config)
     raise_limit()
     log_to_stderr()
-    print(adopt(config, even_if_older=arguments.even_if_older, even_if_running=arguments.even_if_running))
+    older, running = arguments.even_if_older, arguments.even_if_running
+    print(adopt(config, partial(confirm, arguments), even_if_older=older, even_if_running=running))
     return 0
 
 
@@ -385,7 +393,8 @@ def _repair(config: Config, arguments: argparse.Namespace) -> int:
     for contact in arguments.contacts:
         parse_address(contact)
     check_data_dir(config)
-    print(rejoin(config, contacts=arguments.contacts, insist=arguments.insist))
+    ask = partial(confirm, arguments)
+    print(rejoin(config, contacts=arguments.contacts, insist=arguments.insist, confirm=ask))
     return 0
 
 
@@ -402,8 +411,8 @@ def _recover(config: Config, arguments: argparse.Namespace) -> int:
         if not survivor.is_at_home(config):
             warn("warning: the node had other addresses, so the members in its log were not asked")
     print(survivor.report())
-    if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
-        return EXIT_FAILED
+    loss = "the writes that this node lacks will be lost"
+    confirm(arguments, loss, "the name of the cluster", survivor.cluster_id)
     print(f"\n{recover(config)}")
     return 0
 
@@ -416,8 +425,8 @@ def _skip(config: Config, arguments: argparse.Namespace) -> int:
         print(f"Entry {arguments.index} has no commands on this node. There is nothing left to skip.")
         return 0
     print(poison.report())
-    if not (arguments.yes or _confirms("the index of the entry", str(arguments.index))):
-        return EXIT_FAILED
+    loss = f"the commands of entry {arguments.index} will be dropped"
+    confirm(arguments, loss, "the index of the entry", str(arguments.index))
     print(f"\n{skip(config, arguments.index, arguments.term)}")
     return 0
 
@@ -426,15 +435,6 @@ def _reset_user(config: Config, arguments: argparse.Namespace) -> int:
     from respraft.cli.node.reset_user import reset_user
 
     return reset_user(config, arguments.name, arguments.password_file)
-
-
-def _confirms(what: str, answer: str) -> bool:
-    """Ask the operator to type `answer`."""
-    print(f"\nTo continue, type {what}: ", end="", flush=True)
-    confirmed = sys.stdin.readline().strip() == answer
-    if not confirmed:
-        print("Nothing was changed.")
-    return confirmed
 
 
 def _server(arguments: argparse.Namespace) -> int:

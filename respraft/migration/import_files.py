@@ -1,16 +1,19 @@
 """Imports an RDB file, an AOF, or a directory with a manifest. All is checked before anything changes."""
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import batched
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from respraft.config.values import ConfigError
-from respraft.migration.commands import keys_named
+from respraft.migration.commands import Command, keys_named
 from respraft.migration.importer import Importer, selected
 from respraft.migration.router import Router
-from respraft.migration.target import Target
+from respraft.migration.target import BATCH_COMMANDS, Target
+from respraft.net.client import ServerFailed
 from respraft.presence import is_dir
 from respraft.rdb.aof import MANIFEST_BYTES_MAX, Truncated, files_of_manifest, read_commands
 from respraft.rdb.file_reader import MAGIC, Entry, RdbReader
@@ -122,6 +125,30 @@ def import_files(files: list[Checked], importer: Importer, advance: Advance) -> 
         for args in _commands(file, advance):
             importer.execute(args)
         importer.target.finish()
+
+
+def may_replace_keys(files: list[Checked], target: Target | Router) -> bool:
+    """Tell whether the files have commands, or a key that the cluster has or does not let this user see."""
+    if has_commands(files):
+        return True
+    for entries in batched(_keys_in(files), BATCH_COMMANDS, strict=False):
+        questions: defaultdict[tuple[Target, int], list[Command]] = defaultdict(list)
+        for database, key in entries:
+            if database in target.databases:
+                questions[target.part_of(key), database].append([b"EXISTS", key])
+        try:
+            if any(any(part.read(database, each)) for (part, database), each in questions.items()):
+                return True
+        except ServerFailed:
+            return True
+    return False
+
+
+def _keys_in(files: list[Checked]) -> Iterator[tuple[int, bytes]]:
+    for file in [each for each in files if each.commands_at]:
+        with _opened(file.path, file.held) as opened:
+            items = RdbReader(opened, file.size).items(lambda _size: None)
+            yield from ((item.database, item.key) for item in items if isinstance(item, Entry))
 
 
 def delete_named_keys(files: list[Checked], target: Target | Router) -> None:

@@ -60,6 +60,10 @@ class Router:
         else:
             self.omissions.add_refused(0, command, "its keys are in different slots")
 
+    def part_of(self, key: bytes) -> Target:
+        """Return the group that has the slot of a key."""
+        return self._owners[slot_of(key)]
+
     def finish(self) -> None:
         """Send everything, and wait for all replies."""
         for part in self.parts:

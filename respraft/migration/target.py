@@ -112,6 +112,9 @@ class Target:
         """A target for each group of the cluster, as `Router` has them."""
         return [self]
 
+    def part_of(self, _key: bytes) -> Target:
+        return self
+
     def send(
         self,
         database: int,
@@ -188,6 +191,16 @@ class Target:
         """Return the number of keys in all databases; 0 if the user may not ask."""
         reply = self.ask([b"INFO", b"keyspace"])
         return sum(map(int, re.findall(rb":keys=(\d+)", reply))) if isinstance(reply, bytes) else 0
+
+    def is_empty(self) -> bool:
+        """Tell whether there certainly is no key. The user needs INFO, or else DBSIZE."""
+        size = self.ask([b"DBSIZE"])  # As a read barrier, it brings a follower's INFO up to date.
+        if isinstance(reply := self.ask([b"INFO", b"keyspace"]), bytes):
+            return not re.search(rb":keys=[1-9]", reply)
+        if size != 0 or isinstance(self.ask([b"SELECT", b"1"]), ServerError):
+            return bool(size == 0)  # Without SELECT, an import writes only to database 0.
+        self._selects = True
+        return all(self.read(number, [[b"DBSIZE"]]) == [0] for number in self.databases)
 
     def _flush(self, *, ordered: bool) -> None:
         batch = self._open[ordered]

@@ -66,23 +66,37 @@ async def repair(
     *,
     is_dry: bool = False,
     is_separate: bool = False,
+    confirm: Callable[[list[SlotRange]], None] = lambda _lost: None,
 ) -> Repair:
-    """Repair the cluster of these nodes. `show` is called before a slot changes its owner, and may raise."""
+    """Repair the cluster of these nodes. `show` is called before a slot changes its owner.
+
+    `confirm` gets the slots that will be empty before anything changes, and again if the end of a move adds
+    to them. Both functions may raise.
+    """
     groups, name = await named_groups(tool, servers, is_separate=is_separate)
     replaced = sorted(group.map.group for group in groups if group.about.is_replaced)
     readdressed = sorted({other.map.group for _, other in addresses.outdated(groups)})
     may_be_copy = not name and _are_restored_elsewhere(groups)
     if not replaced and (text := await contradiction(tool, groups)):
         raise wrong(text)
+    confirmed = repaired(groups, tool.unix_ns())[1] if replaced and not is_dry else []
+    if confirmed:
+        confirm(confirmed)
     if not is_dry:
         groups = await (at_rest if replaced else addresses.spread)(tool, groups)
     settled, lost = repaired(groups, tool.unix_ns()) if replaced else (groups[0].map, [])
+    if not is_dry and _slots_in(lost) - _slots_in(confirmed):
+        confirm(lost)
     settled = replace(settled, name=name or settled.name)
     planned = Repair(settled, lost, replaced, readdressed, bool(name), may_be_copy)
     show(planned)
     if replaced and not is_dry:
         await settle(tool, groups, settled)
     return planned
+
+
+def _slots_in(ranges: Sequence[SlotRange]) -> set[int]:
+    return {slot for each in ranges for slot in range(each.first, each.last + 1)}
 
 
 async def named_groups(

@@ -1,13 +1,15 @@
 """The command line of respraft, as an operator uses it."""
 
 import io
+import os
 import subprocess
+import sys
 from contextlib import redirect_stderr, redirect_stdout
 from tempfile import TemporaryFile
 
 from respraft.cli.main import main
 from tests.integration import forked
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import REPOSITORY, Cluster
 
 _TIMEOUT_S = 280
 """A command that hangs is killed before pytest ends the whole run."""
@@ -39,6 +41,28 @@ def refused(*words: object, **environment: str) -> str:
     assert (ended.returncode, ended.stdout) == (2, ""), ended
     (line,) = ended.stderr.splitlines()
     return line
+
+
+def typing(text: str, *words: object, on_terminal: bool = True) -> subprocess.CompletedProcess[str]:
+    """Run a command, and answer its question on a terminal, or through a pipe."""
+    if on_terminal:
+        keyboard, stdin = os.openpty()
+    else:
+        stdin, keyboard = os.pipe()
+    try:
+        os.write(keyboard, text.encode())
+        return subprocess.run(
+            [sys.executable, "-m", "respraft", *map(str, words)],
+            cwd=REPOSITORY,
+            stdin=stdin,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=_TIMEOUT_S,
+        )
+    finally:
+        os.close(keyboard)
+        os.close(stdin)
 
 
 def address(cluster: Cluster, node_id: int) -> str:

@@ -144,7 +144,7 @@ def test_both_sides_report_the_split_brain_of_a_restored_member(cluster: Cluster
     eventually(lambda: status(1) == status(2) == (1, True))
     cluster.client(1).set("of the side that stays", 1)
     cluster.kill(2)
-    done("repair", "--rejoin", "--even-if-whole", "--config", config(cluster, 2))
+    done("repair", "--rejoin", "--even-if-whole", "--yes", "--config", config(cluster, 2))
     assert cluster.start(2).client(2).exists("of the side that stays")
 
 

@@ -32,7 +32,7 @@ def test_a_save_a_backup_a_crash_and_a_repair_leave_only_known_files(
     assert not unknown_files(*directories)
 
     config = cluster.nodes[3].directory / "respraft.toml"
-    done("repair", "--rejoin", "--even-if-whole", "--config", config)
+    done("repair", "--rejoin", "--even-if-whole", "--yes", "--config", config)
     assert not unknown_files(*directories)
 
     cluster.start(3)

@@ -5,7 +5,6 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 from contextlib import closing
 
 import pytest
@@ -16,8 +15,7 @@ from respraft.net.client import packed
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.payload import level_payload
 from respraft.storage.log import open_log
-from tests.integration.cluster import REPOSITORY
-from tests.integration.commands import respraft
+from tests.integration.commands import respraft, typing
 from tests.integration.defects import plant
 from tests.integration.eventually import eventually
 from tests.integration.monitoring.verdicts import wait_for_name
@@ -35,10 +33,9 @@ def start(make_cluster, tmp_path, monkeypatch):
     return start
 
 
-def skip(cluster, node_id, *arguments, typed=""):
+def skip(cluster, node_id, *arguments, typed="\n", **options):
     config = cluster.nodes[node_id].directory / "respraft.toml"
-    command = [sys.executable, "-m", "respraft", "skip", "--config", str(config), *map(str, arguments)]
-    return subprocess.run(command, cwd=REPOSITORY, input=typed, capture_output=True, text=True)
+    return typing(typed, "skip", "--config", config, *arguments, **options)
 
 
 def last_line(cluster, node_id):
@@ -151,7 +148,8 @@ def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
     ]:
         done = skip(cluster, 1, "--index", wrong[0], "--term", wrong[1], "--yes")
         assert (done.returncode, text in done.stderr) == (EXIT_WRONG, True), done.stderr
-    assert "Nothing was changed" in skip(cluster, 1, *arguments, typed="no\n").stdout
+    assert "Nothing was changed" in skip(cluster, 1, *arguments, typed="no\n").stderr
+    assert "add --yes" in skip(cluster, 1, *arguments, typed=f"{index}\n", on_terminal=False).stderr
 
     assert skip(cluster, 1, *arguments, typed=f"{index}\n").returncode == 0
     assert "nothing left to skip" in skip(cluster, 1, *arguments).stdout

@@ -2,18 +2,15 @@
 
 import shutil
 import subprocess
-import sys
 
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.cluster import Cluster
+from tests.integration.commands import typing
 from tests.integration.eventually import eventually
 
 
-def recover(cluster: Cluster, node_id: int, answer: str) -> subprocess.CompletedProcess[str]:
+def recover(cluster: Cluster, node_id: int, answer: str, **options: bool) -> subprocess.CompletedProcess[str]:
     config = cluster.nodes[node_id].directory / "respraft.toml"
-    command = [sys.executable, "-m", "respraft", "recover", "--config", str(config)]
-    return subprocess.run(
-        command, cwd=REPOSITORY, input=answer, capture_output=True, text=True, check=False, timeout=60
-    )
+    return typing(answer, "recover", "--config", config, **options)
 
 
 def test_a_survivor_goes_on_alone_and_the_others_cannot_come_back(cluster: Cluster) -> None:
@@ -27,9 +24,11 @@ def test_a_survivor_goes_on_alone_and_the_others_cannot_come_back(cluster: Clust
     asked = recover(cluster, 1, "no\n")
     assert asked.returncode == 1
     assert "The other members are: 2, 3." in asked.stdout
-    assert "Nothing was changed" in asked.stdout
+    assert "Nothing was changed" in asked.stderr
+    piped = recover(cluster, 1, "test\n", on_terminal=False)
+    assert (piped.returncode, "add --yes" in piped.stderr) == (1, True)
     done = recover(cluster, 1, "test\n")
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, "respraft:" in done.stderr) == (0, False)
     cluster.start(1)
     with cluster.client(1) as client:
         assert client.mget([f"key:{number}" for number in range(100)]) == [b"%d" % n for n in range(100)]
@@ -47,4 +46,4 @@ def test_a_survivor_goes_on_alone_and_the_others_cannot_come_back(cluster: Clust
         assert client.get("after") == b"x"
     assert newcomer.alive
     cluster.stop(1)
-    assert "only member" in recover(cluster, 1, "").stderr or recover(cluster, 1, "no\n").returncode == 1
+    assert recover(cluster, 1, "no\n").returncode != 0

@@ -24,8 +24,11 @@ def test_only_repair_puts_an_empty_group_in_the_place_of_one_that_is_gone(tmp_pa
             assert new.info("cluster")["cluster_enabled"] == 0
             client.acl_setuser("ann")
             groups[2].kill(1)
-            assert main(["shard", "repair", first, empty]) == 0
-            assert "no terminal to ask on" in capsys.readouterr().err
+            before = json.loads(client.execute_command("RAFT.SHARD", "STATUS"))["map"]
+            assert main(["shard", "repair", first, empty]) == 1
+            assert "add --yes" in capsys.readouterr().err
+            assert json.loads(client.execute_command("RAFT.SHARD", "STATUS"))["map"] == before
+            assert main(["shard", "repair", first, empty, "--yes"]) == 0
             with pytest.raises(redis.exceptions.MovedError, match=empty):
                 client.get("a")
             assert new.set("a", "v")

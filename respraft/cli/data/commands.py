@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 from respraft.cli import settings
 from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
+from respraft.cli.consent import add_yes
 from respraft.cli.data.interrupts import interrupts_at_calls
 from respraft.cli.data.times import EXAMPLES
 from respraft.cli.output import Failed, add_json, plural, print_json, run_tool, say, warn
@@ -231,8 +232,8 @@ def _add_import(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -
         summary="copy data from an RDB file, an AOF or a running Redis",
         description="Import an RDB file or an AOF of Redis up to 8.8 or Valkey up to 9.1. Or follow a "
         "running server, until you press Ctrl-C or until the copy is up to date. Keys with the same names "
-        "are replaced, and other keys stay. So the command can be repeated. If anything is left out, it is "
-        "listed, and the exit code is 3.",
+        "are replaced, after a question, and other keys stay. So the command can be repeated. If anything is "
+        "left out, it is listed, and the exit code is 3.",
     )
     load.add_argument(
         "source",
@@ -269,6 +270,7 @@ def _add_import(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -
         ("--source-key", "its private key, unless the file of the certificate has it"),
     ):
         load.add_argument(option, type=file_name, metavar="FILE", help=text)
+    add_yes(load, "keys of the cluster may be replaced")
     _add_scratch(load)
     load.set_defaults(run=_import)
 

@@ -19,6 +19,7 @@ from respraft.backup.archive import CHUNK_BYTES
 from respraft.backup.paths import BackupPath, backup_path
 from respraft.cli.connect import is_sharded, reach_for_all_databases, servers_of, sources_of
 from respraft.cli.connection_options import names_server
+from respraft.cli.consent import confirm
 from respraft.cli.data.interrupts import interrupt_at_call
 from respraft.cli.data.paused_moves import paused_moves
 from respraft.cli.data.verify import Export, Snapshots, verify
@@ -39,6 +40,7 @@ from respraft.migration.import_files import (
     find_files,
     has_commands,
     import_files,
+    may_replace_keys,
     size_of,
 )
 from respraft.migration.importer import COMMANDS, KEYS, Importer
@@ -295,7 +297,7 @@ class _Import:
         warn(
             f"{reason}. The copy is incomplete: at least {plural(done[KEYS], 'key')} and "
             f"{plural(done[COMMANDS], 'command')} were copied, and stay in the cluster. "
-            f"Run the import again. If the source deletes keys meanwhile, {_FLUSH_FIRST}"
+            f"Run the import again, with --yes. If the source deletes keys meanwhile, {_FLUSH_FIRST}"
         )
 
     def _begin(self, *, with_commands: bool) -> None:
@@ -329,6 +331,7 @@ class _Import:
         if isinstance(self.target, Router):
             self._refuse_other_databases(name, {number for file in files for number in file.databases})
         with _naming(name):
+            self._confirm_replacing(name, files)
             self._begin(with_commands=has_commands(files))
             self._warn_of_present_keys()
             if has_commands(files):
@@ -346,6 +349,7 @@ class _Import:
         settings = Settings(source, must_read=self._arguments.copy_settings)
         for warning in evictions(source):
             warn(warning)
+        self._confirm_replacing(source.name)
         self._begin(with_commands=True)
         with _naming(source.name):
             replicas = self.snapshots_of(source, follows=True).replicas
@@ -400,6 +404,13 @@ class _Import:
             feed.follow_to(offset)
         source.refresh()
         return Snapshots(source, replicas)
+
+    def _confirm_replacing(self, name: str, files: list[Checked] | None = None) -> None:
+        """Ask unless the cluster keeps all its keys. A running source may write any key, or flush."""
+        if self._arguments.yes or all(part.is_empty() for part in self.target.parts):
+            return
+        if files is None or may_replace_keys(files, self.target):
+            confirm(self._arguments, f"the cluster has keys that the import of {name} may replace or delete")
 
     def _warn_of_present_keys(self) -> None:
         if count := self.target.count_keys():

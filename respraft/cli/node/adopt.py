@@ -4,6 +4,7 @@ The node founds a new cluster, as at a first start (`migration/first_start.py`).
 """
 
 import os
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -18,13 +19,15 @@ from respraft.migration.known_files import KnownFiles
 from respraft.migration.redis_files import refuse_running_redis, to_adopt
 from respraft.presence import exists, is_dir
 from respraft.storage.directory import DataDirectory
-from respraft.storage.files import File
+from respraft.storage.files import NODE_DATA, File
 
 _NEXT = "Next: start it with `respraft server` and the same file or flags."
 
 
-def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
-    """Return a message for the operator.
+def adopt(
+    config: Config, confirm: Callable[[str], object], *, even_if_older: bool, even_if_running: bool
+) -> str:
+    """Return a message for the operator. `confirm` is told what the node gives up, and may raise.
 
     Raises:
         ConfigError, StartRefused: The files cannot be loaded whole, or a server runs. Nothing was changed.
@@ -47,6 +50,8 @@ def adopt(config: Config, *, even_if_older: bool, even_if_running: bool) -> str:
             refuse_if_running(
                 [config], warn, members if len(members) > 1 and is_at_home(config.announced, members) else ()
             )
+        if any(exists(data_dir / name) for name in NODE_DATA):
+            confirm(f"the node will set its data aside, and serve only that of {source}")
         aside = load(alone, source)
     lines = [f"The node now has the data of {source}."]
     if aside is not None:

@@ -437,13 +437,13 @@ def _shard(plan: LaunchPlan, ready: Sequence[_Node]) -> str:
 def _repair(servers: Sequence[Server]) -> None:
     """Let restored groups serve. The operator decides if that gives up keys."""
     from respraft.cli.shard.groups import BlockingTool, finish
-    from respraft.sharding.repair import Repair, repair
+    from respraft.keyspace.shard_map import SlotRange
+    from respraft.sharding.repair import repair
 
-    def refuse_loss(planned: Repair) -> None:
-        if lost := [f"{each.first}-{each.last}" for each in planned.lost]:
-            raise Failed(f"none has the keys of slots {', '.join(lost)}")
+    def refuse(lost: list[SlotRange]) -> None:
+        raise Failed(f"none has the keys of slots {', '.join(f'{each.first}-{each.last}' for each in lost)}")
 
-    finish(repair(BlockingTool(servers), servers, refuse_loss))
+    finish(repair(BlockingTool(servers), servers, lambda _planned: None, confirm=refuse))
 
 
 def _refuse_taken_ports(plan: LaunchPlan) -> None:

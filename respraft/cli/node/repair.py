@@ -15,7 +15,7 @@ one may hold the only copy of some writes.
 """
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -67,13 +67,20 @@ class RepairRefused(ConfigError):
     """The repair would be wrong. Nothing was changed. The message says why, and what to do."""
 
 
-def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False) -> str:
+def rejoin(
+    config: Config,
+    *,
+    contacts: Sequence[str] = (),
+    insist: bool = False,
+    confirm: Callable[[str], object] = lambda _loss: None,
+) -> str:
     """Prepare the data directory of a stopped node for its return. Return a message for the operator.
 
     Args:
         config: The configuration of this node.
         contacts: Client addresses of members, in addition to those that the configuration and the data name.
         insist: Continue even if the data is intact.
+        confirm: Is told of data that may have writes which the cluster lacks. It may raise.
 
     Raises:
         RepairRefused: The data is intact, or no other member is known.
@@ -96,6 +103,9 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         )
         note = _note(config, contacts, before, yielded)
         _check(disk, note, insist)
+        has_own_writes = disk.is_intact and yielded is not None and not yielded.rejoins
+        if has_own_writes or (insist and before is None and exists(data_dir / File.LOG)):
+            confirm(f"the data in {data_dir} will be set aside, with any writes that only this node has")
         REJOIN_NOTE.write(data_dir, note)
         if not prepared and (moved := set_aside(data_dir)) is not None:
             note = msgspec.structs.replace(note, set_aside=str(moved))

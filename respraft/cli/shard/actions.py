@@ -1,7 +1,6 @@
 """`respraft shard`: each action makes a plan, shows it, and carries it out unless it is a dry run."""
 
 import argparse
-import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
@@ -9,6 +8,7 @@ from typing import Final, TypeAlias
 from msgspec import structs
 
 from respraft.cli.connect import reach, servers_of
+from respraft.cli.consent import confirm
 from respraft.cli.output import Failed, plural, print_json, print_table, say, warn
 from respraft.cli.progress import status
 from respraft.cli.shard import status as shard_status
@@ -17,7 +17,7 @@ from respraft.cli.shard.groups import BlockingTool, create, finish
 from respraft.cli.survey import at
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
-from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap
+from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap, SlotRange
 from respraft.net.client import (
     Connection,
     Server,
@@ -227,11 +227,20 @@ def _repair(call: _Run) -> Document:
         for each in planned.lost:
             slots = f"{each.first}-{each.last}"
             warn(f"no group has the keys of slots {slots}. Group {each.group} begins them anew")
-        if planned.lost and not (call.is_dry or call.arguments.yes):
-            _confirm_loss()
+
+    def ask(lost: list[SlotRange]) -> None:
+        slots = ", ".join(f"{each.first}-{each.last}" for each in lost)
+        confirm(call.arguments, f"slots {slots} will be empty, although another backup may have their keys")
 
     done = finish(
-        repair(call.tool, call.servers, show, is_dry=call.is_dry, is_separate=call.arguments.separate)
+        repair(
+            call.tool,
+            call.servers,
+            show,
+            is_dry=call.is_dry,
+            is_separate=call.arguments.separate,
+            confirm=ask,
+        )
     )
     empty = sum(each.last + 1 - each.first for each in done.lost)
     if (done.replaced or done.readdressed) and not call.is_dry:
@@ -242,20 +251,6 @@ def _repair(call: _Run) -> Document:
         )
     lost = [[each.first, each.last] for each in done.lost]
     return document | {"lost": lost, "empty_slots": empty, "separate": done.is_separate}
-
-
-def _confirm_loss() -> None:
-    if not (sys.stdin and sys.stdin.isatty()):
-        warn(
-            "going on without these keys, because there is no terminal to ask on. Another backup may have "
-            "them, so keep the backups. A script should check with --dry-run, and confirm with --yes"
-        )
-        return
-    print(
-        "Another backup may have them. Type yes to go on without them: ", end="", file=sys.stderr, flush=True
-    )
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise Failed("not repaired. No key was changed, but planned moves were dropped")
 
 
 def _leaders(call: _Run) -> Document:

@@ -4,6 +4,7 @@ import argparse
 from typing import Any
 
 from respraft.cli.connection_options import add_address, add_tool
+from respraft.cli.consent import add_yes
 from respraft.cli.output import add_json
 
 
@@ -89,7 +90,7 @@ def _add_changes(actions: Any) -> None:
     repair.add_argument(
         "--separate", action="store_true", help="form a copy that never talks to the original, which may run"
     )
-    repair.add_argument("--yes", action="store_true", help="do not ask before slots are left empty")
+    add_yes(repair, "slots are left empty")
 
 
 def _add_moves(actions: Any) -> None:

@@ -122,7 +122,9 @@ def test_after_a_crash_a_repair_knows_the_members_that_have_joined_later(tmp_pat
         with cluster.start(3).client(2) as client:
             eventually(lambda: client.info("raft")["raft_snapshot_last_idx"] > before)
         cluster.kill(2)
-        assert address(cluster, 3) in done("repair", "--rejoin", "--even-if-whole", *cluster.config(2))
+        assert address(cluster, 3) in done(
+            "repair", "--rejoin", "--even-if-whole", "--yes", *cluster.config(2)
+        )
 
 
 def test_a_second_emptied_node_does_not_join_the_first_before_that_has_yielded(tmp_path):

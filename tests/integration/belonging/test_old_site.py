@@ -261,7 +261,15 @@ def test_a_later_member_of_the_successor_tells_of_it(make_cluster):
     sites = with_standby(make_cluster(), learners=(STANDBY, 5))
     fail_over(sites)
     sites.stop(5)
-    done("repair", "--rejoin", "--even-if-whole", "--contact", address(sites, STANDBY), *config(sites, 5))
+    done(
+        "repair",
+        "--rejoin",
+        "--even-if-whole",
+        "--yes",
+        "--contact",
+        address(sites, STANDBY),
+        *config(sites, 5),
+    )
     sites.start(5).kill(STANDBY)
     launch(sites, *MAIN)
     assert_refuses(sites, *MAIN)

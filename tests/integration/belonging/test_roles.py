@@ -64,7 +64,7 @@ def test_a_demoted_node_that_was_removed_comes_back_as_a_learner(tmp_path, repai
         done("member", "remove", address(cluster, 3), 3)
         cluster.stop(3)
         if repairs:
-            done("repair", "--rejoin", "--even-if-whole", *cluster.config(3))
+            done("repair", "--rejoin", "--even-if-whole", "--yes", *cluster.config(3))
         cluster.launch(3)
         eventually(lambda: roles(cluster) == {1: True, 2: True, 4: False})
 

@@ -26,7 +26,7 @@ def _load(data_dir, last_step):
 
     sys.addaudithook(watch)
     if (data_dir / "raft").exists():
-        adopt(config_for(data_dir), even_if_older=False, even_if_running=False)
+        adopt(config_for(data_dir), lambda _loss: None, even_if_older=False, even_if_running=False)
     else:
         load_if_due(config_for(data_dir))
     os._exit(0)

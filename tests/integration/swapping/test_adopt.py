@@ -66,7 +66,7 @@ def test_every_key_is_equal_on_three_trips_to_a_node_and_back(instance, lines):
             if turn:
                 code, said = server.run("server")
                 assert code == 2 and "respraft adopt" in said
-            assert server.run("adopt")[0] == 0
+            assert server.run("adopt", "--yes")[0] == 0
             server.start()
         for key, count in acknowledged.items():
             assert list(map(int, server.ask(f"LRANGE {key} 0 -1"))) in ([*range(count)], [*range(count + 1)])
@@ -88,9 +88,11 @@ def test_a_dump_that_was_put_back_is_reported_and_spared_until_it_is_adopted(
     shutil.copy2(tmp_path / "backup", node.dump)
     ended = in_process("status", node.start().address)
     assert ended.returncode == 1 and "[dump_not_loaded]" in ended.stdout
-    assert node.run("adopt")[0] == 2
+    assert node.run("adopt", "--yes")[0] == 2
     assert node.ask("INCR wrong") == 2 and node.stop() == 0
-    assert node.run("adopt")[0] == 0
+    code, said = node.run("adopt")
+    assert (code, "add --yes" in said, list(node.directory.glob("set-aside-*"))) == (1, True, [])
+    assert node.run("adopt", "--yes")[0] == 0
     assert node.start().ask("KEYS *") == [b"old"] and "problem" not in node.findings().values()
 
 
@@ -107,17 +109,17 @@ def test_a_copy_of_the_directory_neither_invents_nor_hides_a_foreign_file(instan
 def test_adopt_gives_up_no_data_for_the_own_dump_or_a_damaged_one(instance):
     node = instance().start()
     assert node.ask("SET saved 1") and node.stop() == 0
-    code, said = node.run("adopt")
+    code, said = node.run("adopt", "--yes")
     assert code == 0 and "Nothing was changed" in said
     node.start().ask("SET unsaved 1")
     node.kill()
-    code, said = node.run("adopt")
+    code, said = node.run("adopt", "--yes")
     assert code == 2 and "--even-if-older" in said
     whole = node.dump.rename(node.directory / "whole")
     node.dump.write_bytes(whole.read_bytes()[:-12])
-    assert node.run("adopt")[0] == 2 and not list(node.directory.glob("set-aside-*"))
+    assert node.run("adopt", "--yes")[0] == 2 and not list(node.directory.glob("set-aside-*"))
     whole.rename(node.dump)
-    assert "last writes may be only there" in node.run("adopt", "--even-if-older")[1]
+    assert "last writes may be only there" in node.run("adopt", "--yes", "--even-if-older")[1]
     assert node.start().ask("KEYS *") == [b"saved"]
     [former] = node.directory.glob("set-aside-*")
     assert instance("", former).start().ask("EXISTS saved unsaved") == 2
@@ -141,11 +143,14 @@ def test_a_member_adopts_nothing_while_its_cluster_runs(instance):
     eventually(lambda: "3 of 3" in in_process("status", first.address).stdout)
     assert first.stop() == 0
     first.dump.touch()
-    assert first.run("adopt")[0] == 2
+    assert first.run("adopt", "--yes")[0] == 2
     for each in others:
         each.kill()
     join = "--join", others[0].address
-    assert "empty directories" in first.run("adopt", *join)[1] and first.start(*join).ask("INCR old") == 2
+    assert (
+        "empty directories" in first.run("adopt", "--yes", *join)[1]
+        and first.start(*join).ask("INCR old") == 2
+    )
 
 
 def test_a_neighbour_is_refused_but_a_node_may_change_its_port_or_its_names(instance):
@@ -168,13 +173,13 @@ def test_a_node_that_has_lost_its_data_does_not_overwrite_its_last_save(instance
     (node.directory / "raft").mkdir()
     assert node.start().findings()["dump_not_loaded"] == "problem"
     assert node.stop() == 0 and node.files() == before
-    assert node.run("adopt")[0] == 0 and node.start().ask("DBSIZE") == 2
+    assert node.run("adopt", "--yes")[0] == 0 and node.start().ask("DBSIZE") == 2
 
 
 def test_adopt_takes_no_aof_that_redis_would_ignore(instance):
     node = instance()
     put(node.directory, RDB | AOF)
-    assert node.run("adopt")[0] == 0
+    assert node.run("adopt", "--yes")[0] == 0
     os.utime(node.directory / "appendonlydir/appendonly.aof.0", (1, 1))
-    code, said = node.run("adopt")
+    code, said = node.run("adopt", "--yes")
     assert code == 2 and "add --appendonly yes" in said

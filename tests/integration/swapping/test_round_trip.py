@@ -159,7 +159,7 @@ def test_every_key_is_equal_at_each_step_there_and_back(tmp_path, monkeypatch):
             nodes.close()
             expected = worked()
 
-    done("adopt", *hosts.arguments(*lines_of("Adopt the files of Redis")))
+    done("adopt", "--yes", *hosts.arguments(*lines_of("Adopt the files of Redis")))
     with serving(*hosts.arguments(alone)):
         assert hosts.contents() == expected
 

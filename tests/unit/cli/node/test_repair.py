@@ -286,7 +286,10 @@ def test_the_command_refuses_intact_data_unless_the_operator_insists(
     file.write_text(config_text(path))
     assert main.main(["repair", "--rejoin", "--config", str(file)]) == EXIT_WRONG
     assert "is intact" in capsys.readouterr().err
-    assert main.main(["repair", "--rejoin", "--config", str(file), "--even-if-whole"]) == 0
+    assert main.main(["repair", "--rejoin", "--config", str(file), "--even-if-whole"]) == 1
+    assert "add --yes" in capsys.readouterr().err
+    assert main.main(["repair", "--rejoin", "--config", str(file)]) == EXIT_WRONG, "it is still intact"
+    assert main.main(["repair", "--rejoin", "--config", str(file), "--even-if-whole", "--yes"]) == 0
     assert "ready to come back" in capsys.readouterr().out
     assert main.main(["repair", "--rejoin", "--config", str(file), "--contact", "nonsense"]) == 2
 
