@@ -40,6 +40,7 @@ from respraft.services.admin import Admin
 from respraft.services.announce import Announcer
 from respraft.services.backups.environment import BackupEnvironment
 from respraft.services.backups.schedule import BackupSchedule
+from respraft.services.backups.stopped import StoppedBackups
 from respraft.services.consensus import Consensus
 from respraft.services.disk import disk_watch_of
 from respraft.services.groups import Groups
@@ -166,10 +167,11 @@ def _saving(server: Server, lifecycle: Lifecycle, workers: ProcessWorkers) -> li
 def _backups(server: Server, reports: Reports) -> Iterator[Service]:
     config, schedule = server.node.config, None
     yield server.admin.backups
+    environment = BackupEnvironment(config.node.data_dir, reports.backups)
     if config.backup.directory:
-        schedule = BackupSchedule(server.node, BackupEnvironment(config.node.data_dir, reports.backups))
-        yield schedule
-    server.admin.backup_schedule = schedule
+        schedule = BackupSchedule(server.node, environment)
+    server.admin.backup_schedule = service = schedule or StoppedBackups(config, environment)
+    yield service
     server.groups.branch = lambda: reports.branch(schedule.status() if schedule else None)
 
 

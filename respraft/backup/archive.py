@@ -54,7 +54,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     cluster_id: str
     node_id: int
     taken: str
-    """When the snapshot was taken, in UTC."""
+    """When the snapshot was taken, in UTC. With `--stale`: the time of its last entry."""
     files: list[FileSize]
     """The files of the state, in the order in which they follow."""
     set_id: str = ""

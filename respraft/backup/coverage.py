@@ -12,13 +12,16 @@ from typing import Final
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import History, Label, Saved, Span, is_list, other_groups
 from respraft.backup.log_archive import BEGINNING, END
-from respraft.backup.losses import accepted_losses
+from respraft.backup.losses import accepted_losses, end_note
 from respraft.backup.planner import BEHIND_MS_MAX, PRESUMED_MS, Planner, Target, missing_group, part_to_list
 from respraft.backup.points import Stamp, time_text
 from respraft.backup.promises import Owed, order_of, owed_by
 from respraft.backup.reader import Reader
 from respraft.backup.retention import kept_by_count, last_copies, noted_in
 from respraft.keyspace.shard_map import FIRST_GROUP
+
+GRACE_MS: Final = 5000
+"""Backups have stopped after two intervals and this time. With a short interval, it covers a restart."""
 
 
 class Coverage:
@@ -197,6 +200,42 @@ class Coverage:
                 what = f"the entries after {last.entry}: its archive went on to entry {start.entry} at least"
                 yield history.name, _lacks(history, what)
 
+    def stopped(self, now_ms: int) -> Iterator[tuple[History, int]]:
+        """Yield each history whose next backup is overdue at a Unix time, with its interval."""
+        for history in [*self.checked, *self.skipped]:
+            promised = [(file, point, point.promise) for file, point in history.backups if point.promise]
+            if not promised or self._is_meant_to_end(history) or self._has_heir(history):
+                continue
+            interval_ms = promised[-1][2].interval_ms
+            unusable = [Label.of(each.file).unix_ms for each in self._reader.catalog.unusable_of(history)]
+            limits_ms = {  # Each node may have another interval.
+                Label.of(file).node_id: point.until_ms
+                + history.logged[-1].offset_ms
+                + 2 * promise.interval_ms
+                for file, point, promise in promised
+            }
+            if now_ms - GRACE_MS > max(
+                max([end_of(history), *unusable]) + 2 * interval_ms, *limits_ms.values()
+            ):
+                yield history, interval_ms
+
+    def _is_meant_to_end(self, history: History) -> bool:
+        notes = {end_note(file, history.name).name for file, _ in history.backups[-1:]}
+        return any(file.name in notes for file in self._reader.files)
+
+    def _has_heir(self, history: History) -> bool:
+        """Tell whether its cluster has saved later: in another history, or after this group was removed."""
+        for each in self._known.values():
+            if each.backups and end_of(each) > end_of(history):
+                is_same = each.cluster_id == history.cluster_id or each.peers & history.peers
+                if is_same and (each.group == history.group or not (each.group and history.group)):
+                    return True
+                groups = other_groups(each.backups[-1].point)
+                was_fellow = history.name in each.others or each.name in history.others
+                if was_fellow and each.group and history.name not in groups:
+                    return True
+        return False
+
     # -- The groups of a sharded cluster -------------------------------------------------------------
 
     def clusters(self) -> Iterator[dict[str, int]]:
@@ -233,6 +272,8 @@ class Coverage:
 
     def _has_stalled(self, history: History, leading: History) -> bool:
         span = history.logged[-1]
+        if self._is_meant_to_end(history):
+            return False
         if span.last_unix_ms + (PRESUMED_MS if span.is_quiet else 0) < self._since_ms:
             return True
         intervals_ms = [point.promise.interval_ms for _, point in history.backups[-1:] if point.promise]

@@ -62,14 +62,16 @@ def opened(server: Server, *, stale: bool = False, bytes_per_second: int = 0) ->
     """
     with Connection(server) as connection:
         status = _begin(connection, stale=stale)
-        taken = datetime.now(UTC).isoformat(timespec="seconds")
+        taken = datetime.now(UTC)
         reply = fields_of(connection.demand("RAFT.BACKUP", "FILES"))
+        if "time_ms" in reply:
+            taken = datetime.fromtimestamp(reply["time_ms"] / 1000, UTC)
         manifest = Manifest(
             format=FORMAT,
             version=version.VERSION,
             cluster_id=text_of(status["cluster_id"]),
             node_id=status["node_id"],
-            taken=taken,
+            taken=taken.isoformat(timespec="seconds"),
             files=[(name.decode(), size) for name, size in reply["files"]],
         )
         yield Snapshot(connection, manifest, bytes_per_second)

@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from respraft.backup.archive import BadBackup
 from respraft.backup.catalog import History, Label, Unusable, group_of
-from respraft.backup.coverage import Coverage, alone
+from respraft.backup.coverage import Coverage, alone, end_of
 from respraft.backup.log_archive import Segment
 from respraft.backup.log_reader import Deleted, Unreadable
 from respraft.backup.paths import BackupPath
@@ -32,7 +32,7 @@ LISTINGS_MAX: Final = 3
 Restore: TypeAlias = Callable[[PointInTime], list[Replayed]]
 """Replays into a scratch place. Raises BadBackup."""
 
-Kind: TypeAlias = Literal["damaged", "unreadable", "missing", "unrestorable"]
+Kind: TypeAlias = Literal["damaged", "unreadable", "missing", "unrestorable", "stopped"]
 
 
 class Problem(NamedTuple):
@@ -45,8 +45,13 @@ class Problem(NamedTuple):
 class Inspection:
     """Its methods block, and raise OSError if the place fails."""
 
-    def __init__(self, reader: Reader, reporter: Reporter, since_ms: int | None = None) -> None:
-        """With `since_ms`, only the files count that the points from this Unix time on need."""
+    def __init__(
+        self, reader: Reader, reporter: Reporter, since_ms: int | None = None, now_ms: int = 0
+    ) -> None:
+        """With `since_ms`, only the files count that the points from this Unix time on need.
+
+        `now_ms` is the Unix time before `reader` has listed the place. It tells which backups have stopped.
+        """
         self.problems: Final[list[Problem]] = []
         self.counts: Final = Counter[Kind]()
         self.backups = self.segments = 0
@@ -59,6 +64,7 @@ class Inspection:
         self._reader = reader
         self._reporter = reporter
         self._since_ms = since_ms
+        self._now_ms = now_ms
 
     def verify(self, restore: Restore, name: str = "") -> list[History]:
         """Do what `check` does, and restore the newest points. All is well if there are no `problems`."""
@@ -70,7 +76,7 @@ class Inspection:
         for groups, archives in self._clusters:
             if groups.keys() <= maps.keys():
                 self._check_slots(restore, groups, [maps[each] for each in groups], archives=archives)
-        if not (histories or self.backups or self.problems):
+        if not (histories or self.backups or self.counts.keys() - {"stopped"}):
             what = "no backup" if self._since_ms is None else "no point from that time on"
             whose = f" of the history {name}" if name else ""
             self.add(Problem("missing", f"it has {what}{whose}. `respraft backups` lists what it has"))
@@ -127,6 +133,14 @@ class Inspection:
             self._reader = reader
         for problem in found:
             self.add(problem)
+        for history, interval_ms in coverage.stopped(self._now_ms):
+            reason = (
+                f"the backups of cluster {history.cluster_id!r} (history {history.name}) are due every "
+                f"{interval_ms // 1000} s, but end at {time_text(end_of(history))}, and this host's clock "
+                f"shows {time_text(self._now_ms)}. That does not prevent a restore. Check backup.directory "
+                "of its nodes. If they are meant to stop, run this command once with --accept-stopped"
+            )
+            self.add(Problem("stopped", reason, history.name))
         self.skipped = coverage.skipped
         return coverage.checked
 

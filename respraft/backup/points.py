@@ -112,6 +112,12 @@ def point_of(row: Callable[[bytes], bytes | None], history: str, confirmed_ms: i
     return Point(history, Stamp(time_ms, index), max(confirmed_ms, time_ms + 1), offset_ms, share)
 
 
+def unix_time_of(row: Callable[[bytes], bytes | None]) -> int:
+    """Return that of the last entry in a state."""
+    _, _, time_ms = decode_applied(row(META_PREFIX + META_APPLIED))
+    return UnixTime(row(META_PREFIX + META_WALL_OFFSET)).from_log(time_ms)
+
+
 def time_text(unix_ms: int, zone: tzinfo | None = UTC) -> str:
     """Return a time in a form that `--until` takes."""
     moment = datetime.fromtimestamp(unix_ms / 1000, zone)

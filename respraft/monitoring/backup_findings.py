@@ -8,13 +8,15 @@ from respraft.sharding.standing import Standing
 from respraft.shell import shell_words
 from respraft.status.findings import Finding, Kind, age_text
 from respraft.status.node_view import NodeView
+from respraft.status.risks import BACKUPS_STOPPED
 
 FIRST_BACKUP_MS: Final = 600_000
 """A cluster may be without a backup for so long. The alert RespraftBackupTooOld waits as long."""
 
 
 def backup_findings(nodes: Sequence[NodeView]) -> Iterator[Finding]:
-    for check in (_empty_start, _branches, _missing, _inherited, _late_backups, _unsaved_slots, _restorable):
+    conflicts = _empty_start, _branches, _missing, _inherited, _stopped, _on_data_disk
+    for check in (*conflicts, _late_backups, _unsaved_slots, _restorable):
         yield from check(nodes)
 
 
@@ -106,6 +108,27 @@ def _inherited(nodes: Sequence[NodeView]) -> Iterator[Finding]:
                 f"own. If it has moved, or replaces the original for good, run {_answer([node])}.",
                 node.name,
             )
+
+
+def _stopped(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    """One node that saves is enough, and it may be one that does not answer."""
+    stopped = [node.id for node in nodes if BACKUPS_STOPPED in node.risks]
+    if stopped and all(node.answers and not node.backups for node in nodes):
+        yield Finding(
+            Kind.BACKUPS_STOPPED,
+            f"The backups have stopped, because {named(stopped)} had backup.directory, and no node has it "
+            f"now. Set it again, and restart. If they are meant to stop, run {_answer(nodes)}.",
+        )
+
+
+def _on_data_disk(nodes: Sequence[NodeView]) -> Iterator[Finding]:
+    if ids := [node.id for node in nodes if node.backups and node.backups.on_data_disk]:
+        yield Finding(
+            Kind.BACKUPS_ON_DATA_DISK,
+            f"backup.directory of {named(ids)} is on the disk of the data, so one failure takes both. If a "
+            "mount is missing, mount it. Otherwise choose another disk or a bucket. If the backups are meant "
+            f"to be there, run {_answer(nodes)}.",
+        )
 
 
 def _late_backups(nodes: Sequence[NodeView]) -> Iterator[Finding]:

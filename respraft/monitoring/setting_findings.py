@@ -7,7 +7,7 @@ from respraft.logs import plural
 from respraft.monitoring.link_findings import named
 from respraft.status.findings import Finding, Kind
 from respraft.status.node_view import OVERRIDES, NodeView
-from respraft.status.risks import KEEPS_ONE, NO_BACKUPS, PLAIN_PEERS, SHARED_CA
+from respraft.status.risks import BACKUPS_STOPPED, KEEPS_ONE, NO_BACKUPS, PLAIN_PEERS, SHARED_CA
 
 ROTATION_MS: Final = 3_600_000
 """A change of the password that takes longer counts as forgotten."""
@@ -30,7 +30,8 @@ def _backups(nodes: Sequence[NodeView]) -> Iterator[Finding]:
     """One node with good settings is enough, and it may be one that does not answer."""
     if not all(node.answers for node in nodes):
         return
-    if any(NO_BACKUPS in node.risks for node in nodes) and not any(node.backups for node in nodes):
+    risks = {each for node in nodes for each in node.risks}
+    if NO_BACKUPS in risks and BACKUPS_STOPPED not in risks and not any(node.backups for node in nodes):
         yield Finding(
             Kind.NO_BACKUPS,
             "No backups are scheduled. To survive a FLUSHALL or the loss of all disks, set backup.directory.",

@@ -8,6 +8,7 @@ from respraft.config.outside import OutsidePath
 from respraft.runtime.services import Services
 from respraft.services.backups.schedule import BackupSchedule
 from respraft.services.backups.source import BackupSource
+from respraft.services.backups.stopped import StoppedBackups
 from respraft.services.integrity.skipping import Skipping
 from respraft.services.saving.persistence import Persistence
 from respraft.services.saving.sync import Syncs
@@ -28,6 +29,6 @@ class Admin:
         self.on_acl_file_used: Callable[[bytes], None] = lambda _content: None
         """Is called with the content of that file after ACL SAVE and ACL LOAD."""
         self.config_file = OutsidePath(f"the configuration file ({node.config.file})")
-        self.backup_schedule: BackupSchedule | None = None
+        self.backup_schedule: BackupSchedule | StoppedBackups | None = None
         self.stop: Callable[[], None] | None = None
         """Begins to stop the process. None: the process belongs to another program."""

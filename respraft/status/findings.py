@@ -352,6 +352,18 @@ class Kind(Enum):
         "A node cannot write its backups or its archive.",
         "Check backup.directory.",
     )
+    BACKUPS_STOPPED = (
+        Weight.WARNING,
+        Onset.PASSING,
+        "The cluster had scheduled backups, and no node has backup.directory any more.",
+        "Set it again, or run `respraft member accept-backups`.",
+    )
+    BACKUPS_ON_DATA_DISK = (
+        Weight.WARNING,
+        Onset.LASTING,
+        "The backups of a node are on the file system of its data.",
+        "Mount the other disk, or run `respraft member accept-backups`.",
+    )
     ARCHIVE_GAP = (
         Weight.WARNING,
         Onset.PASSING,

@@ -102,6 +102,8 @@ class BackupStatus:
     """Another cluster with the same name saves in its directory."""
     moved: str = ""
     """Why it may be a copy, if it keeps the backups of its original for that reason."""
+    on_data_disk: bool = False
+    """The directory is on the file system of its data, and the operator has not accepted that."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,13 +5,14 @@ from typing import Final
 from respraft.config import OFF, REQUIRED, Config
 
 NO_BACKUPS: Final = "no_backups"
+BACKUPS_STOPPED: Final = "backups_stopped"
 KEEPS_ONE: Final = "keeps_one"
 SHARED_CA: Final = "shared_ca"
 PLAIN_PEERS: Final = "plain_peers"
 
 
 def risks_of(config: Config) -> tuple[str, ...]:
-    """Return `NodeView.risks`, apart from `NO_BACKUPS`."""
+    """Return `NodeView.risks`, apart from `NO_BACKUPS` and `BACKUPS_STOPPED`."""
     needs_secret = config.cluster.secret and not config.cluster.secret_optional
     has_one_ca = config.tls.verify_clients and OFF not in (config.client.tls, config.peer.tls)
     risks = {

@@ -59,7 +59,7 @@ def is_as_shown(output, shown):
 
 
 def _plain(text):
-    text = " ".join(text.split())
+    text = " ".join(text.split()).replace("type yes: yes", "type yes:")  # The terminal echoes the answer.
     for name, pattern in VARIES.items():
         text = re.sub(pattern, name, text)
     return text

@@ -1,10 +1,12 @@
 """Backups of a cluster that serves clients, and new clusters from them, with an operator's commands."""
 
+import re
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -204,9 +206,14 @@ def test_a_backup_without_a_majority_must_be_asked_for(make_cluster: ClusterFact
     with cluster.client(1) as client:
         client.set("key", "value")
     cluster.kill(2, 3)
+    lost = datetime.now(UTC)
+    eventually(lambda: datetime.now(UTC) > lost + timedelta(seconds=4))
     assert "CLUSTERDOWN" in refused("backup", address(cluster, 1), tmp_path / "backup")
     assert not list(tmp_path.glob("backup*"))
     done("backup", "--stale", address(cluster, 1), tmp_path / "backup")
+    for words in (["verify"], ["restore", "--dir", tmp_path / "new"]):
+        as_of = datetime.fromisoformat(re.search(r"as of (\S+:\d\d)", done(*words, tmp_path / "backup"))[1])
+        assert lost - timedelta(minutes=5) < as_of < lost + timedelta(seconds=2), "it is as old as its data"
 
 
 def test_wrong_files_and_passwords_are_refused_with_one_line(

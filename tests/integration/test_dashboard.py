@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.cluster import ClusterFactory
 from tests.integration.eventually import eventually
+from tests.integration.monitoring.verdicts import accept_data_disk
 from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import Prometheus, prometheus
 from tests.integration.test_alerts import address
@@ -58,8 +59,7 @@ def wait_for(monitor: Prometheus, expected: dict[str, Any]) -> None:
 def test_the_first_row_follows_a_cluster_from_health_to_its_end(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:
-    directory = tmp_path / "backups"
-    directory.mkdir()
+    directory = accept_data_disk(tmp_path / "backups")
     cluster = make_cluster(settings={"backup": {"directory": str(directory), "interval_s": 2}}).start()
     cluster.newcomer(4, cluster={"learner": True, "join": f"{LOOPBACK}:{cluster.nodes[1].client_port}"})
     cluster.wait_ready(4)

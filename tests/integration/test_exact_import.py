@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
@@ -104,7 +105,7 @@ def fill(client: Any) -> None:
 
 def importing(*words: object) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-m", "respraft", "import", *map(str, words)],
+        [sys.executable, "-m", "respraft", "import", "--yes", *map(str, words)],
         cwd=REPOSITORY,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -202,7 +203,7 @@ def test_what_is_left_out_is_listed_and_changes_the_exit_code(place: str, tmp_pa
     ):
         assert part in text
     assert contents(port(place)) == {b"kept": (-1, b"3")}
-    assert "Left out 2: array" in done("import", "--allow-incomplete", tmp_path / "dump.rdb", place)
+    assert "Left out 2: array" in done("import", "--yes", "--allow-incomplete", tmp_path / "dump.rdb", place)
 
 
 def test_a_replica_is_followed_in_the_database_of_its_stream(place: str, tmp_path: Path) -> None:
@@ -266,7 +267,8 @@ def test_an_import_that_is_terminated_cleans_up_and_the_next_one_warns_of_its_ke
         assert process.returncode == 1 and "at least 1 key and" in text and "FLUSHALL" in text
         assert not list(tmp_path.glob("respraft-import-*"))
         source.delete("deleted")
-        assert "already has 1 key." in respraft("import", "--until-equal", url(source), place).stderr
+        assert "add --yes" in respraft("import", "--until-equal", url(source), place).stderr
+        assert "already has 1 key." in respraft("import", "--yes", "--until-equal", url(source), place).stderr
 
 
 def test_the_import_says_that_its_source_is_a_replica_without_a_master(place: str, tmp_path: Path) -> None:
@@ -307,7 +309,7 @@ def test_an_aof_is_imported_whole_and_again(place: str, tmp_path: Path) -> None:
     later.write_bytes(later.read_bytes().replace(b"%d" % (LATER + 1), b"1000000000000"))  # Long ago.
     (tmp_path / "one.aof").write_bytes(base.read_bytes() + later.read_bytes())
     for path in (directory, tmp_path / "one.aof"):
-        done("import", path, place)
+        done("import", "--yes", path, place)
         assert contents(port(place)) == expected
     assert done("import", "--verify", directory, place).endswith(": no difference.\n")
     assert "only a part of an AOF" in refused("import", base, place)
@@ -349,6 +351,26 @@ def test_a_user_who_cannot_hold_ttls_is_told_which_keys_may_be_lost(
     ended = respraft("import", "--user", "writer", tmp_path / "a.aof", place, REDISCLI_AUTH="secret")
     assert ended.returncode == 3 and "+raft.import" in ended.stderr
     assert ended.stdout.endswith("before the source's last write\n  'lost' in database 0\n")
+
+
+@pytest.mark.parametrize("rules", ["+@all", "+@all -info", "+@all -exists -info -dbsize"])
+def test_an_import_asks_before_it_replaces_a_key(
+    place: str, shared_cluster: Cluster, tmp_path: Path, rules: str
+) -> None:
+    with redis_server(tmp_path) as source:
+        source.pipeline(transaction=False).set("order", "old").move("order", 3).save().execute()
+    (tmp_path / "a.aof").write_bytes(packed(["FLUSHALL"]))
+    with shared_cluster.client(1, db=3) as client:
+        client.execute_command("ACL", "SETUSER", "asker", "reset", "on", ">secret", "~*", *rules.split())
+        run = partial(respraft, "import", "--user", "asker", REDISCLI_AUTH="secret")
+        client.set("order", "new")
+        for name in ("dump.rdb", "a.aof"):
+            ended = run(tmp_path / name, place)
+            assert (ended.returncode, "add --yes" in ended.stderr, client.get("order")) == (1, True, b"new")
+        client.rename("order", "other")
+        assert run(tmp_path / "dump.rdb", place).returncode == ("-exists" in rules)
+        assert run(tmp_path / "dump.rdb", place, "--yes").returncode == 0
+        assert client.mget("order", "other") == [b"old", b"new"]
 
 
 def test_verify_lists_differences_and_changes_nothing(place: str, tmp_path: Path) -> None:

@@ -133,7 +133,7 @@ def test_a_slot_that_moves_ends_an_import_and_prevents_the_next(
     new.set(LOW, 1)
     ask(low, "CLUSTER", "SETSLOT", slot, "IMPORTING", new_id)
     ask(new, "CLUSTER", "SETSLOT", slot, "MIGRATING", low_id)
-    ended = respraft("import", "--until-equal", url(low), place)
+    ended = respraft("import", "--yes", "--until-equal", url(low), place)
     assert ended.returncode == 1 and "resharding" in ended.stderr and copy.dbsize() == 0
 
 
@@ -250,10 +250,10 @@ def test_users_and_notifications_are_named_or_copied(place: str, copy: Any, tmp_
         )
         ask(source, "ACL", "SETUSER", "odd", "on", "nopass", "db=1")
         ask(source, "ACL", "SETUSER", "default", "-keys")
-        ended = respraft("import", "--until-equal", url(source), place)
+        ended = respraft("import", "--yes", "--until-equal", url(source), place)
         assert ended.returncode == 0 and "not copied: default, odd, shop. --copy-settings" in ended.stderr
         assert "notify-keyspace-events Ex" in ended.stderr and copy.acl_getuser("shop") is None
-        ended = respraft("import", "--until-equal", "--copy-settings", url(source), place)
+        ended = respraft("import", "--yes", "--until-equal", "--copy-settings", url(source), place)
         assert ended.returncode == 3 and "Left out 1: ACL user\n  'odd': " in ended.stdout
         assert (
             "Copied the ACL user shop, without its rules for unknown commands: +commandlog." in ended.stdout

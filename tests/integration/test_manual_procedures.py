@@ -16,6 +16,7 @@ from tests.integration import forked
 from tests.integration.commands import done, in_process
 from tests.integration.eventually import eventually
 from tests.integration.manual import PAGES, Console, blocks_of, commands_of, replaced
+from tests.integration.monitoring.verdicts import accept_data_disk
 from tests.integration.object_store import ACCESS_KEY, BUCKET, SECRET_KEY, running_store
 from tests.integration.ports import LOOPBACK, free_base, free_ports
 
@@ -126,7 +127,7 @@ def test_celery_counts_on_when_the_tutorial_kills_the_leader(tmp_path):
 @pytest.fixture(params=["directory", pytest.param("bucket", marks=pytest.mark.requires_tool("rclone"))])
 def backups(request, tmp_path):
     if request.param == "directory":
-        yield tmp_path / "backups"
+        yield accept_data_disk(tmp_path / "backups")
     else:
         with running_store(tmp_path / "store"):
             yield f"{BUCKET}/orders"
@@ -222,7 +223,7 @@ def is_up(port):
 def test_the_procedures_for_lost_groups(tmp_path):
     port, copy = (free_base([10, 100, 110, 200, 210]) for _ in range(2))
     names = {"10.0.0.1": LOOPBACK, "7001": port, "7011": port + 10}
-    names |= {"7500": copy, "7510": copy + 10, "them: yes": "them:"}
+    names |= {"7500": copy, "7510": copy + 10}
     (tmp_path / "respraft.toml").write_text(f'node.data_dir = "data"\nclient.listen = "{LOOPBACK}:{port}"\n')
     with Console("sharding.md", tmp_path, names, slice(-3)) as console, ExitStack() as running:
         nodes = {}

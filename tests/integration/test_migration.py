@@ -35,7 +35,7 @@ def test_a_dump_of_redis_goes_in_and_comes_out_with_the_same_digest(
     with shared_cluster.client(1) as client:
         client.flushall()
     for _ in range(2):  # An import can be repeated.
-        text = done("import", tmp_path / "source/dump.rdb", address(shared_cluster, 2))
+        text = done("import", "--yes", tmp_path / "source/dump.rdb", address(shared_cluster, 2))
         assert "Left out" not in text
     (tmp_path / "target").mkdir()
     done("export", address(shared_cluster, 3), tmp_path / "target/dump.rdb")
@@ -194,7 +194,7 @@ def test_an_import_from_a_running_redis_ends_by_itself_if_asked(
     with redis_server(tmp_path, "--repl-diskless-sync", "no") as source:
         source.set("one", 1)
         url = f"redis://127.0.0.1:{port_of(source)}"
-        assert "Imported 1 key." in done("import", "--until-equal", url, address(shared_cluster, 1))
+        assert "Imported 1 key." in done("import", "--yes", "--until-equal", url, address(shared_cluster, 1))
         source.config_set("requirepass", "secret")
         assert "needs a password" in refused("import", url, address(shared_cluster, 1))
         assert "refuses the password" in refused(

@@ -140,7 +140,7 @@ def test_the_tools_notice_a_group_that_runs_on_a_copy_from_before_a_move(tmp_pat
         eventually(lambda: "old copy" in group.http(1, "/servez")[1])
         assert main(["shard", "status", addresses[0]]) == 1
         assert "old copy" in " ".join(capsys.readouterr().out.split())
-        shard("repair", *addresses)
+        shard("repair", *addresses, "--yes")
         eventually(lambda: group.http(1, "/servez")[0] == 200)  # Its wait after the restart may go on.
 
 
@@ -167,7 +167,7 @@ def test_an_empty_group_1_gets_the_users_from_before_the_sharding(tmp_path, conn
         other, new = connect(groups.port(2)), connect(groups.port(3))
         eventually(lambda: ask(other, "ACL USERS") == [[b"ann", b"default"]])
         groups[1].kill(1)
-        shard("repair", empty, second)
+        shard("repair", empty, second, "--yes")
         eventually(lambda: ask(new, "ACL USERS") == [[b"ann", b"default"]])
 
 
@@ -178,7 +178,7 @@ def test_tokens_rise_after_the_restore_of_a_backup_from_before_a_move(tmp_path, 
         config = groups[number].nodes[1].directory / "respraft.toml"
         assert main(["restore", str(backup), "--config", str(config)]) == 0
         groups[number].start(1)
-        shard("repair", *groups.addresses())
+        shard("repair", *groups.addresses(), "--yes")
         backup.unlink()
 
     def token():

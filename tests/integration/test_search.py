@@ -141,7 +141,7 @@ def test_a_backup_has_the_index_and_an_export_the_documents(node, client, tmp_pa
     assert "need FT.CREATE again: 1" in said
     assert "load it if they have the module RedisJSON" in said
     client.delete("doc:1")
-    assert main(["import", file, address]) == 0
+    assert main(["import", "--yes", file, address]) == 0
     assert ask(client, "FT.SEARCH i @t:{a}") == [1, b"doc:1", [b"$", text]]
 
 

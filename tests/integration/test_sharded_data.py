@@ -199,7 +199,7 @@ def empty(pair):
 
 def following(stack, *words):
     """Return an import that has caught up."""
-    process = started(stack, "import", *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    process = started(stack, "import", "--yes", *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     assert any(line.startswith("Up to date") for line in process.stdout)
     return process
 

@@ -45,7 +45,7 @@ def check_repair(groups, survivor):
     first, second = server(groups, 1), server(groups, 2)
     assert eventually(lambda: describe(first, is_current=True).is_replaced)
     assert {str(reply).split()[0] for reply in replies(first, "GET")} == {"CLUSTERDOWN"}
-    repair = in_process("shard", "repair", *groups.addresses())
+    repair = in_process("shard", "repair", *groups.addresses(), "--yes")
     assert (repair.returncode, repair.stderr) == (0, "")
     for answers in zip(replies(first, "GET"), replies(second, "GET"), strict=True):
         assert [each for each in answers if not isinstance(each, ServerError)] == [b"v"]
@@ -143,7 +143,7 @@ def test_a_backup_from_before_enable_serves_only_its_own_slots_after_the_repair(
         restore(groups[1], tmp_path / "backup")
         groups[1].start()
         assert served(groups) == [[b"new"] * (slot_of(key) <= 8000) for key in KEYS]
-        succeeds("shard", "repair", first, second)
+        succeeds("shard", "repair", first, second, "--yes")
         values = [[b"new" if slot_of(key) <= 8000 else b"old"] for key in KEYS]
         assert served(groups) == values
         succeeds("shard", "drain", first, 2)
@@ -182,7 +182,7 @@ def test_a_working_group_keeps_its_slots_against_a_backup_with_higher_epochs(tmp
             for number in numbers:
                 restore(groups[number], tmp_path / backup / f"group-{number}.backup")
                 groups[number].start()
-            succeeds("shard", "repair", first, second)
+            succeeds("shard", "repair", first, second, "--yes")
 
         succeeds("backup", first, tmp_path / "early")
         go_back("early", 1, 2)
@@ -208,7 +208,7 @@ def test_a_repair_needs_a_group_that_was_added_after_the_backup(tmp_path):
         assert (refused.returncode, "group 2 runs" in refused.stderr) == (2, True)
         refused = in_process("shard", "add", first, second)
         assert (refused.returncode, "shard repair" in refused.stderr) == (2, True)
-        succeeds("shard", "repair", first, second)
+        succeeds("shard", "repair", first, second, "--yes")
         assert served(groups) == [[b"v"]] * len(KEYS)
 
 
@@ -226,7 +226,7 @@ def test_no_group_is_removed_on_the_word_of_a_restored_one(tmp_path):
         groups[2].start()
         # A repair must be repeated if a card changes meanwhile.
         eventually(lambda: (about := describe(server(groups, 2))).map.cards[2].term == about.card.term)
-        succeeds("shard", "repair", first, second)
+        succeeds("shard", "repair", first, second, "--yes")
         assert served(groups) == [[b"v"]] * len(KEYS)
 
 
@@ -282,14 +282,14 @@ def test_a_backup_from_before_an_earlier_restore_drops_no_group_and_no_user(tmp_
         for number in (1, 2):
             restore(groups[number], tmp_path / "early" / f"group-{number}.backup")
             groups[number].start()
-        succeeds("shard", "repair", first, second)
+        succeeds("shard", "repair", first, second, "--yes")
         succeeds("shard", "add", first, third)
         succeeds("shard", "drain", first, 2)
         ask(1, "ACL", "SETUSER", "new")
         replies(server(groups, 1), "SET", "v"), replies(server(groups, 3), "SET", "v")
         restore(groups[2], tmp_path / "abandoned" / "group-2.backup")
         groups[2].start()
-        succeeds("shard", "repair", first, second, third)
+        succeeds("shard", "repair", first, second, third, "--yes")
         assert served(groups) == [[b"v"]] * len(KEYS)
         eventually(lambda: ask(2, "ACL", "USERS") == ask(1, "ACL", "USERS"))
         assert ask(1, "ACL", "USERS") == [b"default", b"new"]
@@ -301,14 +301,14 @@ def test_an_old_group_that_returns_gives_way_also_if_it_was_restored_itself(tmp_
         succeeds("backup", first, tmp_path / "backup")
         restore(groups[2], tmp_path / "backup" / "group-2.backup")
         groups[2].start()
-        succeeds("shard", "repair", first, second)
+        succeeds("shard", "repair", first, second, "--yes")
         succeeds("shard", "drain", first, 1)
         groups[2].kill(1)
         for number, group in ((1, groups[1]), (2, new.start())):
             restore(group, tmp_path / "backup" / f"group-{number}.backup")
             group.start()
         present = Server(host=LOOPBACK, port=new.nodes[1].client_port)
-        succeeds("shard", "repair", first, present.address)
+        succeeds("shard", "repair", first, present.address, "--yes")
         groups[2].launch(1)
         groups[2].wait_listening(1)
         old = server(groups, 2)
@@ -329,7 +329,7 @@ def test_an_old_group_that_returns_gives_way_to_one_that_was_added_under_its_num
         groups[2].kill(1)
         restore(groups[1], tmp_path / "backup")
         groups[1].start()
-        succeeds("shard", "repair", first)
+        succeeds("shard", "repair", first, "--yes")
         succeeds("shard", "add", first, third)
         succeeds("shard", "drain", first, 1)
         old, present = server(groups, 2, 1), server(groups, 3)
@@ -387,11 +387,11 @@ def test_a_group_that_is_taken_back_keeps_its_place_against_its_abandoned_replac
         groups[2].kill(1)
         restore(new.start(), tmp_path / "backup" / "group-2.backup")
         new.start()
-        succeeds("shard", "repair", first, old.address)
+        succeeds("shard", "repair", first, old.address, "--yes")
         new.kill(1)
         restore(groups[1], tmp_path / "backup" / "group-1.backup")
         groups.start()
-        eventually(lambda: in_process("shard", "repair", first, second).returncode == 0)
+        eventually(lambda: in_process("shard", "repair", first, second, "--yes").returncode == 0)
         new.launch(1)
         new.wait_listening(1)
         eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))

@@ -227,7 +227,7 @@ def test_a_restored_group_has_no_contact_until_it_is_repaired(tmp_path, capsys):
                 assert "still runs" in capsys.readouterr().err
                 groups.wait_until_known(1, by=2)
                 groups[1].kill(1)
-                assert main(["shard", "repair", new, second]) == 0
+                assert main(["shard", "repair", new, second, "--yes"]) == 0
                 with (
                     redis.RedisCluster(LOOPBACK, groups.port(2)) as client,
                     redis.Redis(LOOPBACK, port) as own,

@@ -75,7 +75,7 @@ def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
         old.kill(1), groups[2].pause(1)
         check_refuses(old.start(), "old copy")
         groups[2].resume(1)
-        shard("repair", first, second)
+        shard("repair", first, second, "--yes")
         with groups.client() as client:
             assert (client.get("b"), client.get("c")) == (b"first", b"kept")
         assert feed.is_compacted(old, 1, abandoned) and not feed.is_compacted(groups[2], 1, valid)
@@ -106,7 +106,7 @@ def test_an_emptied_group_stops_when_another_one_reaches_it(tmp_path):
         groups[1].resume(1)
         check_refuses(groups[2], "has no map")
         assert "OK" in ask(groups[2], "FLUSHALL")
-        shard("repair", first, second)
+        shard("repair", first, second, "--yes")
         assert ("OK" in ask(groups[2], "SET a v"), routes(groups[2])) == (True, (200, 200))
 
 

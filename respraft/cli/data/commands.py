@@ -107,8 +107,8 @@ def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -
         "every row. For a backup directory or bucket, read every backup and the whole archived log, and test "
         "a restore of the newest data of each cluster in it. The oldest point that backup.keep promises, or "
         "that of --since, must have its files too. The exit code is 2 if something is damaged or "
-        "missing, and 3 if the only problem is that files cannot be read at the moment. The scratch "
-        "directory is removed at the end.",
+        "missing, or if scheduled backups have stopped for two intervals. It is 3 if the only problem is "
+        "that files cannot be read at the moment. The scratch directory is removed at the end.",
     )
     verify.add_argument(
         "file",
@@ -118,6 +118,12 @@ def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -
     )
     verify.add_argument(
         "--since", metavar="TIME", help=f"check only the points from this time on: {EXAMPLES}"
+    )
+    verify.add_argument(
+        "--accept-stopped",
+        action="store_true",
+        help="note in the directory that the backups which have stopped are meant to, so that no later run "
+        "reports them",
     )
     _add_history(verify)
     _add_scratch(verify)

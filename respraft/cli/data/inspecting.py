@@ -2,11 +2,13 @@
 
 import argparse
 import tempfile
+import time
 from pathlib import Path
 from typing import NamedTuple
 
-from respraft.backup.coverage import end_of
+from respraft.backup.coverage import Coverage, end_of
 from respraft.backup.inspection import Inspection
+from respraft.backup.losses import note_end
 from respraft.backup.point_in_time import PointInTime, Replayed
 from respraft.backup.points import time_text
 from respraft.backup.verify import verify_state
@@ -25,7 +27,10 @@ class _Newest(NamedTuple):
 def verify_directory(arguments: argparse.Namespace) -> int:
     """Read all files, and restore the newest point of each history."""
     since = moment_of(arguments, "since", warn if arguments.json else say)
-    inspection = Inspection(reader_of(arguments.file), Terminal(), since.unix_ms if since else None)
+    now_ms = time.time_ns() // 1_000_000
+    if arguments.accept_stopped:
+        _accept_stopped(arguments, now_ms)
+    inspection = Inspection(reader_of(arguments.file), Terminal(), since.unix_ms if since else None, now_ms)
     restored: dict[str, _Newest] = {}
 
     def restore(point: PointInTime) -> list[Replayed]:
@@ -48,9 +53,16 @@ def verify_directory(arguments: argparse.Namespace) -> int:
     for history in in_order(inspection.skipped):
         warn(
             f"history {history.name} of cluster {history.cluster_id!r} was not checked, because it ends at "
-            f"{time_text(end_of(history))}, before --since. If it still runs, its backups have stopped"
+            f"{time_text(end_of(history))}, before --since"
         )
     return _report(arguments, inspection, documents)
+
+
+def _accept_stopped(arguments: argparse.Namespace, now_ms: int) -> None:
+    tell = warn if arguments.json else say
+    for history, _ in Coverage(reader_of(arguments.file), now_ms, arguments.history).stopped(now_ms):
+        note_end(history.backups[-1].file, history.name)
+        tell(f"Accepted that history {history.name} ends at {time_text(end_of(history))}.")
 
 
 def _report(arguments: argparse.Namespace, inspection: Inspection, histories: list[dict[str, object]]) -> int:

@@ -104,9 +104,9 @@ def add_parsers(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -
         "accept-backups",
         summary="accept what `status` reports about the backups",
         description="Declare that this cluster has the data that it should have, although its backups have "
-        "branched or are missing, or it has moved or started empty. `respraft status` and `respraft verify` "
-        "stop reporting that, and the nodes delete old backups again. In a sharded cluster, run it for each "
-        "group.",
+        "branched or are missing, or it has moved or started empty. Or that its backups are meant to have "
+        "stopped, or to be on the disk of the data. `respraft status` and `respraft verify` stop reporting "
+        "all of that, and the nodes delete old backups again. In a sharded cluster, run it for each group.",
     )
     add_address(accept)
 

@@ -10,6 +10,7 @@ from respraft.resp.replies import OK, Reply
 from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.services.backups.schedule import BackupSchedule
+from respraft.services.backups.stopped import StoppedBackups
 
 _ARGUMENTS: Final = [
     argument(
@@ -53,7 +54,7 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
             # Any read is a barrier.
             return Ask(lambda _replies: backups.begin(client), reads=[[b"DBSIZE"]])
         case [b"BEGIN", option] if option.upper() == b"STALE":
-            return backups.begin(client)
+            return backups.begin(client, is_stale=True)
         case [b"FILES"]:
             return backups.files(client)
         case [b"READ", file, offset, size]:
@@ -68,9 +69,9 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
     raise syntax_error()
 
 
-async def _accept(schedule: BackupSchedule | None) -> Reply:
+async def _accept(schedule: BackupSchedule | StoppedBackups | None) -> Reply:
     if schedule is None:
-        raise ReplyError("ERR", "this node has no backup.directory. Use `respraft member accept-backups`")
+        raise ReplyError("ERR", "a node of the library has no scheduled backups")
     try:
         await schedule.accept()
     except OSError as error:

@@ -10,12 +10,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from respraft.backup.paths import BackupPath, backup_path
+from respraft.backup.paths import BackupPath, LocalPath, backup_path
 from respraft.backup.place import Place, place_of
 from respraft.backup.points import Point, point_of
 from respraft.config import Config
 from respraft.config.buckets import endpoint_in, is_in_bucket
 from respraft.config.outside import OutsidePath
+from respraft.presence import exists
 from respraft.services.supervision import boot_of
 from respraft.status.memory import release_free_memory
 from respraft.status.node_view import BackupStatus
@@ -37,6 +38,21 @@ class BackupEnvironment:
     def address(self, name: str) -> str:
         """Return all settings that choose a place."""
         return f"{name} {endpoint_in(os.environ)}".rstrip() if is_in_bucket(name) else name
+
+    def path_at(self, address: str) -> BackupPath | None:
+        """Return the place of an earlier `address`. None: the variables name another server now."""
+        name = address.partition(" http")[0] if is_in_bucket(address) else address
+        return self.path(name) if self.address(name) == address else None
+
+    def is_on_data_disk(self, directory: BackupPath) -> bool:
+        """Tell whether files in a directory, which need not exist yet, share the data's file system.
+
+        This blocks.
+        """
+        if not isinstance(directory, LocalPath):
+            return False
+        path = directory.path.resolve()
+        return next(filter(exists, (path, *path.parents))).stat().st_dev == self._data_dir.stat().st_dev
 
     def outside(self, name: str) -> OutsidePath:
         return OutsidePath(name, deadline_s=DEADLINE_S)

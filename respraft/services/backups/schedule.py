@@ -1,8 +1,9 @@
 """Makes the backups of this node (`[backup]` in the configuration), and knows how much can be restored.
 
 A backup is due an interval after the last one in the directory, by the log's time. So neither a restart nor a
-wrong clock changes that. An *extra* one is due when the group has other slots than its newest backup, and
-after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay, and
+wrong clock changes that. A longer interval begins with the next backup, because `verify` expects that one by
+the interval that the last one records. An *extra* one is due when the group has other slots than its newest
+backup, and after a gap in the archive (`archiver.py`). `backup/retention.py` decides which ones stay, and
 `ownership_check.py` whether the node may write and delete at all.
 
 A backup that fails is logged and counted in the metrics, and tried again soon. The directory is often a
@@ -25,6 +26,7 @@ from respraft import version
 from respraft.backup.archive import FORMAT, BadBackup, Manifest, opened, pack
 from respraft.backup.catalog import Saved
 from respraft.backup.log_archive import BEGINNING, IDLE_MS, NodeArchive
+from respraft.backup.losses import DATA_DISK
 from respraft.backup.paths import BackupPath
 from respraft.backup.points import Point, Share, history_of
 from respraft.backup.promises import promise_after
@@ -56,7 +58,7 @@ LOOK_S: Final = 60.0
 """How often it looks whether its backups are still there."""
 
 NOTE_S: Final = 3.0
-"""How often it looks while it reports an empty start, which the operator ends by deleting a file."""
+"""How often it looks while it reports an empty start or the disk of the data. A file or a mount ends that."""
 
 RETRY_S: Final = 5.0
 RETRY_S_MAX: Final = 60.0
@@ -105,6 +107,7 @@ class BackupSchedule(Service):
         self._had_no_log = not node.log_store.last_index()
         self._empty_start: EmptyStart | None = None
         self._failure = ""
+        self._on_data_disk = False
         self._archived_ms = 0  # The end of the last span that had a backup.
         self._share: Share | None = None
         self._looked_s = self._moved_s = self._rested_s = -math.inf
@@ -163,6 +166,17 @@ class BackupSchedule(Service):
         if self._empty_start is not None and self._note_of_empty_start():
             await outside.call(self._empty_start.accept)
         await outside.call(partial(self._ownership.own.accept_losses, outside.note_progress))
+        await outside.call(self._accept_disk)
+
+    def _accept_disk(self) -> None:
+        if self._is_on_data_disk():
+            (self._directory / DATA_DISK).write_bytes(b"")
+        self._on_data_disk = False
+
+    def _is_on_data_disk(self) -> bool:
+        """Tell whether the backups would be lost with the data, and nobody has accepted that. This blocks."""
+        directory = self._directory
+        return self._environment.is_on_data_disk(directory) and not (directory / DATA_DISK).is_file()
 
     def pins(self) -> list[Pin]:
         return self._pins
@@ -186,6 +200,7 @@ class BackupSchedule(Service):
             unsaved_slots=unsaved_slots(Share.of(self._node.machine.slots), self._newest_point()),
             failure=(self._failure or (archiver.failure if archiver else ""))[:DETAIL_CHARACTERS_MAX],
             empty_start=self._note_of_empty_start(),
+            on_data_disk=self._on_data_disk,
         )
         return self._ownership.described(status)
 
@@ -237,20 +252,25 @@ class BackupSchedule(Service):
             with suppress(OSError):
                 await self._prune(own)
         began_s, may_write = self._clock(), await self._ownership.permits(own)
-        is_old = began_s - self._looked_s >= (NOTE_S if self._note_of_empty_start() else LOOK_S)
+        awaits_answer = self._note_of_empty_start() or self._on_data_disk
+        is_old = began_s - self._looked_s >= (NOTE_S if awaits_answer else LOOK_S)
         if self._failure or is_old or self._looked_at != (self._ownership.changes, may_write):
             await self._look(own, may_write=may_write)
         if not may_write:
             return
         now_ms = self._confirmed.now_ms()
         last_ms = self._newest_ms(now_ms, with_extra=False)
-        is_due = last_ms is None or now_ms - last_ms >= 1000 * self._config.interval_s
+        is_due = last_ms is None or now_ms - last_ms >= self._interval_ms()
         if is_due or self._needs_extra(began_s):
             await self._save(own, began_s, is_extra=not is_due)
         elif self._unread:  # Another upload would not help.
             raise SnapshotFailed(self._why_unread)
         elif self._owes_pruning and not self._keeps_all():
             await self._prune(own)
+
+    def _interval_ms(self) -> int:
+        newest, configured_ms = self._newest_point(), 1000 * self._config.interval_s
+        return min(configured_ms, newest.promise.interval_ms) if newest and newest.promise else configured_ms
 
     async def _save(self, own: OwnBackups, began_s: float, *, is_extra: bool) -> None:
         if (made := await self._make(own, is_extra=is_extra)) is None:
@@ -294,6 +314,7 @@ class BackupSchedule(Service):
     async def _look(self, own: OwnBackups, *, may_write: bool) -> None:
         def look() -> tuple[list[Saved], list[tuple[Saved, str]]]:
             backups = own.look(self._outside.note_progress, tidies=may_write)
+            self._on_data_disk = self._is_on_data_disk()
             assert self._empty_start is not None, "`run` has made it"
             if self._backups and not backups and not self._backups[-1].file.is_file():
                 self._empty_start.look_anew()

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 from zlib import crc32
 
+from respraft.backup.points import unix_time_of
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.peer.snapshot_transfer import FileSize, Offer
 from respraft.raft.message import Index
@@ -31,7 +32,7 @@ from respraft.runtime.services import Service
 from respraft.status import metrics
 from respraft.status.pins import Pin
 from respraft.storage.interface import StorageFailed
-from respraft.storage.state_files import StateFiles
+from respraft.storage.state_files import StateFiles, read_row
 
 SNAPSHOTS_MAX: Final = 4
 """Snapshots at a time. Each one keeps files on the disk that RocksDB has replaced since."""
@@ -59,23 +60,32 @@ class BackupSource(Service):
         self._snapshots = snapshots
         self._taken: dict[object, asyncio.Task[tuple[Offer, StateFiles]]] = {}  # By client.
         self._aborted: dict[object, str] = {}  # Why a client has lost its snapshot.
+        self._stale: set[object] = set()  # The clients that have asked for no read barrier.
         self._tasks = Tasks()
 
-    def begin(self, client: object) -> Reply:
+    def begin(self, client: object, *, is_stale: bool = False) -> Reply:
         """Begin to take a snapshot for a client, and return OK or an error. An earlier one of this client
         ends."""
         self.end(client)
         if len(self._taken) >= SNAPSHOTS_MAX:
             return ReplyError("BUSY", f"{SNAPSHOTS_MAX} backups are being made of this node. Try again later")
         self._taken[client] = asyncio.get_running_loop().create_task(self._snapshots.take_snapshot())
+        if is_stale:
+            self._stale.add(client)
         return OK
 
     def files(self, client: object) -> Deferred:
-        """Return the last log entry that the snapshot certainly contains, and its files with their sizes."""
+        """Return the last log entry that the snapshot certainly contains, and its files with their sizes.
+
+        A stale one is only as new as its last entry, so the reply has that time too.
+        """
 
         async def files() -> Reply:
-            offer, _ = await self._of(client)
-            return _description(offer.index, offer.files)
+            offer, state = await self._of(client)
+            description = _description(offer.index, offer.files)
+            if client in self._stale:
+                description[b"time_ms"] = await asyncio.to_thread(unix_time_of, partial(read_row, state.path))
+            return description
 
         return self._later(files)
 
@@ -102,6 +112,7 @@ class BackupSource(Service):
     def end(self, client: object) -> None:
         """Remove the snapshot of a client, if it has one."""
         self._aborted.pop(client, None)
+        self._stale.discard(client)
         taken = self._taken.pop(client, None)
         if taken is not None:
             # A snapshot that is still being taken cannot be cancelled: its files are removed when it is done.

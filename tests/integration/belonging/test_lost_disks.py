@@ -73,7 +73,7 @@ def test_with_a_write_it_keeps_its_data_and_serves_nobody_until_it_is_repaired(t
         done("backup", "--stale", address(cluster, 1), tmp_path / "saved")
         assert " 1 key " in " ".join(done("verify", tmp_path / "saved").split())
         assert cluster.stop(1) == 0
-        done("repair", "--rejoin", *cluster.config(1))
+        done("repair", "--rejoin", "--yes", *cluster.config(1))
         cluster.start(2, 3).launch(1)
         assert_rejoins(cluster)
 
@@ -110,7 +110,7 @@ def test_a_snapshot_from_before_the_cluster_grew_serves_no_proxy_and_yields(tmp_
             with proxy.client() as client:
                 assert client.get("lock") == b"first"
         cluster.stop(1)
-        done("repair", "--rejoin", *cluster.config(1))
+        done("repair", "--rejoin", "--yes", *cluster.config(1))
         cluster.launch(1)
         assert_rejoins(cluster)
 

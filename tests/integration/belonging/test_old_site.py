@@ -126,7 +126,7 @@ def test_a_repaired_node_joins_the_successor_although_the_other_old_nodes_have_a
     launch(sites, *MAIN)
     wait_for_refusal(sites, *MAIN)
     sites.stop(1)
-    done("repair", "--rejoin", *config(sites, 1))
+    done("repair", "--rejoin", "--yes", *config(sites, 1))
     assert ask(sites.start(1), 1, "GET", "lock") == b"new"
     assert [each["voter"] for each in sites.status(STANDBY)["members"]] == [True, False]
     assert_refuses(sites, 2, 3)

@@ -11,7 +11,7 @@ from tests.integration.cluster import PATIENT, Cluster, merged
 from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
-from tests.integration.monitoring.verdicts import names, status, wait_for_name
+from tests.integration.monitoring.verdicts import accept_data_disk, names, status, wait_for_name
 
 
 def saving(home, **others):
@@ -19,6 +19,7 @@ def saving(home, **others):
 
 
 def test_a_start_a_rolling_restart_and_a_stop_log_no_problem(tmp_path):
+    accept_data_disk(tmp_path / "saved")
     with Cluster(tmp_path, settings=saving(tmp_path, archive=True)).start() as cluster:
         for node_id in (cluster.leader(), *cluster.followers()):
             cluster.stop(node_id)

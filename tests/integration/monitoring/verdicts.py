@@ -3,8 +3,16 @@
 import json
 import re
 
+from respraft.backup.losses import DATA_DISK
 from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
+
+
+def accept_data_disk(directory):
+    """Prepare a backup directory as `member accept-backups` leaves it. Tests have only one disk."""
+    directory.mkdir(exist_ok=True)
+    (directory / DATA_DISK).touch()
+    return directory
 
 
 def status(cluster, node_id):

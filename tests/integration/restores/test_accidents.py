@@ -9,7 +9,7 @@ from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
-from tests.integration.monitoring.verdicts import status
+from tests.integration.monitoring.verdicts import accept_data_disk, status
 from tests.integration.object_store import BUCKET, running_store
 from tests.integration.test_backup import config
 from tests.integration.test_point_in_time import (
@@ -53,10 +53,10 @@ def memories(cluster):
 
 
 def is_green(cluster):
-    """A busy host may have other findings, such as a slow disk."""
+    """A busy host may have other findings, such as a slow disk. Tests have only one disk."""
     found = names(cluster)
     return "restorable" in found and not any(
-        re.match("backups_(?!shared)|archive_gap|started", n) for n in found
+        re.match("backups_(?!shared|on_data_disk)|archive_gap|started", n) for n in found
     )
 
 
@@ -65,7 +65,8 @@ def answer(cluster):
 
     def command():
         """It lacks the address while `status` cannot reach the announced one."""
-        text = " ".join(status(cluster, cluster.living()[0])["findings"])
+        found = status(cluster, cluster.living()[0])["details"]
+        text = " ".join(each["text"] for each in found if each["name"] != "backups_on_data_disk")
         return re.search(r"`respraft (member accept-backups 127.0.0.1:\d+)`", text)
 
     words = eventually(command)[1].split()
@@ -122,7 +123,7 @@ def test_a_clone_of_a_running_idle_node_leaves_it_its_history_and_its_backups(tm
         first = min(place.glob(f"*{branch}.backup"))
         answer(clone)
         eventually(lambda: not first.exists(), what="the clone prunes its own backups")
-        assert not status(live, 1)["healthy"]
+        assert "backups_branched" in names(live) and not status(live, 1)["healthy"]
         answer(live)
         assert any(trunk["history"] in note for note in status(live, 1)["notes"])
     assert backup.exists()
@@ -227,7 +228,7 @@ def test_a_missing_mount_is_reported_at_each_boot_until_it_is_back_or_given_up(t
 
 
 def test_the_same_command_answers_an_empty_start(tmp_path):
-    place = tmp_path / "saved"
+    place = accept_data_disk(tmp_path / "saved")
     with Cluster(tmp_path, nodes=1, settings=archiving(place)).start() as cluster:
         save(cluster, place, "a")
         assert "Nothing was changed" in run("member", "accept-backups", address(cluster, 1))
@@ -286,4 +287,4 @@ def test_an_upgrade_and_moves_keep_the_history_and_only_new_ports_need_an_answer
         save(cluster.start(), bucket, "restored")
         eventually(lambda: is_green(cluster))
         lines = [each for each in cluster.log_text(1).splitlines() if "accept-backups" in each]
-        assert all("[backups_inherited]" in each for each in lines)
+        assert all(each.endswith(("[backups_inherited]", "[backups_on_data_disk]")) for each in lines)

@@ -3,8 +3,9 @@
 import pytest
 
 from tests.integration.cluster import Cluster
-from tests.integration.commands import address
+from tests.integration.commands import address, in_process
 from tests.integration.eventually import eventually
+from tests.integration.monitoring.verdicts import accept_data_disk
 from tests.integration.releases import COMMITS, code_of
 from tests.integration.restores.test_accidents import answer, copy_disks, names, put_disks, wait_for
 from tests.integration.test_point_in_time import archiving, run
@@ -56,7 +57,7 @@ def test_a_copy_prunes_only_its_own_backups_until_the_answer(tmp_path, nodes, re
 
 
 def test_a_copy_with_a_directory_of_its_own_prunes_and_needs_no_answer(tmp_path):
-    place, own = tmp_path / "saved", tmp_path / "own"
+    place, own = tmp_path / "saved", accept_data_disk(tmp_path / "own")
     with (
         Cluster(tmp_path / "live", nodes=1, settings=archiving(place)).start() as live,
         Cluster(tmp_path / "copy", nodes=1, settings=archiving(own, interval_s=1, keep=1)) as copy,
@@ -98,6 +99,6 @@ def test_the_answer_ends_the_alarm_of_verify_although_no_node_misses_the_backup(
         second.unlink()
         assert "accept-backups" in run("verify", place, code=2)
         run("member", "accept-backups", address(cluster, 1))
-        run("verify", place)
+        eventually(lambda: in_process("verify", place).returncode == 0)  # A stalled host has stopped backups.
         first.unlink()
         run("verify", place, code=2)

@@ -50,7 +50,7 @@ def test_a_repeated_import_of_a_file_warns_of_the_keys_that_stay(
         source.save()
     words = "import", tmp_path / "dump.rdb", address(shared_cluster, 1)
     assert "already has" not in respraft(*words).stderr
-    assert "already has 1 key." in respraft(*words).stderr
+    assert "already has 1 key." in respraft(*words, "--yes").stderr
 
 
 def test_a_running_import_names_each_write_that_it_leaves_out(

@@ -11,7 +11,7 @@ from respraft.monitoring.setting_findings import ROTATION_MS
 from respraft.services.backups.unsaved_slots import unsaved_slots
 from respraft.status.findings import Kind
 from respraft.status.node_view import STOPPED, BackupStatus
-from respraft.status.risks import KEEPS_ONE, NO_BACKUPS
+from respraft.status.risks import BACKUPS_STOPPED, KEEPS_ONE, NO_BACKUPS
 from tests.unit.monitoring.test_diagnosis import NODES
 
 SAVED = BackupStatus(0, 60_000)
@@ -48,6 +48,17 @@ def test_the_backups_of_one_node_are_enough():
     assert found(none) == {"no_backups": "note"}
     assert found(none, {"backups": SAVED}) == {}
     assert found(none, {"state": STOPPED}) == {"node_stopped": "problem"}
+
+
+def test_backups_have_stopped_when_the_last_node_makes_none():
+    stopped = {"risks": (NO_BACKUPS, BACKUPS_STOPPED)}
+    assert found(stopped) == {"backups_stopped": "problem"}
+    assert found(stopped, {"backups": SAVED}) == {}
+
+
+def test_each_node_needs_another_disk_for_its_backups():
+    beside = {"backups": replace(SAVED, on_data_disk=True)}
+    assert found(beside, {"backups": SAVED}) == {"backups_on_data_disk": "problem"}
 
 
 def test_the_archive_of_one_node_is_enough():
