@@ -290,6 +290,9 @@ class Compat:
 
         self.once_replies_have_owners: Final = level >= 9
         """A user with limited permissions gets only its own stored replies of RAFT.ONCE."""
+        self.parses_keys: Final = level >= 9
+        """The checks of ACL rules and slots take the keys of SORT, GEORADIUS* and XREAD* from the command's
+        parser (`engine/catalog/earlier_keys.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -8,10 +8,10 @@ from typing import Final
 
 from respraft.costs import REPEATED_BYTES, REVERSED_ELEMENTS_PER_STEP
 from respraft.engine.catalog.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
-from respraft.engine.catalog.key_specs import sort_destination
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
 from respraft.engine.parsing.numbers import parse_int64, parse_limit
+from respraft.engine.parsing.sort_options import sort_destination, sort_options
 from respraft.keyspace.rows.record import HASH, LIST, SET, SORTED_SET, STRING, VALUE_AT
 from respraft.keyspace.slots import slot_of
 from respraft.keyspace.types.hashes import Hash
@@ -68,30 +68,26 @@ def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
 
 def _parse(args: Args, *, is_sharded: bool) -> _Options:
     options = _Options()
-    at = 2
-    while at < len(args):
-        arg, left = args[at].upper(), len(args) - at - 1
-        taken = 2
-        if arg in (b"ASC", b"DESC"):
-            options.descending, taken = arg == b"DESC", 1
-        elif arg == b"ALPHA":
-            options.alphabetical, taken = True, 1
-        elif arg == b"LIMIT" and left >= 2:
-            options.offset, options.count, taken = parse_int64(args[at + 1]), parse_int64(args[at + 2]), 3
-        elif arg == b"STORE" and left and args[0].upper() == b"SORT":
-            options.target = args[at + 1]
-        elif arg == b"BY" and left:
-            options.by = args[at + 1]
+    for option, values in sort_options(args):
+        if option in (b"ASC", b"DESC"):
+            options.descending = option == b"DESC"
+        elif option == b"ALPHA":
+            options.alphabetical = True
+        elif option == b"LIMIT":
+            options.offset, options.count = parse_int64(values[0]), parse_int64(values[1])
+        elif option == b"STORE" and args[0].upper() == b"SORT":
+            options.target = values[0]
+        elif option == b"BY":
+            options.by = values[0]
             options.unsorted |= b"*" not in options.by
             if is_sharded and b"*" in options.by:
                 _check_slot("BY", options.by, args[1])
-        elif arg == b"GET" and left:
-            options.get.append(args[at + 1])
-            if is_sharded and args[at + 1] != _ELEMENT:
-                _check_slot("GET", args[at + 1], args[1])
+        elif option == b"GET":
+            options.get.append(values[0])
+            if is_sharded and values[0] != _ELEMENT:
+                _check_slot("GET", values[0], args[1])
         else:
             raise syntax_error()
-        at += taken
     return options
 
 

@@ -11,6 +11,7 @@ from respraft.engine.acl.rules import User
 from respraft.engine.acl.users import AS, DEFAULT, Users, needs_check
 from respraft.engine.calls import Calls
 from respraft.engine.catalog.definition import Args, Definition, Kind
+from respraft.engine.catalog.earlier_keys import earlier_definition
 from respraft.engine.context import Context
 from respraft.engine.disk_full import NO_ROOM, adds_data
 from respraft.engine.long.sliced_reads import ResumedAs
@@ -98,14 +99,16 @@ class CommandResolver:
             and not (definition.may_exceed and self.users.compat.long_commands)
         ):
             return _MALFORMED
-        return NO_ROOM if self.is_disk_full and adds_data(definition) else definition
+        if self.is_disk_full and adds_data(definition):
+            return NO_ROOM
+        return definition if self.users.compat.parses_keys else earlier_definition(definition)
 
     def named(self, args: Args) -> Definition:
         """Return the command or subcommand whose place NO_ROOM has taken."""
         definition = self.lookup(args[0]) or NO_ROOM
         if definition.subcommands and len(args) > 1:
             return definition.subcommands.get(args[1].upper(), definition)
-        return definition
+        return definition if self.users.compat.parses_keys else earlier_definition(definition)
 
     def for_keys(self, args: Args) -> Definition:
         """Do what `definition` does, also if the disk is full."""

@@ -19,15 +19,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from hashlib import sha256
-from itertools import pairwise, takewhile
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat
 from respraft.engine.acl.disclosures import DISCLOSURES, SYNC, Disclosure
 from respraft.engine.catalog.definition import INTERNAL, NO_AUTH, WRITE, Args, Definition, defined, keys_of
 from respraft.engine.catalog.documentation import OF_MODULES, categories, group, published, published_at
+from respraft.engine.catalog.earlier_keys import earlier_key_uses, earlier_sort_options
 from respraft.engine.catalog.key_specs import KeyUse, key_uses, uniform_use
 from respraft.engine.parsing.glob import PATTERN_BYTES_MAX, PatternMatcher
+from respraft.engine.parsing.sort_options import sort_options
 from respraft.resp.errors import ReplyError, quoted
 
 CATEGORIES: Final = (
@@ -200,6 +202,16 @@ class Selector:
                     return Denial(CHANNEL, channel)
         return None
 
+    def denial_of_patterns(self, definition: Definition, args: Args) -> Denial | None:
+        """SORT reads keys that its arguments do not name, so it needs a selector that can read all keys."""
+        if definition.name not in (b"SORT", b"SORT_RO") or self.reads_all_keys():
+            return None
+        options = list(sort_options(args)) if self._compat.parses_keys else earlier_sort_options(args)
+        for option, values in options:
+            if option == b"GET" or (option == b"BY" and b"*" in values[0]):
+                return Denial(KEY, values[0], option.decode())
+        return None
+
     def _key_uses(self, definition: Definition, args: Args) -> list[tuple[bytes, int]]:
         """Return each key of a command, with the `_Pattern.uses` that it needs."""
         if definition.name not in self._uniform_uses:
@@ -208,7 +220,8 @@ class Selector:
             self._uniform_uses[definition.name] = None if use is None else _needed_for(use)
         wanted = self._uniform_uses[definition.name]
         if wanted is None:
-            return [(use.key, _needed_for(use)) for use in key_uses(definition, args)]
+            find = key_uses if self._compat.parses_keys else earlier_key_uses
+            return [(use.key, _needed_for(use)) for use in find(definition, args)]
         return [(key, wanted) for key in keys_of(definition, args)]
 
     def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
@@ -427,7 +440,7 @@ class User:
             return None
         denials: list[Denial] = []
         for selector in self.selectors:
-            denial = selector.denial(definition, args) or _denial_of_patterns(selector, definition, args)
+            denial = selector.denial(definition, args) or selector.denial_of_patterns(definition, args)
             if denial is None:
                 return None
             denials.append(denial)
@@ -748,17 +761,6 @@ def _progress(args: Args, denial: Denial) -> tuple[int, int]:
 
 def _needed_for(use: KeyUse) -> int:
     return _READS * use.reads | _WRITES * use.writes
-
-
-def _denial_of_patterns(selector: Selector, definition: Definition, args: Args) -> Denial | None:
-    """SORT reads keys that its arguments do not name, so it needs a selector that can read all keys."""
-    if definition.name not in (b"SORT", b"SORT_RO") or selector.reads_all_keys():
-        return None
-    for option, pattern in pairwise(args[2:]):
-        token = option.upper()
-        if token == b"GET" or (token == b"BY" and b"*" in pattern):
-            return Denial(KEY, pattern, token.decode())
-    return None
 
 
 def _pattern_text(pattern: _Pattern) -> bytes:

@@ -5,26 +5,23 @@ Redis publishes (`catalog/documentation.py`). A command whose flags depend on it
 """
 
 from collections.abc import Callable, Sequence
-from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from respraft.engine.catalog.definition import Args, Definition, MoreKeys, counted, keys_of
 from respraft.engine.catalog.documentation import key_specifications
+from respraft.engine.parsing.sort_options import sort_destination
 
 VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
 """The options of SET and DELEX that look at the value of the key."""
 
 _CHANGES: Final = frozenset(["insert", "delete", "update"])
 
-_READ: Final = ("RO", "access")
-_UPDATE: Final = ("OW", "update")
-_READ_UPDATE: Final = ("RW", "access", "update")
-
-_SORT_ARGUMENTS: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
-"""How many arguments follow an option of SORT."""
+READ: Final = ("RO", "access")
+UPDATE: Final = ("OW", "update")
+READ_UPDATE: Final = ("RW", "access", "update")
 
 _BITFIELD_ARGUMENTS: Final = {b"GET": 2, b"OVERFLOW": 1}
-"""The same for those operations of BITFIELD that change nothing."""
+"""How many arguments follow those operations of BITFIELD that change nothing."""
 
 
 class KeyUse(NamedTuple):
@@ -50,17 +47,14 @@ def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
     special = _SPECIAL.get(definition.name)
     if special is not None:
         return special(args)
-    keys, specifications = keys_of(definition, args), key_specifications(definition)
-    flags = _indexed_flags(specifications)
-    if flags:  # Each is for one key, and the last one for all others.
-        uses = [KeyUse(key, flags[min(place, len(flags) - 1)]) for place, key in enumerate(keys)]
-        return [] if "not_key" in flags[0] else uses  # Shard channels.
-    uses = [KeyUse(key, each["flags"]) for each in specifications for key in _searched(each, args)]
-    found = {use.key for use in uses}
-    if definition.name in (b"GEORADIUS", b"GEORADIUSBYMEMBER"):  # Log entries depend on this check, too.
-        after = [key for word, key in pairwise(args) if word.upper() in (b"STORE", b"STOREDIST")]
-        keys = list(dict.fromkeys([*keys, *after[-1:]]))
-    return uses + [KeyUse(key, _READ_UPDATE) for key in keys if key not in found]
+    if definition.name == b"MIGRATE":  # It has no parser here, but `redis.acl_check_cmd` knows it.
+        return searched_uses(definition, args)
+    # Each specification is for one key, and the last one for all others.
+    flags = [each["flags"] for each in key_specifications(definition)] or [READ_UPDATE]
+    if "not_key" in flags[0]:  # Shard channels are no keys.
+        return []
+    keys = keys_of(definition, args)
+    return [KeyUse(key, flags[min(place, len(flags) - 1)]) for place, key in enumerate(keys)]
 
 
 def uniform_use(definition: Definition) -> KeyUse | None:
@@ -75,11 +69,13 @@ def _indexed_flags(specifications: list[dict[str, Any]]) -> list[Sequence[str]]:
     return [each["flags"] for each in specifications] if is_indexed else []
 
 
-def _searched(specification: dict[str, Any], args: Args) -> list[bytes]:
-    """Return what Redis takes for keys of GEORADIUS*, XREAD* and MIGRATE.
+def searched_uses(definition: Definition, args: Args) -> list[KeyUse]:
+    """Return the keys by the specifications alone. A search for a keyword may find a value instead."""
+    specifications = key_specifications(definition)
+    return [KeyUse(key, each["flags"]) for each in specifications for key in _searched(each, args)]
 
-    It searches for a keyword, and may find a value instead. Log entries depend on the ACL check of these.
-    """
+
+def _searched(specification: dict[str, Any], args: Args) -> list[bytes]:
     where, how = specification["begin_search"]["spec"], specification["find_keys"]["spec"]
     start = where.get("index")
     if start is None:
@@ -98,24 +94,12 @@ def counted_keys(specifications: list[dict[str, Any]]) -> tuple[int, MoreKeys | 
     return 0, None
 
 
-def sort_destination(args: Args) -> list[bytes]:
-    """Return the key after the last STORE option of SORT, if there is one."""
-    keys: list[bytes] = []
-    position = 2
-    while position < len(args) - 1:
-        option = args[position].upper()
-        if option == b"STORE":
-            keys = [args[position + 1]]
-        position += _SORT_ARGUMENTS.get(option, 0) + 1
-    return keys
-
-
 def _of_set(args: Args) -> list[KeyUse]:
-    flags: Sequence[str] = _UPDATE
+    flags: Sequence[str] = UPDATE
     for arg in args[3:]:
         option = arg.upper()
         if option == b"GET":
-            return [KeyUse(args[1], _READ_UPDATE)]
+            return [KeyUse(args[1], READ_UPDATE)]
         if option in VALUE_CONDITIONS:
             flags = ("RW", "update")
     return [KeyUse(args[1], flags)]
@@ -131,13 +115,13 @@ def _of_bitfield(args: Args) -> list[KeyUse]:
     while position < len(args):
         count = _BITFIELD_ARGUMENTS.get(args[position].upper())
         if count is None:
-            return [KeyUse(args[1], _READ_UPDATE)]
+            return [KeyUse(args[1], READ_UPDATE)]
         position += count + 1
-    return [KeyUse(args[1], _READ)]
+    return [KeyUse(args[1], READ)]
 
 
 def _of_sort(args: Args) -> list[KeyUse]:
-    return [KeyUse(args[1], _READ), *[KeyUse(key, _UPDATE) for key in sort_destination(args)]]
+    return [KeyUse(args[1], READ), *[KeyUse(key, UPDATE) for key in sort_destination(args)]]
 
 
 _SPECIAL: Final[dict[bytes, Callable[[Args], list[KeyUse]]]] = {
@@ -145,5 +129,5 @@ _SPECIAL: Final[dict[bytes, Callable[[Args], list[KeyUse]]]] = {
     b"DELEX": _of_delex,
     b"BITFIELD": _of_bitfield,
     b"SORT": _of_sort,
-    b"SORT_RO": lambda args: [KeyUse(args[1], _READ)],
+    b"SORT_RO": lambda args: [KeyUse(args[1], READ)],
 }

@@ -630,6 +630,8 @@ class Scripting(ScriptHost):
             return None
         definition = self._resolver.find(args)
         user = self._resolver.user
+        if definition is NO_ROOM and self._ctx.compat.parses_keys:
+            definition = self._resolver.named(args)
         if self._ctx.compat.acl_checks_all_script_calls and (
             definition is None or not definition.name or definition is NO_ROOM
         ):

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
 from respraft.compat import Compat
-from respraft.engine.access import admit, admits_everything
+from respraft.engine.access import Rejection, admit, admits_everything
 from respraft.engine.acl.rules import (
     COMMAND,
     Denial,
@@ -31,12 +31,14 @@ from respraft.engine.acl.rules import (
     with_passwords_of,
 )
 from respraft.engine.acl.users import DEFAULT, Users, needs_check, original
-from respraft.engine.catalog.definition import CALLS, Args, Definition
+from respraft.engine.catalog.definition import CALLS, WRAPS, Args, Definition
+from respraft.engine.catalog.earlier_keys import earlier_definition
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DENIALS, USERS_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import Observed, Outcome
 from respraft.engine.scripts.observations import LOGGED_BYTES_MAX
+from respraft.engine.slot_check import Find, with_wrapped
 from respraft.node.interface import EffectReceiver
 from respraft.replica.bundle import Bundle
 from respraft.resp.errors import ReplyError, quoted, wrong_password
@@ -373,6 +375,8 @@ class Accounts(EffectReceiver):
             if isinstance(definition, ReplyError):
                 return definition
             rejection = admit(user, definition, args, at_exec)
+            if rejection is None and definition.flags & WRAPS:
+                rejection = _admit_wrapped_sort(user, definition, args, check, at_exec=at_exec)
             if rejection is None or self._may_repair(user, definition, args):
                 return unreadable_error(user.name) if _needs_repair(user, definition) else definition
             if at_exec and rejection.denial is not None:
@@ -388,6 +392,9 @@ class Accounts(EffectReceiver):
         if client.user.may_do_all or not client.authenticated or isinstance(definition, ReplyError):
             return
         denial = self.denial(client.user, definition, args)
+        if denial is None:
+            rejection = _admit_wrapped_sort(client.user, definition, args, self._table_for(client).check)
+            denial = None if rejection is None else rejection.denial
         if denial is not None:
             context = TOP_LEVEL if client.transaction is None else MULTI
             self._note(
@@ -478,6 +485,18 @@ class Accounts(EffectReceiver):
         self.log.appendleft(entry)
         while len(self.log) > self._log_max():
             self.log.pop()
+
+
+def _admit_wrapped_sort(
+    user: User, definition: Definition, args: Args, find: Find, *, at_exec: bool = False
+) -> Rejection | None:
+    """Refuse a SORT inside RAFT.IF or RAFT.ONCE whose forbidden destination the log's check would miss."""
+    if user.compat.parses_keys:
+        return None
+    inner, call = with_wrapped(definition, args, find)[-1]
+    if inner.name != b"SORT" or user.denial(earlier_definition(inner), call) is not None:
+        return None
+    return admit(user, inner, call, at_exec)
 
 
 def _needs_repair(user: User, definition: Definition) -> bool:

@@ -66,6 +66,13 @@ def test_a_foreign_key_is_moved(line):
     assert Group()(line) == MOVED
 
 
+@pytest.mark.parametrize("wrapper", ["", "RAFT.ONCE c 1"])
+def test_the_last_destination_of_sort_needs_its_slot_from_level_9(wrapper):
+    line, number = f"{wrapper} SORT {{by}}list STORE by STORE a", 1 + (slot_of(b"by") > 8191)
+    assert Group(number, level=8)(line) == 0
+    assert Group(number, level=9)(line).code == "CROSSSLOT"
+
+
 @pytest.mark.parametrize("line", ["RAFT.ONCE c 1 INCR a", "RAFT.IF a 0 RAFT.ONCE c 1 INCR a"])
 def test_a_dropped_request_is_redirected_if_its_error_cannot_be_stored(line):
     write = LongWrite(9, 1000, line.encode().split(), 0, 0, lambda _: {})

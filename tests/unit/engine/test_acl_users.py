@@ -186,11 +186,6 @@ def test_what_is_decided_once_for_a_command_holds_for_its_calls():
             assert key_uses(definition, args) == [use._replace(key=key) for key in keys_of(definition, args)]
 
 
-def test_the_rules_check_the_word_after_a_member_called_store_as_in_earlier_releases() -> None:
-    args = words("GEORADIUSBYMEMBER a store 1 m")
-    assert [use.key for use in key_uses(COMMANDS.check(args), args)] == [b"a", b"1"]
-
-
 def test_passwords() -> None:
     user = changed(User(b"alice"), [b"on", b">one", b">two"], known_only=True)
     assert [user.has_password(word) for word in (b"one", b"two", b"three")] == [True, True, False]
