@@ -124,7 +124,7 @@ class Accounts(EffectReceiver):
         dismiss: Callable[[Any], None],
         expel: Callable[[Any], None],
         describe: Callable[[Any, str], bytes],
-        keeps_channels: Callable[[Any], bool],
+        keeps_channels: Callable[[Any, Callable[[bytes], User | None]], bool],
         has_caught_up: Callable[[], bool],
         flush: Callable[[], None],
         now_ms: Callable[[], float],
@@ -144,7 +144,7 @@ class Accounts(EffectReceiver):
             dismiss: Closes a connection, after the reply to its last command.
             expel: Closes a connection at once, and drops its commands.
             describe: Returns a connection's line in CLIENT LIST, with the name of a command.
-            keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
+            keeps_channels: Tells whether the users who have made a connection's subscriptions may keep them.
             has_caught_up: Tells whether the node has applied all entries committed before its start.
             flush: Makes the users durable soon. Without a leader, a node cannot replay the end of its log.
             now_ms: A clock that never goes back.
@@ -438,6 +438,8 @@ class Accounts(EffectReceiver):
         for client in self._clients:
             user = self.present(client.user.name)
             if user is client.user:
+                if not self._keeps_channels(client, self.present):  # Those of an earlier login.
+                    self._dismiss(client)
                 continue
             client.user = user or User(client.user.name, compat=self.compat)  # It has no permissions.
             client.renew_check()
@@ -447,7 +449,7 @@ class Accounts(EffectReceiver):
                 if client in self.passwords:  # Its next link gets the replies to its writes in doubt.
                     client.hand_over()
                 self._expel(client)
-            elif user is None or not self._keeps_channels(client):
+            elif user is None or not self._keeps_channels(client, self.present):
                 self._dismiss(client)
 
     def _could_log_in(self, client: Account) -> bool:

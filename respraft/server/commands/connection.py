@@ -42,7 +42,9 @@ def auth(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
             "Are you sure your configuration is correct?",
         )
     name = args[1] if len(args) == 3 else DEFAULT
-    client.user = server.accounts.log_in(client, name, args[-1], command=args[0])
+    user = server.accounts.log_in(client, name, args[-1], command=args[0])
+    server.subscriptions.note_login(client, user)
+    client.user = user
     client.authenticated = True
     return OK
 
@@ -75,6 +77,7 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
             f"{'<proto> ' if is_7_4 else ''}AUTH <user> <pass> option can be used to authenticate the client "
             "and select the RESP protocol version at the same time",
         )
+    server.subscriptions.note_login(client, user)
     client.user = user
     client.authenticated = True
     client.protocol = protocol

@@ -22,6 +22,7 @@ from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
+from respraft.engine.acl.rules import User
 from respraft.engine.effect_types import Effect, Message
 from respraft.engine.effects import MESSAGE, PLACE, SHARD_MESSAGE
 from respraft.engine.patterns import Patterns
@@ -90,7 +91,8 @@ class Names:
         self.kind: Final = kind
         """CHANNEL, PATTERN or SHARD_CHANNEL of `remote_subscribers.py`."""
         self.by_name: dict[bytes, dict[Subscriber, None]] = {}
-        self.by_client: dict[Subscriber, dict[bytes, None]] = {}
+        self.by_client: dict[Subscriber, dict[bytes, bytes | None]] = {}
+        """Each name with the user who has subscribed to it. None: the present user of the client."""
         self.bytes_of: dict[Subscriber, int] = {}
         """The memory for the names of each client."""
         self.bytes = 0
@@ -206,13 +208,21 @@ class Subscriptions(EffectReceiver):
         """Tell whether a client has any subscription."""
         return any(client in names.by_client for names in self._kinds())
 
-    def all_allowed(self, client: Any) -> bool:
-        """Tell whether the ACL of a client's user allows all of its subscriptions."""
-        return all(
-            client.user.allows_channel(name, is_pattern=names is self.patterns)
-            for names in self._kinds()
-            for name in names.of(client)
-        )
+    def note_login(self, client: Any, user: User) -> None:
+        """Let subscriptions stay with the present user of a client that is about to become another one."""
+        if user.name != client.user.name:
+            for names in self._kinds():
+                owners = names.by_client.get(client, {})
+                owners.update({name: client.user.name for name, owner in owners.items() if owner is None})
+
+    def all_allowed(self, client: Any, user_named: Callable[[bytes], User | None]) -> bool:
+        """Tell whether the ACL allows each subscription of a client to the user who has made it."""
+        for names in self._kinds():
+            for name, owner in names.by_client.get(client, {}).items():
+                user = client.user if owner is None else user_named(owner)
+                if user is None or not user.allows_channel(name, is_pattern=names is self.patterns):
+                    return False
+        return True
 
     def subscribe(self, client: Subscriber, names: Names, name: bytes) -> None:
         """Give a client the messages of a channel, or of all channels that match a pattern.

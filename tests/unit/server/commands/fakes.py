@@ -252,7 +252,7 @@ def make_accounts(
         dismiss=ignore,
         expel=ignore,
         describe=lambda _client, _command: b"",
-        keeps_channels=bool,
+        keeps_channels=lambda _client, _user_named: True,
         has_caught_up=lambda: True,
         flush=ignore,
         now_ms=float,
