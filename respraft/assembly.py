@@ -43,7 +43,7 @@ from respraft.services.backups.schedule import BackupSchedule
 from respraft.services.backups.stopped import StoppedBackups
 from respraft.services.consensus import Consensus
 from respraft.services.disk import disk_watch_of
-from respraft.services.groups import Groups
+from respraft.services.groups import Groups, store_claim
 from respraft.services.integrity.bad_reads import BadReads
 from respraft.services.integrity.consistency_check import ConsistencyCheck
 from respraft.services.integrity.fingerprint_check import FingerprintCheck
@@ -152,6 +152,8 @@ def serving(
         slots=lambda: node.machine.slots,
         status=services.status,
     )
+    server.groups.store_claim = partial(store_claim, node.config.node.data_dir)
+    node.when_claimed = server.groups.claim
     return server, ports, [guard, server.stats, server, server.remote, server.pubsub, farewell, admin.upgrade]
 
 

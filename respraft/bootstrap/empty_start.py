@@ -11,7 +11,7 @@ A backup that cannot be read now, as in Glacier, is not absent. It counts by its
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 import msgspec
@@ -35,6 +35,27 @@ class Older(msgspec.Struct, frozen=True, order=True):
 def note_name(history: str) -> str:
     """Return the name of the note in the backup directory."""
     return f"started-empty-{history}.json"
+
+
+def _manifest_in(file: BackupPath) -> Manifest:
+    with file.open() as stream, opened(stream) as backup:
+        return backup.manifest
+
+
+def readable_manifests(directory: BackupPath, progress: Callable[[], object]) -> list[Manifest]:
+    """Return those of all backups. This blocks, and raises OSError."""
+    found = []
+    for name in [name for name in directory.files() if name.endswith(SUFFIX)]:
+        progress()
+        with suppress(BadBackup, OSError):
+            found.append(_manifest_in(directory / name))
+    return found
+
+
+def ends_sharded(manifests: Iterable[Manifest]) -> bool:
+    """Tell whether the newest scheduled backup among these is of a group."""
+    points = [each.point for each in manifests if each.point is not None]
+    return bool(points) and max(points, key=lambda point: point.until_ms).share is not None
 
 
 class EmptyStart:
@@ -135,8 +156,7 @@ class EmptyStart:
         for name in [name for name in names if name not in self._manifests]:
             progress()
             try:
-                with (self._directory / name).open() as stream, opened(stream) as backup:
-                    self._manifests[name] = backup.manifest
+                self._manifests[name] = _manifest_in(self._directory / name)
             except BadBackup, FileNotFoundError:
                 continue
             except OSError:

@@ -124,6 +124,8 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     seeks: tuple[int, ...] | None = None
     """See `Decision.seeks`."""
     recoveries: tuple[Recovery, ...] = ()
+    is_emptied: bool = False
+    """It is in a group of a sharded cluster, and has no slot map."""
 
     @property
     def address(self) -> str:

@@ -261,6 +261,7 @@ def _answer(contact: Contact, status: dict[str, Any]) -> Answer:
         is_lone_founder=bool(status.get("lone_founder")),
         is_committed=bool(status.get("members_committed", has_no_tail)),
         seeks=tuple(int(each, 16) for each in status["seeks"]) if "seeks" in status else None,
+        is_emptied=bool(status.get("emptied")),
         recoveries=tuple(
             Recovery(int(origin, 16), int(member), bool(is_at_home), int(age_ms))
             for origin, member, is_at_home, age_ms in status.get("recoveries", ())

@@ -353,6 +353,8 @@ class Joining:
                 f"{configured!r} in the configuration of this node",
             )
         _take_place(node, self._choose_id(member), member.cluster_id)
+        if member.is_emptied:
+            node.when_claimed()
         node.contact({each.id: each.peer for each in member.members})
 
     def _choose_id(self, member: Answer) -> NodeId:

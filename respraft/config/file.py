@@ -15,7 +15,10 @@ from respraft.config.values import MIB, ConfigError
 
 _FILE_BYTES_MAX: Final = MIB
 
-_REMOVED: Final = {"server": {"workers": "a node serves all its clients in one process"}}
+_REMOVED: Final = {
+    "cluster": {"group_wait_ms": "a restarted group waits for all others, or for `respraft shard resume`"},
+    "server": {"workers": "a node serves all its clients in one process"},
+}
 """Keys of earlier releases, by section, and why they have no effect. A file with such a key still loads."""
 
 _BARE_VALUE: Final = re.compile(r"""\s*([\w.-]+)\s*=\s*[^\s"'\[{#]""")

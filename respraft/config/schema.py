@@ -570,11 +570,6 @@ class ClusterConfig:
     cluster uses. While any member has this setting, the level does not rise above it, so you can go back to
     the earlier release until you run `respraft member confirm-upgrade`. 0: no limit. See docs/upgrade.md."""
 
-    group_wait_ms: int = limit(30_000, 0, _DAY_MS)
-    """For a sharded cluster: a group whose nodes have all restarted asks the other groups whether it still
-    owns its slots. If some do not answer within this time, it logs a warning and serves its slots. 0: it
-    waits until all have answered. See docs/recovery-reference.md."""
-
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
     Use a long random one, for example from `openssl rand -hex 32`. Without a secret, `peer.listen` must be an

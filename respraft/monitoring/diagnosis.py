@@ -21,7 +21,7 @@ from respraft.monitoring.setting_findings import setting_findings
 from respraft.peer.failure import Cause
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
-from respraft.sharding.standing import Standing
+from respraft.sharding.standing import Standing, sentence, waiting_for
 from respraft.status.findings import Finding, Kind, Weight, age_text, lag_text
 from respraft.status.node_status import NodeStatus
 from respraft.status.node_view import (
@@ -320,7 +320,11 @@ def _none_ready(cluster: Cluster) -> Iterator[Finding]:
 
 def _no_slots(cluster: Cluster) -> Iterator[Finding]:
     planned = (Standing.WITHOUT_MAP, Standing.RESTORED)
-    if cluster.standing is not Standing.SERVING:
+    waiting = [node for node in cluster.nodes if node.answers and node.awaited_groups]
+    if cluster.standing is Standing.ASKING and waiting:
+        node = min(waiting, key=lambda node: len(node.awaited_groups))
+        yield Finding(Kind.NO_SLOTS, sentence(waiting_for(node.awaited_groups, node.address)))
+    elif cluster.standing is not Standing.SERVING:
         kind = Kind.AWAITS_SLOTS if cluster.standing in planned else Kind.NO_SLOTS
         yield Finding(kind, cluster.standing.sentence)
 

@@ -138,6 +138,8 @@ class ConsensusNode[M: Machine]:
         self.callers: Final = Callers(time.monotonic)
         self.when_refused: Callable[[NodeId], None] = lambda _peer: None
         """Is called whenever the node at a peer's address refuses this one."""
+        self.when_claimed: Callable[[], None] = lambda: None
+        """Is called with a proof that this node belongs in a group of a sharded cluster."""
         self.check_received: Callable[[StateStore], None] = lambda _store: None
         """Sees the state of another node before it is installed, and may raise StartRefused."""
         self.needs_login: Callable[[], bool] = lambda: False

@@ -10,6 +10,7 @@ from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.slot_check import MOVED
 from respraft.keyspace.slots import Slots
 from respraft.node.replies import give
+from respraft.presence import exists
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.bundle import Bundle, Client
 from respraft.resp.errors import ReplyError, diverged
@@ -26,6 +27,7 @@ from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.connections.upstream import Upstream
 from respraft.sharding.ownership import Ownership
 from respraft.sharding.standing import Standing
+from respraft.storage.files import File
 
 _SERVING: Final = Standing.SERVING
 
@@ -46,7 +48,7 @@ class Gateway(Upstream):
         self._knows_removal = False
         self.ownership = Ownership(
             needs_map=node.config.node.sharded or node.config.node.group > 0,
-            wait_s=node.config.cluster.group_wait_ms / 1000,
+            is_claimed=exists(node.config.node.data_dir / File.CLAIMED),
         )
         self._parked = ParkedCommands(loop, must_wait=self._must_park, release=self._release)
         send = services.bus.sender(RemoteWaiters)
@@ -145,7 +147,7 @@ class Gateway(Upstream):
         return self._replica.gate.is_closed
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
-        if refusal is Refusal.NO_SLOTS and (obstacle := self.standing().value):
+        if refusal is Refusal.NO_SLOTS and (obstacle := self._server.groups.obstacle()):
             return ReplyError("CLUSTERDOWN", obstacle)
         if refusal is Refusal.REPLY_LOST and self.slots is not None:  # That reply may have been MOVED.
             refusal = Refusal.OUTCOME_UNKNOWN

@@ -311,7 +311,7 @@ class Server(Service):
         return is_wanted and not client.at_sentinel and self.slots is None
 
     def check_serving(self) -> tuple[bool, str]:
-        (is_ready, reason), obstacle = self.replica.readiness.check(), self.standing().value
+        (is_ready, reason), obstacle = self.replica.readiness.check(), self.groups.obstacle()
         return (False, obstacle) if is_ready and obstacle else (is_ready, reason)
 
     def reconfigure(self, config: Config) -> None:

@@ -11,6 +11,7 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -43,13 +44,24 @@ from respraft.runtime.refusals import refusal_error
 from respraft.runtime.services import Service
 from respraft.services.wait_replicas import ReplicaWaits
 from respraft.sharding.description import CALLER_S
-from respraft.sharding.directory import AWAITS_REPAIR, CARD_S, MOVER, SHARED, VERSIONS, Directory, Task
+from respraft.sharding.directory import (
+    AWAITS_REPAIR,
+    CARD_S,
+    MOVER,
+    RETRY_S,
+    SHARED,
+    VERSIONS,
+    Directory,
+    Task,
+)
 from respraft.sharding.mover import Mover
 from respraft.sharding.ownership import Ownership, is_trusted
 from respraft.sharding.standing import Standing
 from respraft.status import metrics
 from respraft.status.node_status import NodeStatus
 from respraft.status.node_view import NodeView
+from respraft.storage.directory import touch_durably
+from respraft.storage.files import File
 
 REPLY_S: Final = 3.0
 BYTES_A_SECOND: Final = 4 * MIB
@@ -116,6 +128,14 @@ def card_of(status: NodeStatus, group: int) -> Card:
     return Card(group, status.origin, status.term, status.leader_id, tuple(nodes))
 
 
+def store_claim(data_dir: Path) -> None:
+    """See `Groups.store_claim`."""
+    try:
+        touch_durably(data_dir / File.CLAIMED)
+    except OSError as error:
+        _log.error("cannot note that this node is in a group, so it could serve after a restart: %s", error)
+
+
 class Groups(Service, EffectReceiver):
     """Implements `GroupAccess` of `directory.py`. In a cluster that is not sharded, it waits for a map."""
 
@@ -133,6 +153,8 @@ class Groups(Service, EffectReceiver):
     ) -> None:
         self.when_changed: Callable[[], None] = lambda: None
         """Is called when the group has other slots, or must stop."""
+        self.store_claim: Callable[[], None] = lambda: None
+        """Lets the next process of this node start with `Ownership.is_claimed`."""
         self.branch: Callable[[], str] = str
         """Returns that of the group's backups, if a running member reports one."""
         self.ownership = ownership
@@ -155,6 +177,8 @@ class Groups(Service, EffectReceiver):
         self._jobs = jobs
         self._effects.listen(self, MAP_CHANGED)
         self.on_effects_missed()
+        if self.ownership.is_claimed:
+            self._spawn(self._follow_claim(spreads=False))
 
     async def stop(self) -> None:
         """End all tasks and links."""
@@ -178,7 +202,7 @@ class Groups(Service, EffectReceiver):
         if slots is None or not self.standing().has_slots:  # Otherwise its leader does not ask the others.
             return view
         silent = tuple((group, slots.map.count_slots(group)) for group in slots.map.silent)
-        return view.amended(silent_groups=silent)
+        return view.amended(silent_groups=silent, awaited_groups=tuple(self.awaited()))
 
     def accept(self, link: GroupLink) -> None:
         """Serve a link that another group has dialled."""
@@ -186,6 +210,12 @@ class Groups(Service, EffectReceiver):
             self._spawn(self._serve(link))
         else:
             refuse_group(link)
+
+    def claim(self) -> None:
+        """Take a proof that this node is in a group. It serves no keys until it has a map."""
+        if self._slots() is None and self.ownership.claim():
+            self.store_claim()
+            self._spawn(self._follow_claim(spreads=True))
 
     def later(self, work: Coroutine[None, None, Reply]) -> Deferred:
         """Return the reply of a local command that calls groups. `work` may raise it as a ReplyError."""
@@ -252,6 +282,11 @@ class Groups(Service, EffectReceiver):
         if slots is None and self._node.replica.has_session:  # A later map does not come from its disk.
             self.ownership.confirm()
         return self.ownership.standing(None if slots is None else slots.map, self._node.origin())
+
+    def obstacle(self) -> str:
+        """Return why this node serves no keys, or ""."""
+        slots = self._slots()
+        return self.ownership.obstacle(None if slots is None else slots.map, self._node.origin())
 
     def peers(self) -> list[str]:
         status = self._status()
@@ -323,6 +358,21 @@ class Groups(Service, EffectReceiver):
             await reply_of(applied)
         return reply
 
+    def awaited(self) -> list[int]:
+        """Return the groups without whose answer this node does not serve."""
+        return self.ownership.awaited(self.shard_map()) if self.standing() is Standing.ASKING else []
+
+    async def resume(self, groups: Sequence[int]) -> Reply:
+        """Take the operator's word for the answer of these groups. The other nodes follow one that serves."""
+        await self.run(VERSIONS)
+        if self.standing() is Standing.ASKING and self.ownership.asked_s is None:
+            raise ReplyError("TRYAGAIN", "this node has not asked the other groups yet")
+        for group in [group for group in self.awaited() if group in groups]:
+            _log.warning("this group goes on without the answer of group %d, as the operator says", group)
+            self.ownership.answered(group, [])
+        self.ownership.decide(self.shard_map(), self.now_s())
+        return OK
+
     def callers(self) -> list[int]:
         """Return the groups that have just asked for the one that this replaces. Its map may lack them."""
         return sorted(group for group, at_s in self._refused_s.items() if self.now_s() - at_s < CALLER_S)
@@ -342,7 +392,7 @@ class Groups(Service, EffectReceiver):
         end_s = self.now_s() + REPLY_S
         while (standing := self.standing()) is not Standing.SERVING:
             if standing is not Standing.ASKING or self.now_s() >= end_s:
-                raise ReplyError("CLUSTERDOWN", standing.value)
+                raise ReplyError("CLUSTERDOWN", self.obstacle())
             await asyncio.sleep(CARD_S)
         try:
             await self._send(FIRST_GROUP, VERSIONS)
@@ -435,14 +485,18 @@ class Groups(Service, EffectReceiver):
                 route.link.end("no more requests")
         return True
 
-    async def _spread_claim(self, request: _Request) -> None:
-        """Stop the other nodes, too. The sender may not know their addresses."""
-        with contextlib.suppress(ReplyError):
-            await self.run(SHARED)  # This node may only be behind.
+    async def _follow_claim(self, *, spreads: bool) -> None:
+        """`spreads`: stop the other nodes, too. The other groups may not know their addresses."""
+        while self._slots() is None:
+            try:
+                await self.run(SHARED)  # This node may only be behind, or in no cluster yet.
+                break
+            except ReplyError:
+                await self.pause(Task.CLAIM, RETRY_S)
         if self._slots() is None:
             self._report_standing()
-            for peer in self.peers():
-                await self._ask_peer(peer, _Request(request.name, request.group, VERSIONS))
+            for peer in self.peers() if spreads else ():
+                await self._ask_peer(peer, _Request("", 0, VERSIONS))
 
     async def _ask_any(self, route: _Route, card: Card, request: _Request) -> Any:
         for _ in card.nodes[1:]:
@@ -508,8 +562,8 @@ class Groups(Service, EffectReceiver):
 
     def _check_receiver(self, request: _Request) -> None:
         slots = self._slots()
-        if slots is None and request.command and not request.sender_is_removed and self.ownership.claim():
-            self._spawn(self._spread_claim(request))
+        if request.command and not request.sender_is_removed:
+            self.claim()
         if slots is None or (slots.map.name, slots.group) != (request.name, request.group):
             raise ReplyError(NO_ANSWER, f"the node at its address is not in group {request.group}")
         if self.is_replaced():

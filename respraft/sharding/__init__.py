@@ -8,8 +8,9 @@ may be old, which costs a client a redirection.
 Two kinds of coroutines change the maps, through the commands of `commands/shards.py` and `commands/moves.py`:
 
 * The leader of each group runs `directory` and `mover`. They await only a `directory.GroupAccess`.
-* `respraft shard` runs the *procedures*: `membership`, `plans`, `repair` and `addresses`. They await only a
-  `tool.Tool`. A procedure stores nothing of its own. It may be killed at any await, and is then repeated.
+* `respraft shard` runs the *procedures*: `membership`, `plans`, `repair`, `resume` and `addresses`. They
+  await only a `tool.Tool`. A procedure stores nothing of its own. It may be killed at any await, and is then
+  repeated.
 
 **Invariants.** A procedure asserts its part before it sends a map (`owners.assert_whole`, `membership.add`,
 `repair._assert_follows`). What no single program sees is checked in `tests/simulation/`.
@@ -25,13 +26,13 @@ Two kinds of coroutines change the maps, through the commands of `commands/shard
 6. **A repair loses no write of a working group.** A slot that is served stays with a group that serves it.
    Each other slot goes to the group with its newest keys. The repair tells every group, while no move can
    end, and tells the restored ones last.
-7. **A group's own disk is no proof that it owns a slot.** It asks the others after a restart, and stops when
-   one knows better (`ownership.py`).
+7. **A group's own disk is no proof that it owns a slot.** After a restart, it waits for all others, and
+   stops when one knows better (`ownership.py`).
 
 **What this package does not do:**
 
-* It does not keep invariant 2 for a group whose disks were all set back or emptied, or that was replaced and
-  runs again, while that group and the others cannot reach each other (`docs/recovery-reference.md`).
+* It does not keep invariant 2 for an outdated group that has no evidence of it, and that the others cannot
+  reach. `docs/recovery-reference.md` lists these cases.
 * It does not order two repairs that run at the same time.
 * It does not bring back what was written after a backup.
 """

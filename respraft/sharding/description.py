@@ -34,3 +34,5 @@ class Description(msgspec.Struct, frozen=True):
     """Of all its data, roughly, in the rows of `keyspace/pieces.py`."""
     is_standalone: bool = False
     """This node has `client.standalone`."""
+    awaited: list[int] = []
+    """The groups whose answer this node waits for after a restart."""

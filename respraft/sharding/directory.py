@@ -71,6 +71,7 @@ class Task(Enum):
     """The tasks that pause on a `GroupAccess`, besides the one for each other group."""
 
     CARD = auto()
+    CLAIM = auto()
     CONFIRMATION = auto()
     MOVER = auto()
 
@@ -86,6 +87,8 @@ class GroupAccess(Protocol):
     def shard_map(self) -> ShardMap: ...
 
     def standing(self) -> Standing: ...
+
+    def obstacle(self) -> str: ...
 
     def peers(self) -> list[str]:
         """Return the addresses of the other nodes of this group that seem to run."""
@@ -189,6 +192,7 @@ class Directory:
                 self._ask_all()
             except ReplyError:
                 await node.pause(Task.CONFIRMATION, CARD_S)
+        logged, logs_s = "", node.now_s() + SILENT_S
         for turn in count():
             peers = node.peers()
             # Only a repair lets a stopped group serve again, and that asks all groups.
@@ -197,8 +201,13 @@ class Directory:
             ):
                 ownership.confirm()
                 node.wake(MOVER)
+                if logged and node.standing() is Standing.SERVING:
+                    _log.info("this group serves its slots again")
                 return
             ownership.decide(node.shard_map(), node.now_s())
+            if node.now_s() >= logs_s and node.obstacle() not in ("", logged):
+                logged = node.obstacle()
+                _log.warning("%s", logged)
             await node.pause(Task.CONFIRMATION, RETRY_S)
 
     async def keep_card(self) -> None:
@@ -303,7 +312,10 @@ class Directory:
             other.reason = error.text
             if error.code == AWAITS_REPAIR:
                 self._answered(group, [])
-            pause_s = ASK_S if group in self._silent() and not self._doubts() else RETRY_S
+            pause_s = RETRY_S
+            if group in self._silent() and not self._doubts():
+                # Each try goes to its next node. An emptied one must be reached before it founds a cluster.
+                pause_s = ASK_S / max(1, len(node.shard_map().cards[group].nodes))
             other.ask_s = min(other.ask_s, node.now_s() + pause_s)
 
     async def _examine(self, group: int) -> Versions:

@@ -3,16 +3,16 @@
 1. Two groups that meet compare their maps (`directory.py`). If one proves that the other was set back,
    replaced or removed, that group logs a card which says so (`verdict`), and serves nothing from then on.
 2. A node that starts with a map serves when all other groups were compared, or a node of its group serves.
-   It gives up on silent groups after `cluster.group_wait_ms`.
-3. A node without a map stops serving when another group takes it for a part of the cluster. It does not
-   store that, because the address may be wrong.
+   No time replaces an answer. Only the operator can (`resume.py`), and only for the running processes: a
+   stored consent would be on each later copy of the disk.
+3. A node without a map stops serving once it is *claimed*: another group takes it for a part of the cluster,
+   it joins a claimed node, or it founds a cluster beside the backups of a group. It stores that.
 4. A group takes no commands from one that was removed or replaced (`is_trusted`).
 
 A group that was set back stops as a whole, like a restored one. Its revisions and the version of its card
 have fallen, too, and only `shard repair` raises them. No rule here deletes a key.
 """
 
-import logging
 from collections.abc import Iterator
 from typing import Final
 
@@ -20,27 +20,23 @@ from msgspec.structs import replace
 
 from respraft.commands.shards import Versions
 from respraft.keyspace.shard_map import NO_ORIGIN, VERSIONS_A_LIFE, Card, Phase, ShardMap, SlotRange
-from respraft.sharding.standing import Standing
+from respraft.sharding.standing import Standing, waiting_for
 
 LISTEN_S: Final = 1.5
 """A group that knows no other one waits so long after its start. Those that it has forgotten call by then."""
-
-_log: Final = logging.getLogger("respraft.shard")
 
 
 class Ownership:
     """What one process has found out about its right to serve."""
 
-    def __init__(self, *, needs_map: bool, wait_s: float) -> None:
-        """`wait_s`: how long to wait for silent groups. 0: for ever."""
+    def __init__(self, *, needs_map: bool, is_claimed: bool = False) -> None:
         self._needs_map = needs_map
-        self._wait_s = wait_s
         self._answered: set[int] = set()
         self._named: set[int] = set()  # By those. An old map may lack some.
         self.asked_s: float | None = None
         """When the node has caught up with its group, and begun to wait for the others."""
         self.is_confirmed = False
-        self.is_claimed = False
+        self.is_claimed = is_claimed
         self.serves_without_map = False
         """It is confirmed, and its `standing` without a map is SERVING. Each command asks for this."""
 
@@ -65,35 +61,35 @@ class Ownership:
         self.serves_without_map = self.standing(None, NO_ORIGIN) is Standing.SERVING
 
     def claim(self) -> bool:
-        """Note that another group expects a map on this node, which has none. Tell whether that is news."""
+        """Note that this node should have a map, although it has none. Tell whether that is news."""
         was_claimed, self.is_claimed = self.is_claimed, True
         self.serves_without_map = False
         return not was_claimed
 
     def answered(self, group: int, named: list[int]) -> None:
-        """Note that a group has no proof against this one, and which groups it knows."""
+        """Note that a group has no proof against this one, or the operator says so, and which it knows."""
         self._answered.add(group)
         self._named.update(named)
 
     def awaited(self, present: ShardMap) -> list[int]:
-        """Return the groups that have not answered."""
+        """Return the groups whose answer this node waits for."""
+        if self.asked_s is None or self.is_confirmed:
+            return []
         groups = {*present.groups(), *(self._named - present.cards.keys())}
         return sorted(groups - self._answered - {present.group})
 
+    def obstacle(self, present: ShardMap | None, origin: int) -> str:
+        """Return why the node does not serve, or ""."""
+        standing = self.standing(present, origin)
+        if standing is Standing.ASKING and present is not None and (awaited := self.awaited(present)):
+            return waiting_for(awaited, present.cards[present.group].leader_first()[0].client)
+        return standing.value
+
     def decide(self, present: ShardMap, now_s: float) -> None:
-        """Confirm the map if all groups have answered, or the wait is over."""
-        if self.asked_s is None or self.is_confirmed:
+        """Confirm the map if all groups have answered."""
+        if self.asked_s is None or self.is_confirmed or self.awaited(present):
             return
-        awaited, waited_s = self.awaited(present), now_s - self.asked_s
-        if not awaited and (self._answered or waited_s >= LISTEN_S):
-            self.confirm()
-        elif awaited and 0 < self._wait_s <= waited_s:
-            _log.warning(
-                "this group serves its slots, although group %s has not answered for %g s "
-                "(cluster.group_wait_ms). If it runs on an old copy of its data, slots may have two owners",
-                ", ".join(map(str, awaited)),
-                self._wait_s,
-            )
+        if self._answered or now_s - self.asked_s >= LISTEN_S:
             self.confirm()
 
 

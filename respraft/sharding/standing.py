@@ -1,5 +1,7 @@
 """Whether a node may serve the keys of its group, and what it says if not. `ownership.py` decides."""
 
+import shlex
+from collections.abc import Sequence
 from enum import Enum
 
 
@@ -7,20 +9,17 @@ class Standing(Enum):
     """Each value is the text of the error that clients get."""
 
     SERVING = ""
-    ASKING = (
-        "this group has restarted, and asks the other groups whether it still owns its slots. Start those "
-        "that are down, or see cluster.group_wait_ms"
-    )
+    ASKING = "this group has restarted, and asks the other groups whether it still owns its slots"
     WITHOUT_MAP = (
         "this node is meant for a group, but is in no sharded cluster yet. If the group is new, run "
         "`respraft shard create` or `shard add`, or `shard enable` if there is no other. If it has lost its "
         "data, restore it and run `shard repair`: see docs/sharding.md#lost-groups"
     )
     EMPTIED = (
-        "a sharded cluster has a group at this node's address, but this node has no map. Repeat an "
+        "another group or the backups show that this node is in a group, but it has no map. Repeat an "
         "interrupted `respraft shard create` or `shard add`. If the group has lost its data, restore it: "
         "see docs/sharding.md#lost-groups. Without a backup, run `shard repair`, after FLUSHALL if "
-        "clients have written here since"
+        "clients have written here since. If it is no group, see docs/recovery-reference.md#emptied-groups"
     )
     RESTORED = (
         "this group serves no slots, because it was restored or recovered, or a restored group has its "
@@ -51,4 +50,19 @@ class Standing(Enum):
     @property
     def sentence(self) -> str:
         """The text for a status."""
-        return f"{self.value[:1].upper()}{self.value[1:]}."
+        return sentence(self.value)
+
+
+def waiting_for(awaited: Sequence[int], address: str) -> str:
+    """Return the text of ASKING with the groups that owe an answer. `address`: of a node that waits."""
+    numbers = [str(group) for group in awaited]
+    command = shlex.join(["respraft", "shard", "resume", address, "--without", ",".join(numbers)])
+    return (
+        f"this group has restarted, and waits for group {', '.join(numbers)} to confirm that it still owns "
+        f"its slots. Start the nodes that are down. To go on without that answer, run `{command}`"
+    )
+
+
+def sentence(text: str) -> str:
+    """Return an error text as a sentence for a status."""
+    return f"{text[:1].upper()}{text[1:]}."

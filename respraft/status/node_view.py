@@ -189,6 +189,8 @@ class NodeView:
     """Its revisions have passed 2^53."""
     standing: str = "serving"
     """Whether its group may serve keys: the name of a `Standing`, in lower case."""
+    awaited_groups: tuple[int, ...] = ()
+    """Those whose answer it waits for, before it serves after a restart."""
     silent_groups: tuple[tuple[int, int], ...] = ()
     """The other groups from which its leader gets no answer, each with the number of its slots."""
     held_level: int = 0

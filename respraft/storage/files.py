@@ -47,6 +47,7 @@ class File:
     WORKERS = _row("worker", DATA, OVERWRITTEN)  # Copies of the state for long commands.
     OLDER_COPY = _row("older-copy", DATA)  # Peers have refused the directory as an older copy.
     ROLLED_BACK = _row("rolled-back", DATA)  # The node regains lost entries, and does not vote.
+    CLAIMED = _row("claimed", DATA)  # The node is in a group, so it serves no keys without a slot map.
     LOG = _row("raft", DATA, SHOWS_NODE)  # The Raft log (`log.py`), with its payload files.
     UNWRITTEN = _row("unwritten.json", DATA)  # The compacted entries of a lone founder had no write.
     LAG = _row("lag.json", DATA)  # How old the data of this node and of the learners is.

@@ -1,19 +1,22 @@
 """Groups that have restarted, or were set back, emptied or removed, are no second owners of a slot."""
 
+import re
+import shlex
 import shutil
 
 import pytest
 
 from respraft.cli.shard.groups import describe
 from respraft.net.client import Connection, Server, ServerFailed, packed
-from tests.integration.cluster import PATIENT, Cluster, merged
+from tests.integration.cluster import PATIENT, Cluster
 from tests.integration.commands import in_process
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.history import feed
 from tests.integration.ports import LOOPBACK
 
-STRICT = {"cluster": {"group_wait_ms": 0}}
+WAITS = {"cluster": {"init_wait": True}, "peer": {"handshake_timeout_ms": 8000}}  # 3 s, for a busy host.
+IMPATIENT = {"client": {"park_ms": 100}}
 
 
 def server(group, node_id=1):
@@ -53,7 +56,7 @@ def check_refuses(group, reason, *, readyz=200, code=1):
 
 
 def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
-    with Sharded(tmp_path, nodes=1, settings=STRICT) as groups:
+    with Sharded(tmp_path, nodes=1) as groups:
         first, second = groups.start().create().addresses()
         old = groups[1]
         ask(old, "SET c kept")
@@ -81,21 +84,60 @@ def test_a_group_on_an_old_disk_serves_nothing_until_the_repair(tmp_path):
         assert feed.is_compacted(old, 1, abandoned) and not feed.is_compacted(groups[2], 1, valid)
 
 
-def test_only_a_group_whose_nodes_have_all_restarted_waits_for_a_silent_one(tmp_path):
+def test_only_a_group_whose_nodes_have_all_restarted_waits_until_the_operator_answers(tmp_path):
     with Sharded(tmp_path, nodes=1) as groups:
-        own = groups.groups[1] = Cluster(tmp_path / "two", nodes=2, settings=merged(PATIENT, STRICT))
-        groups.start().create()
+        own = groups.groups[1] = Cluster(tmp_path / "two", nodes=2, settings=PATIENT)
+        first, _ = groups.start().create().addresses()
         ask(own, "SET b kept")
         groups[2].kill(1), own.kill(1)
         assert "kept" in ask(own.start(1), "GET b")
         own.kill(1, 2)
-        own.configure(1, client={"park_ms": 100})
+        own.configure(1, **IMPATIENT, cluster={"group_wait_ms": 1})  # As in a file of 0.8.0.
         own.start()
-        eventually(lambda: "asks the other groups" in ask(own, "GET b"))
-        own.kill(2)
-        own.configure(2, cluster={"group_wait_ms": 1})
-        assert "kept" in ask(own.start(2), "GET b", 2)
-        eventually(lambda: "group 2 has not answered" in own.log_text(2))
+        eventually(lambda: "waits for group 2" in ask(own, "GET b"))
+        eventually(lambda: "waits for group 2" in own.log_text(1))
+        for words in (["status"], ["shard", "status"]):
+            status = in_process(*words, first)
+            said = " ".join(status.stdout.split())
+            assert (status.returncode, "waits for group 2" in said, "--without 2`" in said) == (1, True, True)
+        _, *advised = shlex.split(re.search("`(.*)`", ask(own, "GET b"))[1])
+        unconfirmed = in_process(*advised)
+        assert unconfirmed.returncode and "--yes" in unconfirmed.stderr
+        assert in_process("shard", "resume", first, "--without", "3", "--yes").returncode == 2
+        assert "waits for group 2" in ask(own, "GET b")
+        assert in_process(*advised, "--yes").returncode == 0
+        eventually(lambda: all("kept" in ask(own, "GET b", node_id) for node_id in own.nodes))
+
+
+def test_an_emptied_group_serves_nothing_beside_its_backups(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        saved, emptied = tmp_path / "saved", groups[2]
+        saved.mkdir()
+        groups.start().create()
+        emptied.kill(1)
+        emptied.configure(1, backup={"directory": str(saved)}, **WAITS)
+        emptied.start()
+        eventually(lambda: list(saved.glob("*.backup")))
+        groups[1].kill(1), emptied.kill(1), emptied.wipe(1)
+        assert "has no map" in ask(emptied.start(), "SET b stray")
+
+
+def test_an_emptied_group_stays_stopped_after_a_restart_and_with_a_new_node(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        groups.start().create()
+        emptied = groups[2]
+        emptied.kill(1), emptied.wipe(1)
+        emptied.configure(1, **WAITS)
+        assert "has no map" in ask(emptied.start(), "SET b stray")
+        groups[1].kill(1), emptied.kill(1)
+        assert "has no map" in ask(emptied.start(), "SET b stray")
+        emptied.newcomer(2, cluster={"join": [server(emptied).address]})
+        emptied.wait_ready(2)
+        assert "has no map" in ask(emptied, "SET b stray", 2)
+        emptied.kill(1, 2)
+        for node in emptied.nodes.values():
+            (node.data / "claimed").unlink()
+        assert "OK" in ask(emptied.start(), "SET b meant")
 
 
 def test_an_emptied_group_stops_when_another_one_reaches_it(tmp_path):

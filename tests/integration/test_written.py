@@ -80,9 +80,10 @@ def test_the_groups_of_a_sharded_cluster_have_their_slots_and_keys(name: str, tm
     archive = unpacked(name, tmp_path) / "sharded"
     with Sharded(tmp_path, nodes=1) as groups:
         for number, group in groups.groups.items():
-            group.configure(1, cluster={"group_wait_ms": 1})  # The map has the ports of the recording.
             shutil.copytree(archive / f"group-{number}", group.nodes[1].data)
-        assert shown_groups(groups.start()) == json.loads((archive / "data.json").read_text())
+        # The map has the ports of the recording.
+        run_respraft(REPOSITORY, "shard", "repair", *groups.start().addresses())
+        assert shown_groups(groups) == json.loads((archive / "data.json").read_text())
         with groups[1].client(1) as source, pytest.raises(redis.exceptions.MovedError):
             source.get(MOVED_KEY)
         with groups[2].client(1) as target:

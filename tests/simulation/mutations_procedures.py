@@ -8,15 +8,11 @@ from respraft.sharding import addresses, directory, ownership, repair
 from respraft.sharding.ownership import Ownership
 from tests.simulation.mutations import Mutation, Replacement
 from tests.simulation.mutations_sharded import _edit
-from tests.simulation.procedures import WAIT_S, ProcedureSimulation
+from tests.simulation.procedures import CUT_S, ProcedureSimulation
 
 
 class _LongCuts(ProcedureSimulation):
-    cuts_s = (WAIT_S + 2,)
-
-
-class _WaitsForEver(_LongCuts):
-    waits_s = (0,)
+    cuts_s = (CUT_S,)
 
 
 def _mutation(
@@ -41,13 +37,15 @@ PROCEDURE_MUTATIONS: Final = (
     _mutation(
         "a restarted group serves without asking",
         _edit(Ownership.standing, "if self.is_confirmed", "if True"),
-        "two owners",
+        "two owners|without an answer",
     ),
     _mutation(
-        "a group does not wait for ever if its setting says so",
-        _edit(Ownership.decide, "0 < self._wait_s <=", "(self._wait_s or 6) <="),
-        "two owners",
-        kind=_WaitsForEver,
+        "a group gives up on silent ones",
+        _edit(
+            Ownership.decide, "self.awaited(present)", "(self.awaited(present) and now_s < self.asked_s + 6)"
+        ),
+        "two owners|without an answer",
+        kind=_LongCuts,
     ),
     _mutation("an emptied group serves although others call it", _never(Ownership, "claim"), "two owners"),
     _mutation("a replaced group does not give way", _never(ownership, "is_displaced"), "two owners|goes on"),

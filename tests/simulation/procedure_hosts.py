@@ -60,6 +60,7 @@ class Disk(NamedTuple):
     rows: dict[bytes, bytes]
     applied: int = 0
     term: int = 0
+    is_claimed: bool = False
 
 
 class Site:
@@ -68,6 +69,7 @@ class Site:
     def __init__(self, world: ProcedureSimulation, port: int, disk: Disk, *, needs_map: bool) -> None:
         self.world, self.port, self.needs_map = world, port, needs_map
         self.origin, self._index, self._term = disk.origin, disk.applied, disk.term + 1
+        self.is_claimed = disk.is_claimed
         self.server = Server(host=HOST, port=port)
         self.is_up, self.is_cut_off = True, False
         self.excused_s = (0.0, 0.0)
@@ -95,7 +97,8 @@ class Site:
 
     def disk(self) -> Disk:
         self.machine.flush()
-        return Disk(self.origin, dict(self._store.iterate(b"", b"\xff")), self._index, self._term)
+        rows = dict(self._store.iterate(b"", b"\xff"))
+        return Disk(self.origin, rows, self._index, self._term, self.is_claimed)
 
     def is_serving(self) -> bool:
         return self.is_up and self.groups.standing() is Standing.SERVING
@@ -229,11 +232,12 @@ class _Host(Groups):
             SimpleNamespace(replica=replica, origin=lambda: site.origin, network=SimpleNamespace()),
             site.effects,
             None,
-            ownership=Ownership(needs_map=site.needs_map, wait_s=site.world.group_wait_s),
+            ownership=Ownership(needs_map=site.needs_map, is_claimed=site.is_claimed),
             slots=lambda: site.slots,
             status=site.status,
         )
         self.when_changed = site._slots_changed
+        self.store_claim = lambda: setattr(site, "is_claimed", True)
         self._room, self._paused, self._woken = site, {}, set()
         self.standing()  # As a server does in each turn.
 

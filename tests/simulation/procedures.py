@@ -10,6 +10,7 @@ Checked:
 * at most one group serves a slot, outside the cases of `docs/recovery-reference.md` (`Site.excused_s`);
 * a key has all writes, unless a group that held it was lost. Then it has at least those of that group's copy,
   if its slot has not moved since;
+* a restarted group serves without a group that is down only after `shard resume`;
 * no working group is taken for set back;
 * after each episode: no client is blocked on a group that does not serve its key;
 * an old group stops when it has a link, also after a restart, and the others take no commands from it;
@@ -31,7 +32,7 @@ from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Phase, Plan, ShardMa
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import ServerFailed
 from respraft.resp.errors import ReplyError
-from respraft.sharding import membership, plans
+from respraft.sharding import membership, plans, resume
 from respraft.sharding.owners import own_ranges
 from respraft.sharding.repair import repair
 from respraft.sharding.standing import Standing
@@ -54,8 +55,8 @@ GROUPS_MAX: Final = 4
 TRIES_WITH_FAULTS: Final = 4
 TRIES_MAX: Final = 12
 
-WAIT_S: Final = 6.0
-"""`cluster.group_wait_ms`, unless a seed waits for ever."""
+CUT_S: Final = 8.0
+"""The longest time in which an outdated group has no link."""
 
 NEWS_S: Final = 3.0
 """Without faults, groups that have a link compare their maps within this time."""
@@ -81,9 +82,8 @@ class _Blocked:
 class ProcedureSimulation:
     """The run of one seed. `ticks` and `overrides` have no effect."""
 
-    waits_s: tuple[float, ...] = (WAIT_S, WAIT_S, 0)
-    cuts_s: tuple[float, ...] = (0, 2, WAIT_S + 2)
-    """Choices for `cluster.group_wait_ms`, and for the time in which an outdated group has no link."""
+    cuts_s: tuple[float, ...] = (0, 2, CUT_S)
+    """Choices for the time in which an outdated group has no link."""
 
     def __init__(
         self,
@@ -98,7 +98,6 @@ class ProcedureSimulation:
         self.trace = Trace(keep=keep_trace)
         self.result = Result(seed, " --procedures")
         self.loss = rng.choice((0.0, 0.03, 0.15))
-        self.group_wait_s = rng.choice(self.waits_s)
         self.has_faults = True
         self.has_late_verdicts = False
         """TAKE and DROP are on their way for longer than a restart takes."""
@@ -118,7 +117,7 @@ class ProcedureSimulation:
         self._apart: set[int] = set()  # The origins of a separate cluster.
 
     def settings(self) -> str:
-        return f"loss {self.loss}, delay {self._delay_s}, restarts {self._restarts}, wait {self.group_wait_s}"
+        return f"loss {self.loss}, delay {self._delay_s}, restarts {self._restarts}"
 
     def run(self) -> Result:
         def run() -> None:
@@ -280,8 +279,9 @@ class ProcedureSimulation:
             self._empty,
             self._set_back,
             self._bring_back,
+            self._outlive,
         )
-        for episode in self.rng.choices(episodes, (2, 3, 2, 1, 4, 1, 2, 2), k=EPISODES):
+        for episode in self.rng.choices(episodes, (2, 3, 2, 1, 4, 1, 2, 2, 1), k=EPISODES):
             self.has_faults = True
             self.say(f"== {episode.__name__[1:]}")
             self._outdated.clear()
@@ -478,8 +478,32 @@ class ProcedureSimulation:
             self._retire(site)
             self._start(None, site.port, needs_map=False).excused_s = 0, self.now_s() + NEWS_S
             await self.sleep(NEWS_S + 1)
+            again = self._start(self.sites[site.port].disk(), site.port, needs_map=False)
+            assert not again.is_serving(), f"{again} forgets that it was emptied"
             self.has_faults = True
             await self._repair()
+
+    async def _outlive(self) -> None:
+        """Restart all groups but one, which stays down until the others have gone on without it."""
+
+        async def go_on(tool: Tool) -> None:
+            server = self.rng.choice(others).server
+            seed = await seed_of(tool, server, await tool.describe(server))
+            await resume.resume(tool, await resume.waiting(tool, seed, [number]), [number])
+
+        if len(self._ports) > 1:
+            await self._calm()
+            await self._begin_moves()
+            number = self.rng.choice(list(self._ports))
+            dead = self._site(number)
+            dead.is_up = False
+            others = [self._restart(site) for site in self._members() if site is not dead]
+            await self.sleep(CUT_S)
+            assert all(number in site.groups.awaited() for site in others), "a group serves without an answer"
+            await self._repeat("resume", go_on)
+            await self.sleep(NEWS_S)
+            assert all(site.is_serving() for site in others), "a group keeps waiting"
+            self._restart(dead)
 
     async def _set_back(self) -> None:
         await self._calm()
@@ -529,8 +553,6 @@ class ProcedureSimulation:
         cut_s, now_s = self.rng.choice(self.cuts_s), self.now_s()
         if len(site.slots.map.groups()) == 1:
             site.excused_s = now_s, now_s + cut_s + NEWS_S
-        elif self.group_wait_s:
-            site.excused_s = now_s + self.group_wait_s - 0.5, now_s + cut_s + NEWS_S
         self.say(f"{site} is cut off for {cut_s} s")
         site.is_cut_off = True
         await self.sleep(cut_s)

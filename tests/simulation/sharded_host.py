@@ -28,9 +28,6 @@ LATE_US: Final = 2 * SECOND_US
 CUT_US: Final = 5 * SECOND_US
 """The longest cut between two groups. It suffices to make a group silent."""
 
-WAIT_S: Final = 30.0
-"""`cluster.group_wait_ms`."""
-
 
 class GroupNetwork:
     """Carries requests and replies between groups. It loses, repeats and delays them, each by itself."""
@@ -88,7 +85,7 @@ class SimulatedHost(Groups):
             cast(Any, consensus),
             node.room.effects,
             unused,
-            ownership=Ownership(needs_map=False, wait_s=WAIT_S),
+            ownership=Ownership(needs_map=False),
             slots=lambda: machine.slots,
             status=unused,
         )

@@ -21,6 +21,7 @@ def test_interrupted_procedures_leave_one_owner_and_all_writes() -> None:
         "add",
         "remove",
         "repair",
+        "resume",
         "interrupted",
         "set back",
         "old group",

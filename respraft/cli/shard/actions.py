@@ -28,8 +28,9 @@ from respraft.net.client import (
     server_at,
 )
 from respraft.net.url import parse_urls
-from respraft.sharding import membership, plans
+from respraft.sharding import membership, plans, resume
 from respraft.sharding.repair import Repair, repair
+from respraft.sharding.standing import waiting_for
 from respraft.sharding.tool import Group, all_groups, wrong
 
 PAUSE_S_MAX: Final = 3600
@@ -253,6 +254,29 @@ def _repair(call: _Run) -> Document:
     return document | {"lost": lost, "empty_slots": empty, "separate": done.is_separate}
 
 
+def _resume(call: _Run) -> Document:
+    without = call.arguments.without
+    groups = finish(resume.waiting(call.tool, call.tool.first_group(), without))
+    numbers, absent = [group.map.group for group in groups], ", ".join(map(str, without))
+    if not groups:
+        call.say(f"No group waits for group {absent}.")
+        return {"groups": numbers}
+    call.say(f"Group {', '.join(map(str, numbers))} will serve without the answer of group {absent}.")
+    if not call.is_dry:
+        confirm(
+            call.arguments,
+            "if a waiting group runs on an old copy of its disks, or was replaced, slots get two owners, and "
+            "writes to them are lost",
+        )
+        for group in finish(resume.resume(call.tool, groups, without)):
+            if awaited := group.about.awaited:
+                warn(f"group {group.map.group}: {waiting_for(awaited, group.server.address)}")
+                call.code = EXIT_FAILED
+            else:
+                call.say(f"Group {group.map.group} goes on.")
+    return {"groups": numbers}
+
+
 def _leaders(call: _Run) -> Document:
     groups = finish(all_groups(call.tool, call.tool.first_group()))
     hosts = {_host_of(node) for group in groups.values() for node in group.about.card.nodes}
@@ -302,4 +326,5 @@ _ACTIONS: Final[dict[str, Callable[[_Run], Document]]] = {
     "rebalance": _move,
     "remove": _remove,
     "repair": _repair,
+    "resume": _resume,
 }

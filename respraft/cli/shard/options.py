@@ -91,6 +91,25 @@ def _add_changes(actions: Any) -> None:
         "--separate", action="store_true", help="form a copy that never talks to the original, which may run"
     )
     add_yes(repair, "slots are left empty")
+    resume = _add_action(
+        actions,
+        "resume",
+        "let restarted groups serve without a group that is down",
+        "A group whose nodes have all restarted serves only when all others have confirmed its slots. This "
+        "command lets each such group go on without some answers, until its next restart. If it runs on an "
+        "old copy of its disks, slots can then have two owners.",
+    )
+    resume.add_argument(
+        "--without", type=_numbers, required=True, metavar="GROUPS", help="those that are down, such as 2,3"
+    )
+    add_yes(resume, "a group serves slots that nobody has confirmed")
+
+
+def _numbers(text: str) -> list[int]:
+    try:
+        return sorted({int(each) for each in text.split(",")})
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is no list of group numbers, such as 2,3") from None
 
 
 def _add_moves(actions: Any) -> None:

@@ -380,6 +380,7 @@ def _status(server: ServerView) -> Reply:
         b"members_committed": node.members_committed,
         **({} if seeks is None else {b"seeks": [b"%016x" % origin for origin in seeks]}),
         **({b"awaits_init": advice.encode()} if (advice := server.admin.guard.awaits_init) else {}),
+        **({b"emptied": True} if node.standing == "emptied" else {}),
         **({b"recoveries": recoveries} if recoveries else {}),
     }
 

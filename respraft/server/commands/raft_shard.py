@@ -73,6 +73,8 @@ def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             return _run(server, b"PLAN", msgpack.encode(_parsed(text, Plan)))
         case [b"PAUSE" | b"LEAVE" as name, number] if _is_number(number):
             return _run(server, name, number)
+        case [b"RESUME", *numbers] if numbers and all(map(_is_number, numbers)):
+            return server.groups.later(server.groups.resume([int(number) for number in numbers]))
         case _:
             raise syntax_error()
 
@@ -112,6 +114,7 @@ async def _describe(server: ServerView, *, is_current: bool) -> Reply:
         server.revisions_for_repair(),
         server.data_weight(),
         server.config.client.standalone,
+        server.groups.awaited(),
     )
     return msgspec.json.encode(description)
 

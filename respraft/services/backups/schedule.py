@@ -32,7 +32,7 @@ from respraft.backup.points import Point, Share, history_of
 from respraft.backup.promises import promise_after
 from respraft.backup.retention import OwnBackups
 from respraft.backup.throttle import Throttle
-from respraft.bootstrap.empty_start import EmptyStart
+from respraft.bootstrap.empty_start import EmptyStart, ends_sharded, readable_manifests
 from respraft.bootstrap.facts import began_empty
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
@@ -53,6 +53,9 @@ from respraft.storage.state_files import StateFiles
 
 TICK_S: Final = 0.5
 """How often a node checks whether a backup is due."""
+
+FOUNDING_S: Final = 0.01
+"""How often an empty node beside the backups of a group looks whether it has a cluster."""
 
 LOOK_S: Final = 60.0
 """How often it looks whether its backups are still there."""
@@ -117,6 +120,26 @@ class BackupSchedule(Service):
 
     def start(self, jobs: Jobs) -> None:
         jobs.run(partial(self.run, jobs))
+        settings = self._node.config.node
+        if self._had_no_log and not (settings.sharded or settings.group):
+            jobs.run(self._claim_if_emptied)
+
+    async def _claim_if_emptied(self) -> None:
+        """Keep a cluster from serving that is founded in the place of a group. Look while it waits for dials.
+
+        A node that joins concludes nothing, because old files on its host must not stop a working cluster.
+        """
+        node, outside = self._node, self._outside
+        with suppress(OSError):  # The first backup reports that.
+            found = await outside.call(partial(readable_manifests, self._directory, outside.note_progress))
+            if any(each.point and each.point.share for each in found):
+                await until(lambda: bool(node.origin()), FOUNDING_S)
+                if self._has_founded() and ends_sharded(filter(self._is_own, found)):
+                    node.when_claimed()
+
+    def _has_founded(self) -> bool:
+        """Tell whether this process has founded the cluster."""
+        return self._had_no_log and self._node.origin() == self._node.log_store.identity().incarnation
 
     async def run(self, jobs: Jobs) -> None:
         """Make backups and archive, until the task is cancelled."""
@@ -146,7 +169,7 @@ class BackupSchedule(Service):
             self._is_own,
             prefix=f"{node.cluster_id}-node-{node.node_id}-",
             may_note=began_empty(state.raft.configuration, state.applied_index),
-            has_founded=self._had_no_log and node.origin() == node.log_store.identity().incarnation,
+            has_founded=self._has_founded(),
         )
 
     async def stop(self) -> None:

@@ -151,6 +151,7 @@ class Process:
         self.leading: Process | None = None
         self.refused = ""
         self.when_refused = lambda _peer: None
+        self.when_claimed = lambda: None
         self.removed = self.can_form = self.listens = self.is_superseded = False
         self.listens_s = math.inf  # Since when.
         self._dialled_s: dict[int, float] = {}

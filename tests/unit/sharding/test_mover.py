@@ -29,7 +29,7 @@ def test_a_displaced_group_stages_nothing():
             return target.all([request.command])[0]
 
     node = SimpleNamespace(origin=lambda: CARDS[1].origin)
-    ownership = Ownership(needs_map=False, wait_s=0)
+    ownership = Ownership(needs_map=False)
     host = Host(
         node,
         None,

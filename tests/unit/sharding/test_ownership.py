@@ -23,7 +23,7 @@ def judged(own, theirs):
 
 
 def standing(own, origin):
-    return Ownership(needs_map=False, wait_s=0).standing(own, origin)
+    return Ownership(needs_map=False).standing(own, origin)
 
 
 def with_card(known, number, **fields):
@@ -160,26 +160,24 @@ ALONE = replace(MAP, cards={1: CARDS[1]})
 
 
 @pytest.mark.parametrize(
-    ("known", "named", "wait_s", "now_s", "serves", "warns"),
+    ("known", "named", "now_s", "serves", "awaited"),
     [
-        (MAP, [1, 2], 30, 0, True, False),
-        (MAP, [1, 2, 3], 30, 29, False, False),
-        (MAP, None, 30, 29, False, False),
-        (MAP, None, 30, 30, True, True),
-        (MAP, None, 0, 1e9, False, False),
-        (with_card(MAP, 2, is_removed=True), None, 0, LISTEN_S, True, False),
-        (ALONE, None, 30, 0, False, False),
-        (ALONE, None, 0, LISTEN_S, True, False),
+        (MAP, [1, 2], 0, True, []),
+        (MAP, [1, 2, 3], 1e9, False, [3]),
+        (MAP, None, 1e9, False, [2]),
+        (with_card(MAP, 2, is_removed=True), None, LISTEN_S, True, []),
+        (ALONE, None, 0, False, []),
+        (ALONE, None, LISTEN_S, True, []),
     ],
 )
-def test_a_restarted_node_waits_for_all_groups(caplog, *, known, named, wait_s, now_s, serves, warns):
-    ownership = Ownership(needs_map=False, wait_s=wait_s)
+def test_a_restarted_node_waits_for_all_groups(*, known, named, now_s, serves, awaited):
+    ownership = Ownership(needs_map=False)
     ownership.asked_s = 0.0
     if named:
         ownership.answered(2, named)
     ownership.decide(known, now_s)
     assert ownership.standing(known, 1) is (Standing.SERVING if serves else Standing.ASKING)
-    assert ("two owners" in caplog.text) == warns
+    assert ownership.awaited(known) == awaited
 
 
 def test_only_a_member_or_its_successor_is_trusted():
@@ -194,7 +192,7 @@ def test_only_a_member_or_its_successor_is_trusted():
 @pytest.mark.parametrize("needs_map", [False, True])
 @pytest.mark.parametrize("events", ["", "confirm", "claim", "confirm claim", "claim confirm"])
 def test_only_a_confirmed_node_that_nobody_claims_serves_without_a_map(needs_map, events):
-    ownership = Ownership(needs_map=needs_map, wait_s=0)
+    ownership = Ownership(needs_map=needs_map)
     for event in events.split():
         getattr(ownership, event)()
     assert ownership.serves_without_map == (events == "confirm" and not needs_map)
