@@ -410,6 +410,7 @@ class Process:
         )
 
     def _status_reply(self) -> list[Any]:
+        state = b"up" if self.newest else b"uninitialized"
         members = [
             flat(
                 {
@@ -425,7 +426,7 @@ class Process:
         fields = {
             b"node_id": self.node_id,
             b"cluster_id": self.cluster_id.encode(),
-            b"state": b"refused" if self.refused or self.removed else b"up",
+            b"state": b"refused" if self.refused or self.removed else state,
             b"leader_id": self.leader,
             b"members": members,
             b"next_node_id": next_id(self.newest) if self.newest else 1,
@@ -448,7 +449,9 @@ class Process:
 
 
 def config_of(host: Host, *, secret: str, password: str) -> Config:
-    awaits_init = bool(secret) and host.disk.is_accident and not host.join
+    awaits_init = (
+        host.disk.is_accident and not host.join and bool(secret or host.number % 2)
+    )  # Or an open port.
     return Config(
         node=NodeConfig(id=0, data_dir=host.disk.path),
         client=ClientConfig(listen=host.client, requirepass=password),
