@@ -6,6 +6,9 @@
 A call takes a connection of its own from a pool. It goes to the next address if nothing was sent, if the node
 says that it has executed nothing, or if it is a read. A write that may have run is never sent again: the
 state has no record by which a node could recognise it. `_Attempts` decides that for both clients.
+
+Like a proxy, a client leaves the cluster that has answered it only for one that descends from it. It asks
+each new connection for its cluster.
 """
 
 import asyncio
@@ -16,7 +19,7 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Concatenate, Final, Generic, Self
+from typing import Any, Concatenate, Final, Generic, NamedTuple, Self
 
 import msgspec
 
@@ -47,6 +50,7 @@ from respraft.net.client import (
     ServerFailed,
     ServerRefused,
     client_context,
+    fields_of,
     handshake_failure,
     packed,
     reason_of,
@@ -93,12 +97,27 @@ _NOT_EXECUTED: Final[Mapping[str, type[NotExecuted]]] = {
 }
 
 
+class _Lineage(NamedTuple):
+    """The cluster at the other end of a connection."""
+
+    origin: bytes = b""
+    """Empty: the server does not tell."""
+    ancestors: list[bytes] | None = None
+    """None: the node runs a release before 0.9.0."""
+
+
+class _Idle(NamedTuple):
+    connection: Any
+    since_s: float
+    lineage: _Lineage
+
+
 class _Pool:
-    """The idle connections of one process, each with the time of its last reply."""
+    """The idle connections of one process."""
 
     def __init__(self, servers: int) -> None:
         self.home = _home()
-        self.idle: list[deque[tuple[Any, float]]] = [deque() for _ in range(servers)]
+        self.idle: list[deque[_Idle]] = [deque() for _ in range(servers)]
         self.turns = asyncio.Semaphore(CONNECTIONS_MAX)
 
 
@@ -108,6 +127,7 @@ class _Shared:
     def __init__(self, servers: list[Server]) -> None:
         self.servers: Final = servers
         self.current = 0  # The address that has answered last.
+        self.origin = b""  # Of the cluster that has answered last.
         self.pool = _Pool(len(servers))
         self.inherited: list[_Pool] = []
 
@@ -137,6 +157,8 @@ class _Attempts:
         self._refusals: set[int] = set()  # Addresses at which another try is pointless.
         self.place = shared.current
         """Of the address to try."""
+        self.lineage = _Lineage()
+        """Of the connection in use."""
         self.result: Any = None
 
     @property
@@ -157,10 +179,27 @@ class _Attempts:
             else self.left_s
         )
 
+    def may_use(self, lineage: _Lineage) -> bool:
+        """Note the cluster of a connection, and tell whether it has the data that this client has seen."""
+        self.lineage, own = lineage, self._shared.origin
+        return lineage.ancestors is None or own in (b"", lineage.origin, *lineage.ancestors)
+
+    def check_cluster(self, reply: Any) -> None:
+        """Take RAFT.STATUS of a new connection. Raises ServerRefused and NotExecuted."""
+        status = fields_of(reply) if isinstance(reply, list) else {}  # Otherwise the call fails, too.
+        if status.get("members") == []:  # It may get any cluster.
+            error = NotMember if status["state"] == b"uninitialized" else NoLeader
+            raise error(f"{self.server.address} belongs to no cluster yet")
+        if not self.may_use(_Lineage(status.get("origin", b""), status.get("ancestors"))):
+            raise ServerRefused(
+                f"the cluster at {self.server.address} was not recovered from the one in use, so it may lack "
+                "the data. If that is the right cluster, restart this program"
+            )
+
     def not_reached(self, error: Exception) -> None:
         """Note that nothing was sent. A refused login is not tried again."""
         is_final = isinstance(error, ServerRefused) and "max number of clients" not in str(error)
-        self._failed(Unreachable(str(error)), is_final=is_final)
+        self._failed(error if isinstance(error, NotExecuted) else Unreachable(str(error)), is_final=is_final)
 
     def broken(self, reason: str) -> None:
         """Note that the request may have arrived, but no reply has."""
@@ -173,7 +212,7 @@ class _Attempts:
         """Return whether the call has its `result`. Raise its error if another try would be wrong."""
         reply = replies[len(replies) // 2]
         if not isinstance(reply, ServerError):
-            self._shared.current = self.place
+            self._shared.current, self._shared.origin = self.place, self.lineage.origin
             self.result = self._method.outcome(reply)
             return True
         code, _, text = str(reply).partition(" ")
@@ -300,7 +339,7 @@ class Client(_Client[M]):
         """Close the idle connections. A later call opens new ones."""
         for idle in self._shared.pool.idle:
             while (taken := _taken(idle)) is not None:
-                taken[0].close()
+                taken.connection.close()
 
     def __enter__(self) -> Self:
         return self
@@ -315,7 +354,7 @@ class Client(_Client[M]):
         idle = self._shared.pool.idle[attempts.place]
         try:
             connection = self._connection(idle, attempts)
-        except ServerFailed as error:
+        except (ServerFailed, NotExecuted) as error:
             attempts.not_reached(error)
             return False
         try:
@@ -328,18 +367,18 @@ class Client(_Client[M]):
                 raise
             attempts.broken(str(error))
             return False
-        idle.append((connection, time.monotonic()))
+        idle.append(_Idle(connection, time.monotonic(), attempts.lineage))
         if len(idle) > CONNECTIONS_MAX and (taken := _taken(idle)) is not None:
-            taken[0].close()
+            taken.connection.close()
         return attempts.answered(replies)
 
-    def _connection(self, idle: deque[tuple[Any, float]], attempts: _Attempts) -> Connection:
+    def _connection(self, idle: deque[_Idle], attempts: _Attempts) -> Connection:
         while (taken := _taken(idle)) is not None:
-            connection: Connection = taken[0]
+            connection: Connection = taken.connection
             try:
                 connection.allow_silence(attempts.patience_s)
-                if not connection.receive(0):
-                    if attempts.is_write and time.monotonic() - taken[1] > CHECKED_S:
+                if attempts.may_use(taken.lineage) and not connection.receive(0):
+                    if attempts.is_write and time.monotonic() - taken.since_s > CHECKED_S:
                         connection.ask([b"PING"])
                     return connection
             except ServerFailed as error:
@@ -347,7 +386,13 @@ class Client(_Client[M]):
                     connection.close()
                     raise
             connection.close()
-        return Connection(attempts.server, silence_s=attempts.patience_s)
+        connection = Connection(attempts.server, silence_s=attempts.patience_s)
+        try:
+            attempts.check_cluster(connection.ask([b"RAFT.STATUS"]))
+        except BaseException:
+            connection.close()
+            raise
+        return connection
 
 
 class AsyncClient(_Client[M]):
@@ -376,7 +421,7 @@ class AsyncClient(_Client[M]):
         """Close the idle connections. A later call opens new ones."""
         for idle in self._pool().idle:
             while (taken := _taken(idle)) is not None:
-                await taken[0].close()
+                await taken.connection.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -394,11 +439,14 @@ class AsyncClient(_Client[M]):
             pool = shared.pool = _Pool(len(shared.servers))
         return pool
 
-    async def _attempt(self, idle: deque[tuple[Any, float]], attempts: _Attempts) -> bool:
+    async def _attempt(self, idle: deque[_Idle], attempts: _Attempts) -> bool:
         address = attempts.server.address
         try:
             async with asyncio.timeout(attempts.patience_s):
                 stream = await self._stream(idle, attempts)
+        except NotExecuted as error:
+            attempts.not_reached(error)
+            return False
         except (ServerFailed, OSError, EOFError, ValueError) as error:
             failure = ServerFailed(
                 f"cannot connect to {address}: {reason_of(error) or 'it has closed the connection'}"
@@ -415,16 +463,17 @@ class AsyncClient(_Client[M]):
                 raise
             attempts.broken(f"the connection to {address} has failed: {reason_of(error) or 'it was closed'}")
             return False
-        idle.append((stream, time.monotonic()))
+        idle.append(_Idle(stream, time.monotonic(), attempts.lineage))
         return attempts.answered(replies)
 
-    async def _stream(self, idle: deque[tuple[Any, float]], attempts: _Attempts) -> Stream:
+    async def _stream(self, idle: deque[_Idle], attempts: _Attempts) -> Stream:
         while (taken := _taken(idle)) is not None:
-            stream: Stream = taken[0]
+            stream: Stream = taken.connection
             try:
                 with contextlib.suppress(OSError, EOFError):
-                    if not (stream.reader.at_eof() or stream.writer.is_closing()):
-                        if attempts.is_write and time.monotonic() - taken[1] > CHECKED_S:
+                    is_closed = stream.reader.at_eof() or stream.writer.is_closing()
+                    if attempts.may_use(taken.lineage) and not is_closed:
+                        if attempts.is_write and time.monotonic() - taken.since_s > CHECKED_S:
                             stream.send([b"PING"])
                             await stream.reply()
                         return stream
@@ -432,7 +481,14 @@ class AsyncClient(_Client[M]):
                 stream.writer.transport.abort()
                 raise
             stream.writer.transport.abort()
-        return await _opened(attempts.server)
+        stream = await _opened(attempts.server)
+        try:
+            stream.send([b"RAFT.STATUS"])
+            attempts.check_cluster(await stream.reply())
+        except BaseException:
+            stream.writer.transport.abort()
+            raise
+        return stream
 
 
 async def _opened(server: Server) -> Stream:
@@ -459,7 +515,7 @@ async def _opened(server: Server) -> Stream:
     return stream
 
 
-def _taken(idle: deque[tuple[Any, float]]) -> tuple[Any, float] | None:
+def _taken(idle: deque[_Idle]) -> _Idle | None:
     """Return the newest connection. Threads need no lock for this, and a lock could stay held in a fork."""
     try:
         return idle.pop()

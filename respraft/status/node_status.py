@@ -145,6 +145,7 @@ class NodeStatus:
     """Also before the cluster has formed, when there are no members."""
     peer_tls: str = ""
     origin: int = 0
+    ancestors: tuple[int, ...] = ()
     life: int = 0
     members_committed: bool = True
     imports: int = 0
@@ -275,6 +276,7 @@ def node_status(node: ConsensusNode[Any], host_bytes: int) -> NodeStatus:
         host_problems=tuple(name for name, found in problems if found),
         peer_tls=node.config.peer.tls,
         origin=raft.configuration.origin if raft.configuration is not None else 0,
+        ancestors=raft.configuration.ancestors if raft.configuration is not None else (),
         life=replica.identity.nonce,
         members_committed=raft.configuration == state.applied_configuration,
         unready="" if is_ready else reason,

@@ -375,6 +375,7 @@ def _status(server: ServerView) -> Reply:
         b"link_failures": [{b"id": each.peer, b"cause": each.cause.encode()} for each in node.link_failures],
         b"stall": node.stall.encode("ascii") or None,
         b"origin": b"%016x" % node.origin,
+        b"ancestors": [b"%016x" % each for each in node.ancestors],
         b"life": b"%016x" % node.life,
         b"lone_founder": is_lone_founder,
         b"members_committed": node.members_committed,

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import multiprocessing
+import shutil
 import socket
 import ssl
 import subprocess
@@ -14,6 +15,7 @@ import trustme
 
 import respraft
 from respraft.testing import Cluster
+from tests.integration.commands import done
 from tests.integration.eventually import eventually
 from tests.integration.library.machines import Bank, Memo, Overdrawn
 from tests.integration.ports import LOOPBACK, free_ports
@@ -82,9 +84,25 @@ def test_a_client_has_the_results_and_errors_of_a_node_and_outlasts_restarts(con
         assert connect(cluster.addresses, stale=True)(Bank.balance, "nobody") == 0
 
 
+def test_a_client_follows_a_recovered_cluster_but_no_emptied_one(connect):
+    with Cluster(Bank, size=2) as cluster:
+        call, home = connect(cluster.addresses), cluster._directory
+        assert call(Bank.add, "ada", 1) == 1
+        cluster.stop(1), cluster.stop(2)
+        done("recover", "--yes", "--dir", home / "1")
+        cluster.restart(1)
+        assert call(Bank.add, "ada", 1) == 2
+        cluster.stop(1)
+        shutil.rmtree(home / "1"), shutil.rmtree(home / "2")
+        cluster.restart(1), cluster.restart(2)
+        with pytest.raises(respraft.Unreachable, match="restart this program"):
+            call(Bank.add, "ada", 1)
+        assert connect(cluster.addresses)(Bank.balance, "ada") == 0
+
+
 def test_a_write_without_a_reply_is_not_sent_again_but_a_read_is(connect):
     with Cluster(Bank, size=1) as cluster:
-        with cutting(cluster.addresses[0], b"RAFT.") as relay:
+        with cutting(cluster.addresses[0], b"ada") as relay:
             call = connect([relay, *cluster.addresses])
             with pytest.raises(respraft.OutcomeUnknown):
                 call(Bank.add, "ada", 1)

@@ -38,6 +38,7 @@ def test_status_has_the_fields_of_the_node_and_its_members(line: bytes) -> None:
         b"next_node_id": 4,
         b"stall": None,
         b"origin": b"0" * 16,
+        b"ancestors": [],
         b"life": b"0" * 16,
         b"lone_founder": False,
         b"members_committed": True,
@@ -78,7 +79,7 @@ def test_what_is_not_known_is_nil() -> None:
 
 def test_status_is_a_map_in_resp3_and_names_with_values_in_resp2() -> None:
     server = FakeServer(status=replace(STATUS, members=(member(2),)))
-    assert server.wire(b"RAFT.STATUS").startswith(b"*50\r\n$7\r\nnode_id\r\n:1\r\n")
+    assert server.wire(b"RAFT.STATUS").startswith(b"*52\r\n$7\r\nnode_id\r\n:1\r\n")
     assert server.wire(b"RAFT.STATUS").endswith(
         b"$7\r\nmembers\r\n*1\r\n*14\r\n$2\r\nid\r\n:2\r\n$4\r\npeer\r\n$14\r\n127.0.0.1:7102\r\n"
         b"$6\r\nclient\r\n$14\r\n127.0.0.1:7002\r\n$5\r\nvoter\r\n:1\r\n$8\r\nbecoming\r\n$-1\r\n"
@@ -86,12 +87,13 @@ def test_status_is_a_map_in_resp3_and_names_with_values_in_resp2() -> None:
         b"$9\r\nconnected\r\n:1\r\n"
         b"$13\r\nhost_problems\r\n*0\r\n"
         b"$13\r\nlink_failures\r\n*0\r\n$5\r\nstall\r\n$-1\r\n"
-        b"$6\r\norigin\r\n$16\r\n0000000000000000\r\n$4\r\nlife\r\n$16\r\n0000000000000000\r\n"
+        b"$6\r\norigin\r\n$16\r\n0000000000000000\r\n$9\r\nancestors\r\n*0\r\n"
+        b"$4\r\nlife\r\n$16\r\n0000000000000000\r\n"
         b"$12\r\nlone_founder\r\n:0\r\n$17\r\nmembers_committed\r\n:1\r\n"
     )
     reply = encode({b"voter": True}, RESP3)
     server.caller.protocol = RESP3
-    assert server.wire(b"RAFT.STATUS").startswith(b"%25\r\n$7\r\nnode_id\r\n:1\r\n")
+    assert server.wire(b"RAFT.STATUS").startswith(b"%26\r\n$7\r\nnode_id\r\n:1\r\n")
     assert reply.removeprefix(b"%1\r\n") in server.wire(b"RAFT.STATUS")
 
 
